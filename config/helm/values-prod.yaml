@@ -1,4 +1,5 @@
-# Three nodes in different zones, with disks, TLS and a restricted user for applications.
+# Three nodes on different hosts, and in different zones if there are any, with disks, TLS and a
+# restricted user for applications.
 replicas: 3
 memory: 4Gi
 cpu: 4
@@ -7,4 +8,4 @@ tls: {enabled: true}
 auth:
   users:
     app: "~* &* +@all -@admin -flushall -flushdb"
-spread: {hosts: DoNotSchedule, zones: DoNotSchedule}
+spread: {hosts: DoNotSchedule}

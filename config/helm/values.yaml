@@ -1,10 +1,20 @@
 # Default values. values-dev.yaml, values-staging.yaml and values-prod.yaml override some of them.
 # docs/operate/kubernetes.md explains how to install, scale and upgrade.
 
-# Number of nodes: 1, or at least 3.
+# Number of nodes: 1, or at least 3. With autoscaling, the minimum.
 replicas: 3
-# Copies of each key. Applies when the cluster is formed; later use `crabcache cluster config set`.
+# Copies of each key. Applies when the cluster is formed; later use clusterSettings.
 replicationFactor: 2
+
+# Adds one pod at a time while CPU use is high, and never removes any. Needs the metrics server.
+autoscaling:
+  enabled: false
+  maxReplicas: 9
+  # The mean CPU use above which a pod is added, in percent of `cpu`.
+  cpuPercent: 70
+  # How long the use must stay that high, and the least time between two new pods. Moving data to a
+  # new pod takes CPU time too, so this should be longer than that takes.
+  delaySeconds: 300
 
 # docker/README.md shows how to build the image.
 image:
@@ -21,8 +31,9 @@ cpu: 1
 
 persistence:
   enabled: true
+  # At least three times `memory`. To raise it later, see docs/operate/kubernetes.md.
   size: 10Gi
-  # Default: the cluster's default class.
+  # Default: the cluster's default class. Like `enabled`, it cannot be changed later.
   storageClass: ""
   # none, async or sync. The last two need persistence.
   walPolicy: async
@@ -54,6 +65,8 @@ auth:
 tls:
   enabled: false
   # A Secret with tls.crt, tls.key and ca.crt, as cert-manager writes. Default: a generated one.
+  # The certificate needs the names NAME.NAMESPACE.svc.cluster.local for the Service and
+  # *.NAME-nodes.NAMESPACE.svc.cluster.local for the pods, where NAME is that of the StatefulSet.
   existingSecret: ""
 
 # The authority of the certificates between nodes. It identifies the cluster and must not change.
@@ -65,6 +78,21 @@ ca:
 api:
   enabled: false
 
+# Whether to listen on IPv6 as well as on IPv4. Required if the pods' first or only address is IPv6.
+ipv6: false
+
+# The Service for clients. networkPolicy.clients must admit those from outside the cluster.
+service:
+  # ClusterIP, NodePort or LoadBalancer.
+  type: ClusterIP
+  annotations: {}
+  loadBalancerSourceRanges: []
+  # SingleStack, or with `ipv6` PreferDualStack or RequireDualStack.
+  ipFamilyPolicy: SingleStack
+# The TCP ports of config.server.listeners by name, such as {memcached: 11211}. They are added to
+# the pods, the Service and the network policy.
+extraPorts: {}
+
 # What the audit log records: "off", "changes" or "all".
 audit: changes
 
@@ -72,12 +100,27 @@ audit: changes
 goneAfter: 15m
 # How long a stopping node may take to hand over its data. Kubernetes waits a minute longer.
 leaveWaitSeconds: 240
+# How long a deleted pod keeps serving, so that the Service stops sending it clients first. Ignored
+# before Kubernetes 1.30.
+preStopSeconds: 5
 minReadySeconds: 10
 
-# Further settings of config/crabcache.toml, such as {memory: {policy: noeviction}}.
+# Settings that a Job applies with `crabcache cluster config set`, without restarting any pod, such
+# as {memory.policy: noeviction, down_to_lost: 10m}. files/cluster-settings.txt lists them. A setting
+# that you remove here keeps its value; the value `default` resets it.
+clusterSettings: {}
+# Further settings of config/crabcache.toml, such as {log: {level: debug}}. A change restarts the pods.
 config: {}
 # Further environment variables of the node, such as CRABCACHE_TRACE__HEADERS from a Secret.
 extraEnv: []
+# Further volumes of the pod and mounts of the node, such as a Secret for config.server.acl_file.
+extraVolumes: []
+extraVolumeMounts: []
+# A ConfigMap with the CA certificates that the node trusts for an https:// trace.endpoint. The image
+# has none.
+caBundle:
+  configMap: ""
+  key: ca.crt
 
 networkPolicy:
   enabled: true
@@ -95,7 +138,8 @@ monitoring:
   # Labels by which your Prometheus selects these.
   labels: {}
 
-# What to do if pods cannot be spread evenly: ScheduleAnyway or DoNotSchedule.
+# What to do if pods cannot be spread evenly: ScheduleAnyway or DoNotSchedule; "off" does not try.
+# With DoNotSchedule for zones, pods run only on hosts with the label topology.kubernetes.io/zone.
 spread:
   hosts: ScheduleAnyway
   zones: ScheduleAnyway

@@ -1,4 +1,4 @@
-"""Stands in for the scheduler and the kubelet: runs a namespace's pods as Docker containers.
+"""Stands in for the kubelet: runs a namespace's scheduled pods as Docker containers.
 
 Commands, environment, volumes, user, limits and probes all come from the pods in the API server,
 and readiness is reported back, so that the real StatefulSet controller drives every rollout.
@@ -18,7 +18,7 @@ from support import attempt, run
 
 
 class Kubelet:
-    def __init__(self, api, namespace, directory):
+    def __init__(self, api, namespace, directory, is_ipv6=False):
         self.api, self.namespace, self.dir = api, namespace, directory
         self.base = f"/api/v1/namespaces/{namespace}"
         self.network = f"crabcache-test-{os.getpid()}-{namespace}"
@@ -26,7 +26,13 @@ class Kubelet:
         run("docker", "network", "create", self.network)
         subnet = json.loads(run("docker", "network", "inspect", self.network))[0]["IPAM"]["Config"][0]["Subnet"]
         run("docker", "network", "rm", self.network)
-        run("docker", "network", "create", "--internal", "--subnet", subnet, self.network)
+        options = ["--subnet", subnet]
+        # Docker's DNS would also return an IPv4 address, so IPv6 pods get a shared hosts file.
+        self.hosts = directory / "hosts" if is_ipv6 else None
+        if is_ipv6:
+            subnet = f"fd63:7261:{os.getpid() % 0x10000:x}::/64"
+            options += ["--ipv6", "--subnet", subnet]
+        run("docker", "network", "create", "--internal", *options, self.network)
         self.unused = itertools.islice(ipaddress.ip_network(subnet).hosts(), 1, None)
         self.pods, self.failures, self.stopping = {}, [], threading.Event()
         self.thread = threading.Thread(target=self.watch)
@@ -36,15 +42,27 @@ class Kubelet:
         while not self.stopping.wait(0.5):
             for manifest in self.api("GET", f"{self.base}/pods")["items"]:
                 uid = manifest["metadata"]["uid"]
+                if "nodeName" not in manifest["spec"]:
+                    continue
                 if uid not in self.pods:
                     self.pods[uid] = Pod(self, manifest, str(next(self.unused)))
+                    self.publish_names()
                     self.pods[uid].start()
                 if "deletionTimestamp" in manifest["metadata"]:
                     self.pods[uid].deleted.set()
 
+    def publish_names(self):
+        if self.hosts:
+            latest = {pod.host: pod.address for pod in self.pods.values() if not pod.is_job}
+            # The file is mounted, so it is overwritten in place, with lines that never get shorter.
+            self.hosts.touch()
+            with self.hosts.open("r+") as file:
+                file.writelines(f"{address:40}{host}\n" for host, address in latest.items())
+
     def running(self):
         assert not self.failures, self.failures
-        return sorted((pod for pod in list(self.pods.values()) if pod.is_alive()), key=lambda pod: pod.name)
+        nodes = (pod for pod in list(self.pods.values()) if pod.is_alive() and not pod.is_job)
+        return sorted(nodes, key=lambda pod: pod.name)
 
     def ready(self):
         return [pod for pod in self.running() if pod.is_ready and not pod.deleted.is_set()]
@@ -53,19 +71,13 @@ class Kubelet:
         data = self.api("GET", f"{self.base}/{kind}/{name}")["data"]
         return {key: base64.b64decode(text).decode() if kind == "secrets" else text for key, text in data.items()}
 
-    def run_job(self, template, service):
-        """Runs the containers of a Job's pod in order. The Service's name leads to a ready pod."""
-        spec = {**template["spec"], "hostname": "job", "subdomain": "none"}
-        pod = Pod(self, {"metadata": {"name": "job", "uid": "job"}, "spec": spec}, None)
-        volumes = {volume["name"]: pod.volume(volume) for volume in spec["volumes"]}
-        host = f"{service}.{self.namespace}.svc.cluster.local:{self.ready()[0].address}"
-        return "".join(
-            run("docker", "run", "--rm", "--network", self.network, "--add-host", host, *pod.options(one, volumes))
-            for one in spec.get("initContainers", []) + spec["containers"])
+    def job_output(self):
+        return "".join(pod.output for pod in list(self.pods.values()))
 
     def logs(self):
-        return "\n".join(
-            f"{pod.name}:\n" + attempt("docker", "logs", "--tail", 25, pod.uid).stderr for pod in self.pods.values())
+        return self.job_output() + "\n".join(
+            f"{pod.name}:\n" + attempt("docker", "logs", "--tail", 25, pod.uid).stderr
+            for pod in self.pods.values() if not pod.is_job)
 
     def close(self):
         self.stopping.set()
@@ -83,19 +95,35 @@ class Pod(threading.Thread):
         super().__init__(name=manifest["metadata"]["name"])
         self.kubelet, self.metadata, self.spec = kubelet, manifest["metadata"], manifest["spec"]
         self.uid, self.address, self.path = self.metadata["uid"], address, f"{kubelet.base}/pods/{self.name}"
-        self.host = f"{self.spec['hostname']}.{self.spec['subdomain']}.{kubelet.namespace}.svc.cluster.local"
+        self.host = f"{self.name}.{self.spec.get('subdomain')}.{kubelet.namespace}.svc.cluster.local"
+        self.is_job, self.output = self.spec["restartPolicy"] == "Never", ""
         self.deleted, self.is_ready = threading.Event(), False
         self.init_error = None
 
     def run(self):
         try:
-            self.live()
+            (self.complete if self.is_job else self.live)()
         except (AssertionError, OSError) as error:
             self.kubelet.failures.append(f"{self.name}: {error}")
 
+    def complete(self):
+        """Runs the containers of a Job's pod in order. The Service's name leads to a ready pod."""
+        volumes = {volume["name"]: self.volume(volume) for volume in self.spec.get("volumes", [])}
+        hosts = [f"--add-host=crabcache.{self.kubelet.namespace}.svc.cluster.local:{pod.address}"
+                 for pod in self.kubelet.ready()[:1]]
+        for container in self.spec.get("initContainers", []) + self.spec["containers"]:
+            done = attempt("docker", "run", "--rm", *self.network(), *hosts, *self.options(container, volumes))
+            self.output += done.stdout + done.stderr
+            if done.returncode != 0:
+                break
+        phase = "Failed" if done.returncode else "Succeeded"
+        self.kubelet.api("PATCH", f"{self.path}/status", {"status": {"phase": phase}})
+
+    def network(self):
+        return "--network", self.kubelet.network, "--ip6" if self.kubelet.hosts else "--ip", self.address
+
     def live(self):
         api, (container,) = self.kubelet.api, self.spec["containers"]
-        api("POST", f"{self.path}/binding", {"metadata": {"name": self.name}, "target": {"name": "test"}})
         volumes = {volume["name"]: self.volume(volume) for volume in self.spec["volumes"]}
         for init in self.spec["initContainers"]:
             done = attempt("docker", "run", "--rm", "--network=none", *self.options(init, volumes))
@@ -106,8 +134,9 @@ class Pod(threading.Thread):
                 if not self.kubelet.stopping.is_set():
                     api("DELETE", f"{self.path}?gracePeriodSeconds=0")
                 return
-        run("docker", "run", "--detach", "--name", self.uid, "--network", self.kubelet.network,
-            "--ip", self.address, "--network-alias", self.host, *self.options(container, volumes))
+        hosts = self.kubelet.hosts
+        names = f"--volume={hosts}:/etc/hosts:ro" if hosts else f"--network-alias={self.host}"
+        run("docker", "run", "--detach", "--name", self.uid, *self.network(), names, *self.options(container, volumes))
         liveness, failed_for = container["livenessProbe"], 0
         while not self.deleted.wait(0.5):
             failed_for = 0 if self.probe(container, liveness) else failed_for + 0.5
@@ -141,7 +170,10 @@ class Pod(threading.Thread):
         os.chown(path, 0, self.spec["securityContext"]["fsGroup"])
         for field, kind, key in (("secret", "secrets", "secretName"), ("configMap", "configmaps", "name")):
             if field in volume:
-                for name, text in self.kubelet.data(kind, volume[field][key]).items():
+                data = self.kubelet.data(kind, volume[field][key])
+                if "items" in volume[field]:
+                    data = {item["path"]: data[item["key"]] for item in volume[field]["items"]}
+                for name, text in data.items():
                     (path / name).write_text(text)
                     (path / name).chmod(volume[field]["defaultMode"])
         return path
@@ -150,7 +182,7 @@ class Pod(threading.Thread):
         variables = {}
 
         def expand(text):
-            return re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], text)
+            return re.sub(r"\$\$|\$\((\w+)\)", lambda found: variables[found[1]] if found[1] else "$", text)
 
         for variable in container["env"]:
             source = variable.get("valueFrom", {})

@@ -1,129 +1,246 @@
-"""The chart against a real API server and StatefulSet controller, with its pods as containers."""
+"""The chart against a real control plane, which all tests here share."""
 
 import contextlib
-import http.client
 import json
 import os
-import secrets
-import ssl
+import socket
 import threading
+import unittest
+from collections import Counter
 
 import redis
+from control_plane import ControlPlane
 from kubelet import Kubelet
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 from support import (
+    PATIENCE,
     ROOT,
     STEADY,
     Case,
-    attempt,
-    free_port,
+    documented,
     image,
-    is_listening,
-    require,
     require_that,
     run,
     until,
 )
 
 CHART = ROOT / "config/helm"
+# The oldest chart from which a release can be upgraded.
+PREVIOUS = "8782606"
 KEYS = 200_000
+PLANE = ControlPlane()
 
 
-class Templates(Case):
-    def test_values_files_are_valid(self):
-        require("helm")
-        run(CHART / "update-files", "--check")
-        for name in ("dev", "staging", "prod"):
-            run("helm", "lint", "--strict", CHART, "-f", CHART / f"values-{name}.yaml")
-        text = run("helm", "template", "a", CHART, "-n", "b", "--api-versions", "monitoring.coreos.com/v1")
-        for expected in ("kind: ServiceMonitor", 'up{job="b/a-crabcache"}', "{{ $labels.instance }}"):
-            self.assertIn(expected, text)
-        self.assertIn("require_zone = true", run("helm", "template", CHART, "--set", "requireZone=true"))
-
-    def test_backup_values_reach_the_job_and_the_alert(self):
-        require("helm")
-        template = ("helm", "template", "a", CHART, "-n", "b", "--api-versions", "monitoring.coreos.com/v1", "--set")
-        # `--reuse-values` gives an older release no defaults.
-        self.assertNotIn("CronJob", run(*template, "backup=null"))
-        values = "backup.enabled=true,backup.maxAgeHours=3,backup.existingClaim=mine,backup.upload.image=rclone"
-        text = " ".join(run(*template, values).split())
-        for expected in ('redis_uptime_in_seconds{job="b/a-crabcache"})) > 3 * 3600', 'claimName: "mine"',
-                         "initContainers: - name: backup", 'containers: - {"image":"rclone","name":"upload"'):
-            self.assertIn(expected, text)
-        self.assertNotIn("kind: PersistentVolumeClaim", text)
-
-    def test_wrong_values_are_explained(self):
-        require("helm")
-        for value, message in {
-            "replicas=2": "at least 3",
-            "replicas=0": "minimum",
-            "replica=3": "'replica' not allowed",
-            "replicationFactor=4": "cannot exceed",
-            "backup.keep=0": "/backup/keep",
-            "backup.schedule=daily": "/backup/schedule",
-            "backup.upload.name=a": "needs an image",
-            "memory=4GB": "/memory",
-            "memory=8Gi": "three times",
-            "persistence.enabled=false": "walPolicy must be none",
-            "config.memory.polcy=x": "config.memory.polcy is unknown",
-            "config.server.port=1": "managed by the chart",
-        }.items():
-            done = attempt("helm", "template", CHART, "--set", value)
-            self.assertNotEqual(done.returncode, 0, value)
-            self.assertIn(message, done.stderr)
+def setUpModule():
+    unittest.enterModuleContext(PLANE).start()
 
 
-class Installed(Case):
-    def setUp(self):
-        super().setUp()
-        require("helm", "etcd", "kube-apiserver", "kube-controller-manager", "openssl")
-        require_that(os.geteuid() == 0, "root, for the volumes")
-        self.image, self.port, self.token = image(), free_port(), secrets.token_hex()
-        clients, peers = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
-        self.spawn("etcd", "etcd", "--data-dir", self.dir / "etcd", "--unsafe-no-fsync",
-                   "--listen-client-urls", clients, "--advertise-client-urls", clients, "--listen-peer-urls", peers)
-        key, self.certificate, self.config = self.dir / "key", self.dir / "certificate", self.dir / "config"
-        run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=test",
-            "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", self.certificate)
-        (self.dir / "tokens").write_text(f"{self.token},admin,1,system:masters\n")
-        self.spawn("api", "kube-apiserver", "--etcd-servers", clients, "--bind-address=127.0.0.1",
-                   "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--secure-port", self.port,
-                   "--tls-cert-file", self.certificate, "--tls-private-key-file", key,
-                   "--token-auth-file", self.dir / "tokens", "--service-account-issuer=test",
-                   "--service-account-key-file", key, "--service-account-signing-key-file", key,
-                   "--service-cluster-ip-range=10.96.0.0/24", "--disable-admission-plugins=ServiceAccount")
-        server = {"server": f"https://127.0.0.1:{self.port}", "certificate-authority": str(self.certificate)}
-        self.config.write_text(json.dumps({
-            "clusters": [{"name": "test", "cluster": server}],
-            "users": [{"name": "test", "user": {"token": self.token}}],
-            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
-            "current-context": "test",
+class Release(Case):
+    """The release `crabcache`, in a namespace and on hosts of its own."""
+
+    def prepare(self, name, hosts=({}, {}, {})):
+        self.name, self.base = name, f"/api/v1/namespaces/{name}"
+        self.path = f"/apis/apps/v1/namespaces/{name}/statefulsets/crabcache"
+        PLANE.add_namespace(name)
+        for number, host in enumerate(hosts):
+            PLANE.add_host(name, number, **host)
+
+    def add_volumes(self, size, numbers):
+        for number in numbers:
+            PLANE.add_volume(self.name, f"data-crabcache-{number}", size)
+
+    def helm(self, *words):
+        done = PLANE.helm(self.name, *words)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return done.stdout
+
+    def install(self, *options, chart=CHART):
+        return self.helm("upgrade", "--install", "crabcache", chart, f"--set=nodeSelector.pool={self.name}", *options)
+
+    def follow(self, containing, *options, without=None):
+        """Runs a `helm upgrade` of the documentation."""
+        words = documented("docs/operate/kubernetes.md", "helm upgrade", containing)[1:]
+        return self.helm(*(CHART if word == "config/helm" else word for word in words if word != without), *options)
+
+    def stateful_set(self):
+        return PLANE.api("GET", self.path)
+
+    def scale(self, replicas):
+        PLANE.api("PATCH", f"{self.path}/scale", {"spec": {"replicas": replicas}})
+
+
+class Objects(Release):
+    """What the scheduler and the controllers do with the chart. No container runs."""
+
+    DISKLESS = "--set=persistence.enabled=false,persistence.walPolicy=none"
+    PROD = ("-f", CHART / "values-prod.yaml")
+
+    def items(self, kind):
+        return {item["metadata"]["name"]: item for item in PLANE.api("GET", f"{self.base}/{kind}")["items"]}
+
+    def scheduled(self, count):
+        def pods():
+            found = [pod for pod in self.items("pods").values() if "nodeName" in pod["spec"]]
+            return len(found) == count and found
+        return until(f"{count} scheduled pods", pods)
+
+    def hosts(self, count):
+        return Counter(pod["spec"]["nodeName"] for pod in self.scheduled(count))
+
+    def run_pods(self):
+        """Does the kubelet's part at once: reports new pods as ready, and ends deleted ones."""
+        pods = self.items("pods")
+        for name, pod in pods.items():
+            if "deletionTimestamp" in pod["metadata"]:
+                PLANE.request("DELETE", f"{self.base}/pods/{name}?gracePeriodSeconds=0")
+            elif "nodeName" in pod["spec"] and pod["status"]["phase"] == "Pending":
+                time = pod["metadata"]["creationTimestamp"]
+                ready = {"type": "Ready", "status": "True", "lastTransitionTime": time}
+                status = {"phase": "Running", "startTime": time, "conditions": [ready]}
+                PLANE.request("PATCH", f"{self.base}/pods/{name}/status", {"status": status})
+        return pods
+
+    def limits(self):
+        """The memory limit of each pod, with the max_memory that it would read at a restart."""
+        maps, limits = self.items("configmaps"), []
+        for pod in self.items("pods").values():
+            (name,) = (volume["configMap"]["name"] for volume in pod["spec"]["volumes"] if volume["name"] == "config")
+            setting = maps[name]["data"]["crabcache.toml"].split('max_memory = "')[1].split('"')[0]
+            limits.append((pod["spec"]["containers"][0]["resources"]["limits"]["memory"], setting))
+        return limits
+
+    def assert_refused(self, values, message):
+        """Helm stores a revision before it applies anything, even if that then fails."""
+        before = self.items("secrets").keys()
+        done = PLANE.helm(self.name, "upgrade", "crabcache", CHART, "--reuse-values", "--set", values)
+        self.assertIn(message, done.stderr)
+        self.assertEqual(self.items("secrets").keys(), before)
+
+    def test_pods_spread_over_hosts_without_zones(self):
+        # By free resources alone, the large host would get all pods.
+        self.prepare("unzoned", ({"size": 20}, {}, {}))
+        self.install(self.DISKLESS, "--set=cpu=4,replicas=6")
+        self.assertEqual(list(self.hosts(6).values()), [2, 2, 2])
+
+    def test_prod_spreads_over_zones(self):
+        self.prepare("zoned", [{"zone": "a", "size": 20}] * 3 + [{"zone": "b"}, {"zone": "c"}])
+        self.install(*self.PROD, self.DISKLESS)
+        self.assertLess({"zoned-3", "zoned-4"}, set(self.hosts(3)))
+
+    def test_service_and_volume_values_reach_the_objects(self):
+        self.prepare("extras", [{}])
+        values = self.dir / "values.json"
+        values.write_text(json.dumps({
+            "spread": {"hosts": "off", "zones": False}, "monitoring": {"enabled": False}, "ipv6": True,
+            "service": {"type": "LoadBalancer", "annotations": {"a": "b"}, "ipFamilyPolicy": "PreferDualStack",
+                        "loadBalancerSourceRanges": ["192.0.2.0/24"]},
+            "extraPorts": {"memcached": 11211}, "caBundle": {"configMap": "roots", "key": "roots.pem"},
+            "extraVolumes": [{"name": "acl", "secret": {"secretName": "acl"}}],
+            "extraVolumeMounts": [{"name": "acl", "mountPath": "/acl"}], "backup": {"enabled": True},
         }))
-        self.context = ssl.create_default_context(cafile=self.certificate)
-        until("the API server", lambda: is_listening(self.port) and self.request("GET", "/readyz")[0] == 200, 0.5)
-        self.spawn("controllers", "kube-controller-manager", "--kubeconfig", self.config, "--leader-elect=false",
-                   "--secure-port=0", "--controllers=statefulset,disruption")
+        self.assertIn("11211  memcached", self.install("-f", values, self.DISKLESS))
+        service = self.items("services")["crabcache"]
+        self.assertEqual(service["metadata"]["annotations"]["a"], "b")
+        for field in ("type", "ipFamilyPolicy", "loadBalancerSourceRanges"):
+            self.assertEqual(service["spec"][field], json.loads(values.read_text())["service"][field])
+        self.assertIn((11211, "memcached"), [(port["port"], port["targetPort"]) for port in service["spec"]["ports"]])
+        policy = PLANE.api("GET", f"/apis/networking.k8s.io/v1/namespaces/{self.name}/networkpolicies/crabcache")
+        self.assertIn({"port": 11211, "protocol": "TCP"}, policy["spec"]["ingress"][-2]["ports"])
+        pod = self.scheduled(3)[0]["spec"]
+        self.assertFalse(pod.keys() & {"affinity", "topologySpreadConstraints"})
+        (node,) = pod["containers"]
+        self.assertEqual((node["lifecycle"]["preStop"], pod["terminationGracePeriodSeconds"]),
+                         ({"sleep": {"seconds": 5}}, 305))
+        self.assertIn({"name": "memcached", "containerPort": 11211, "protocol": "TCP"}, node["ports"])
+        self.assertIn({"name": "SSL_CERT_FILE", "value": "/ca-bundle/ca.crt"}, node["env"])
+        volumes = {volume["name"]: volume for volume in pod["volumes"]}
+        mounts = {mount["mountPath"]: volumes[mount["name"]] for mount in node["volumeMounts"]}
+        self.assertEqual(mounts["/ca-bundle"]["configMap"]["items"], [{"key": "roots.pem", "path": "ca.crt"}])
+        self.assertEqual(mounts["/acl"]["secret"]["secretName"], "acl")
+        self.assert_refused("backup.size=10Gi", "must stay at least 20Gi")
+        self.assert_refused("backup.storageClass=fast", "storageClass cannot be changed")
 
-    def request(self, method, path, body=None):
-        kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        with contextlib.closing(http.client.HTTPSConnection("127.0.0.1", self.port, context=self.context)) as server:
-            server.request(method, path, body and json.dumps(body),
-                           {"Authorization": f"Bearer {self.token}", "Content-Type": kind})
-            response = server.getresponse()
-            return response.status, response.read()
+    def test_previous_release_is_upgraded_and_grows(self):
+        self.prepare("growing", [{"zone": zone} for zone in "abc"])
+        self.add_volumes("12Gi", (1, 2, 3))
+        run("git", "-C", ROOT, "archive", "-o", self.dir / "chart.tar", PREVIOUS, "config/helm")
+        run("tar", "-xf", self.dir / "chart.tar", "-C", self.dir)
+        previous = self.dir / "config/helm"
+        self.install("-f", previous / "values-prod.yaml", "--set=minReadySeconds=0", chart=previous)
+        pods = {pod["metadata"]["uid"] for pod in self.scheduled(3)}
 
-    def api(self, method, path, body=None):
-        status, text = self.request(method, path, body)
-        assert status < 300, text
-        return json.loads(text)
+        self.assert_refused("memory=5Gi", "three times")
+        self.assert_refused("persistence.size=24Gi", "--cascade=orphan")
+        self.assert_refused("memory=2Gi,persistence.size=6Gi", "must stay at least 12Gi")
+        self.assert_refused("persistence.storageClass=fast", "storageClass cannot be changed")
+        self.assert_refused("persistence.enabled=false,persistence.walPolicy=none", "enabled cannot be changed")
+        notes = self.helm("upgrade", "crabcache", CHART, "--reuse-values", "--set=memory=2Gi")
+        self.assertIn("ACL SETUSER", notes)
+        self.assertEqual(self.limits(), [("4Gi", "3072MiB")] * 3)
+
+        # The documented steps, with the requests that kubectl sends.
+        PLANE.api("DELETE", self.path, {"propagationPolicy": "Orphan"})
+        until("the StatefulSet's deletion", lambda: PLANE.request("GET", self.path)[0] == 404)
+        self.assert_refused("memory=8Gi,persistence.size=24Gi", "data-crabcache-1 is smaller than three times memory")
+        patch = json.loads(documented("docs/operate/kubernetes.md", "kubectl patch")[-1])
+        for claim in self.items("persistentvolumeclaims"):
+            PLANE.api("PATCH", f"{self.base}/persistentvolumeclaims/{claim}", patch)
+        self.follow("persistence.size", without="--wait")
+        self.assertEqual({pod["metadata"]["uid"] for pod in self.scheduled(3)}, pods)
+        self.assertEqual(self.limits(), [("4Gi", "3072MiB")] * 3)
+        until("the rollout", lambda: self.run_pods() and self.limits() == [("8Gi", "6144MiB")] * 3)
+
+        self.helm("upgrade", "crabcache", CHART, "--reuse-values", "--set=replicas=4")
+        self.assertEqual(len(self.items("configmaps")), 1)
+        claim = until("a new claim", lambda: self.items("persistentvolumeclaims").get("data-crabcache-4"))
+        self.assertEqual(claim["spec"]["resources"]["requests"]["storage"], "24Gi")
+
+    def test_autoscaler_only_adds_pods_and_upgrades_keep_them(self):
+        self.prepare("autoscaled")
+        cpu = "900m"
+
+        def status():
+            self.run_pods()
+            path = f"/apis/autoscaling/v2/namespaces/{self.name}/horizontalpodautoscalers/crabcache"
+            return PLANE.api("GET", path)["status"]
+
+        def replicas():
+            return self.stateful_set()["spec"]["replicas"]
+
+        with PLANE.metrics_server(lambda: dict.fromkeys(self.items("pods"), cpu)):
+            self.install(self.DISKLESS, "--set=minReadySeconds=0,autoscaling.delaySeconds=1")
+            self.follow("autoscaling", "--set=autoscaling.maxReplicas=5")
+            until("five pods", lambda: status().get("currentReplicas") == 5)
+            cpu = "10m"
+            until("low CPU use", lambda: any(
+                condition["reason"] == "ScaleDownLimit" for condition in status()["conditions"]))
+            self.assertEqual(replicas(), 5)
+        self.helm("upgrade", "crabcache", CHART, "--reuse-values", "--set=goneAfter=1h")
+        self.assertEqual(replicas(), 5)
+        self.assert_refused("autoscaling.maxReplicas=4", "below the present 5 pods")
+        self.assert_refused("autoscaling.enabled=false", "set replicas to the present 5 pods")
+        PLANE.api("DELETE", self.path, {"propagationPolicy": "Orphan"})
+        until("the StatefulSet's deletion", lambda: PLANE.request("GET", self.path)[0] == 404)
+        self.helm("upgrade", "crabcache", CHART, "--reuse-values")
+        self.assertEqual(replicas(), 5)
+        self.helm("upgrade", "crabcache", CHART, "--reuse-values", "--set=autoscaling.enabled=false,replicas=5")
+        self.assertEqual(replicas(), 5)
+
+
+class Installed(Release):
+    """The three values files, on hosts without zones, with their pods as containers."""
 
     @contextlib.contextmanager
     def release(self, name, *values):
-        labels = {"pod-security.kubernetes.io/enforce": "restricted"}
-        self.api("POST", "/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})
-        self.name, self.values, self.login = name, values, {}
-        with contextlib.closing(Kubelet(self.api, name, self.dir)) as self.kubelet:
+        require_that(os.geteuid() == 0, "root, for the volumes")
+        self.prepare(name)
+        self.add_volumes("12Gi", range(1, 6))
+        PLANE.add_volume(name, "crabcache-backups", "20Gi")
+        settings = (f"clusterSettings.{pair}" for pair in (*STEADY[2:], "resync_rate=0", "moves_max=128"))
+        self.values = (f"image.tag={image().split(':')[1]}", "minReadySeconds=0", *settings, *values)
+        self.login = {}
+        with contextlib.closing(Kubelet(PLANE.api, name, self.dir, "ipv6=true" in values)) as self.kubelet:
             try:
                 self.upgrade()
                 if name != "dev":
@@ -133,32 +250,27 @@ class Installed(Case):
                         # Pods are reached by address. Commands in the pods check the names.
                         "ssl_check_hostname": False,
                     }
-                self.operate(*STEADY, "resync_rate=0", "moves_max=128")
+                    self.assertEqual(len({pod.spec["nodeName"] for pod in self.kubelet.running()}), 3)
+                shown = self.kubelet.ready()[0].crabcache("cluster", "config", "get", "moves_max")
+                self.assertIn("128", shown.stdout)
                 yield
             except BaseException:
                 print(self.kubelet.logs())
                 raise
 
     def upgrade(self, *values):
-        values = (f"image.tag={self.image.split(':')[1]}", "minReadySeconds=0", *self.values, *values)
-        run("helm", "upgrade", "--install", "crabcache", CHART, "--kubeconfig", self.config, "-n", self.name,
-            "-f", CHART / f"values-{self.name}.yaml", "--set", ",".join(values))
+        self.install("-f", CHART / f"values-{self.name}.yaml", "--set", ",".join((*self.values, *values)),
+                     "--wait", f"--timeout={PATIENCE}s")
         self.settle()
-
-    def stateful_set(self):
-        return f"/apis/apps/v1/namespaces/{self.name}/statefulsets/crabcache"
 
     def scale(self, replicas):
-        self.api("PATCH", self.stateful_set() + "/scale", {"spec": {"replicas": replicas}})
+        super().scale(replicas)
         self.settle()
-
-    def operate(self, *words):
-        until(words, lambda: self.kubelet.running()[0].crabcache("cluster", *words).returncode == 0, 1)
 
     def settle(self):
         """Waits until the rollout has ended and the cluster is balanced over exactly the pods."""
         def is_settled():
-            pods, found = self.kubelet.ready(), self.api("GET", self.stateful_set())
+            pods, found = self.kubelet.ready(), self.stateful_set()
             status, wanted = found["status"], found["spec"]["replicas"]
             counts = {len(pods), *(status.get(name) for name in ("replicas", "updatedReplicas", "readyReplicas"))}
             if counts != {wanted} or status["observedGeneration"] != found["metadata"]["generation"]:
@@ -213,12 +325,14 @@ class Installed(Case):
         self.assertFalse(before & {pod.address for pod in self.kubelet.running()})
 
     def check_scheduled_backup(self):
-        job = self.api("GET", f"/apis/batch/v1/namespaces/{self.name}/cronjobs/crabcache-backup")
-        pod = job["spec"]["jobTemplate"]["spec"]["template"]
-        # The namespace admits only pods that meet the restricted standard.
-        self.api("POST", f"{self.kubelet.base}/pods?dryRun=All", {**pod, "metadata": {"name": "job"}})
-        self.assertIn("2 users, cluster settings", self.kubelet.run_job(pod, "crabcache"))
-        self.assertIn("deleted /backups/", self.kubelet.run_job(pod, "crabcache"))
+        batch = f"/apis/batch/v1/namespaces/{self.name}"
+        job = PLANE.api("GET", f"{batch}/cronjobs/crabcache-backup")["spec"]["jobTemplate"]["spec"]
+        for name, output in {"first": "2 users, cluster settings", "second": "deleted /backups/"}.items():
+            PLANE.api("POST", f"{batch}/jobs", {"metadata": {"name": name}, "spec": job})
+            status = until("the backup", lambda name=name: [
+                key for key in PLANE.api("GET", f"{batch}/jobs/{name}")["status"] if key in ("succeeded", "failed")])
+            self.assertEqual(status, ["succeeded"])
+            self.assertIn(output, self.kubelet.job_output())
         (backup,) = (self.dir / "crabcache-backups").iterdir()
         restore = f"docker exec -i {self.kubelet.ready()[0].uid} /crabcache import - --users --settings"
         self.assertIn("users restored: 2", run("sh", "-c", f"{restore} --match key:1 < '{backup}'"))
@@ -226,25 +340,37 @@ class Installed(Case):
     def refusal(self):
         return until("a refused pod", lambda: [pod.init_error for pod in self.kubelet.running() if pod.init_error])[0]
 
+    def policy(self):
+        with self.connect(7001, self.kubelet.ready()[-1]) as client:
+            return client.config_get("maxmemory-policy")["maxmemory-policy"]
+
     def test_dev_grows_only_through_helm(self):
         keys = {f"key:{number}": str(number) for number in range(2000)}
-        upgrade = ("helm", "upgrade", "crabcache", CHART, "--kubeconfig", self.config, "-n", "dev", "--reuse-values")
-        with self.release("dev"):
+        memcached = ("config.server.listeners={mc 0.0.0.0:11211 memcached}", "extraPorts.memcached=11211")
+        with self.release("dev", "clusterSettings.memory.policy=noeviction", *memcached):
+            with socket.create_connection((self.kubelet.ready()[0].address, 11211), 30) as client:
+                client.sendall(b"get missing\r\n")
+                self.assertEqual(client.recv(100), b"END\r\n")
             with self.connect(7201) as client, self.connect(7401) as queue:
                 client.mset(keys)
                 self.assertEqual(queue.incr("a"), 1)
-            self.api("PATCH", self.stateful_set() + "/scale", {"spec": {"replicas": 3}})
+            done = PLANE.helm("dev", "upgrade", "crabcache", CHART, "--reuse-values", "--timeout=2s",
+                              "--set=clusterSettings.memory.policy=newest")
+            self.assertNotEqual(done.returncode, 0)
+            until("the allowed values", lambda: "allkeys-lru" in self.kubelet.job_output())
+            super().scale(3)
             self.assertIn("instead of `kubectl scale`", self.refusal())
-            run(*upgrade, "--set", "replicas=3,replicationFactor=2", "--wait")
-            self.operate("config", "set", "replication_factor=2")
+            self.assertEqual(self.policy(), "noeviction")
+            self.follow("replicas=3", "--set=clusterSettings.memory.policy=default")
             self.settle()
+            self.assertNotEqual(self.policy(), "noeviction")
             with self.connect(7201) as client, self.connect(7401) as queue:
                 self.assertEqual(client.mget(keys), list(keys.values()))
                 self.assertEqual(queue.incr("a"), 2)
 
-    def test_diskless_staging(self):
+    def test_diskless_staging_on_ipv6(self):
         diskless = ("persistence.enabled=false", "persistence.walPolicy=none", "goneAfter=10s")
-        with self.release("staging", *diskless), self.load():
+        with self.release("staging", *diskless, "ipv6=true"), self.load():
             self.roll()
             for replicas in (5, 3, 4):
                 self.scale(replicas)
@@ -259,8 +385,9 @@ class Installed(Case):
             with self.connect(7201, username="app", password=password) as client:
                 self.assertEqual(client.get("key:1"), "key:1")
                 self.assertRaises(redis.exceptions.NoPermissionError, client.flushall)
-            backup = self.kubelet.ready()[0].crabcache("backup", "--cluster", "--to", "/data/backup.crab")
-            self.assertEqual(backup.returncode, 0, backup.stderr)
+            crabcache, backup = f"docker exec -i {self.kubelet.ready()[0].uid} /crabcache", self.dir / "backup.crab"
+            run("sh", "-c", f"{crabcache} backup --cluster --to - > '{backup}'")
+            self.assertGreater(backup.stat().st_size, KEYS)
             self.check_scheduled_backup()
             budget = "/apis/policy/v1/namespaces/prod/poddisruptionbudgets/crabcache"
-            until("the budget", lambda: self.api("GET", budget)["status"]["disruptionsAllowed"] == 1)
+            until("the budget", lambda: PLANE.api("GET", budget)["status"]["disruptionsAllowed"] == 1)

@@ -18,6 +18,11 @@ app.kubernetes.io/name: crabcache-backup
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
+{{- define "crabcache.settingsSelector" -}}
+app.kubernetes.io/name: crabcache-settings
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
 {{- define "crabcache.labels" -}}
 {{ include "crabcache.selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
@@ -36,10 +41,16 @@ forward: 7201
 standalone: 7401
 sentinel: 26379
 {{ if .Values.api.enabled }}api: 8000{{ end }}
+{{- range $name, $number := .Values.extraPorts }}{{ if $number }}
+{{ quote $name }}: {{ int $number }}
+{{- end }}{{ end }}
 {{- end -}}
 
+{{/* Converts a Kubernetes quantity, rounding down. */}}
 {{- define "crabcache.mebibytes" -}}
-{{- mul (regexFind "^[0-9]+" . | atoi) (get (dict "Mi" 1 "Gi" 1024 "Ti" 1048576) (trunc -2 .)) -}}
+{{- $number := regexFind "^[0-9.]+(e[0-9]+)?" . -}}
+{{- $units := dict "" 1 "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x400 "Mi" 0x100000 "Gi" 0x40000000 "Ti" 0x10000000000 "Pi" 0x4000000000000 -}}
+{{- divf (mulf $number (get $units (trimPrefix $number .))) 0x100000 | int -}}
 {{- end -}}
 
 {{/* What all containers have in common. */}}
@@ -54,6 +65,27 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+{{- end -}}
+
+{{/* The variables with which a Job's commands reach the cluster. With TLS, it must mount /tls. */}}
+{{- define "crabcache.clientEnv" -}}
+- name: CRABCACHE_ADDRESS
+  value: {{ include "crabcache.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:7001
+{{- if .Values.tls.enabled }}
+- {name: CRABCACHE_TLS, value: "true"}
+- {name: CRABCACHE_CACERT, value: /tls/ca.crt}
+{{- end }}
+{{- if .Values.auth.enabled }}
+- name: CRABCACHE_TOKEN
+  valueFrom: {secretKeyRef: {name: {{ include "crabcache.secret" (list . "auth") | quote }}, key: token}}
+{{- end }}
+{{- end -}}
+
+{{- define "crabcache.clientTlsVolume" -}}
+- name: tls
+  secret:
+    secretName: {{ include "crabcache.secret" (list . "tls") | quote }}
+    items: [{key: ca.crt, path: ca.crt}]
 {{- end -}}
 
 {{/* What all pods have in common. */}}

@@ -30,17 +30,7 @@ spec:
                 requests: {cpu: 100m, memory: 64Mi}
                 limits: {memory: {{ $v.memory }}}
               args: [backup, --to, /backups, --keep, {{ int $v.backup.keep | quote }}]
-              env:
-                - name: CRABCACHE_ADDRESS
-                  value: {{ $name }}.{{ .Release.Namespace }}.svc.{{ $v.clusterDomain }}:7001
-                {{- if $v.tls.enabled }}
-                - {name: CRABCACHE_TLS, value: "true"}
-                - {name: CRABCACHE_CACERT, value: /tls/ca.crt}
-                {{- end }}
-                {{- if $v.auth.enabled }}
-                - name: CRABCACHE_TOKEN
-                  valueFrom: {secretKeyRef: {name: {{ include "crabcache.secret" (list . "auth") | quote }}, key: token}}
-                {{- end }}
+              env: {{- include "crabcache.clientEnv" . | nindent 16 }}
               volumeMounts:
                 - {name: backups, mountPath: /backups}
                 {{- if $v.tls.enabled }}
@@ -55,10 +45,7 @@ spec:
             - name: backups
               persistentVolumeClaim: {claimName: {{ quote $claim }}}
             {{- if $v.tls.enabled }}
-            - name: tls
-              secret:
-                secretName: {{ include "crabcache.secret" (list . "tls") | quote }}
-                items: [{key: ca.crt, path: ca.crt}]
+            {{- include "crabcache.clientTlsVolume" . | nindent 12 }}
             {{- end }}
 {{- if not $v.backup.existingClaim }}
 ---

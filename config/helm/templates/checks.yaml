@@ -1,6 +1,7 @@
 {{/* The rules that values.schema.json cannot express. Renders nothing. */}}
 {{- $v := .Values -}}
 {{- $memory := include "crabcache.mebibytes" $v.memory | atoi -}}
+{{- $scaling := $v.autoscaling | default dict -}}
 {{- if eq (int $v.replicas) 2 -}}
   {{- fail "replicas: two nodes cannot survive the loss of either; use 1, or at least 3" -}}
 {{- else if gt (int $v.replicationFactor) (int $v.replicas) -}}
@@ -25,6 +26,14 @@
   {{- fail "backup needs schedule, keep, maxAgeHours and size; --reset-then-reuse-values adds their defaults to an older release" -}}
 {{- else if and ($v.backup).upload (not $v.backup.upload.image) -}}
   {{- fail "backup.upload needs an image" -}}
+{{- else if and $scaling.enabled (not (and $scaling.maxReplicas $scaling.cpuPercent $scaling.delaySeconds)) -}}
+  {{- fail "autoscaling needs maxReplicas, cpuPercent and delaySeconds; --reset-then-reuse-values adds their defaults to an older release" -}}
+{{- else if and $scaling.enabled (or (lt (int $v.replicas) 3) (gt (int $v.replicas) (int $scaling.maxReplicas))) -}}
+  {{- fail "autoscaling needs replicas from 3 to autoscaling.maxReplicas" -}}
+{{- else if and (has ($v.service).ipFamilyPolicy (list "PreferDualStack" "RequireDualStack")) (not $v.ipv6) -}}
+  {{- fail "service.ipFamilyPolicy: a dual-stack Service needs ipv6" -}}
+{{- else if and ($v.service).loadBalancerSourceRanges (ne (toString $v.service.type) "LoadBalancer") -}}
+  {{- fail "service.loadBalancerSourceRanges needs service.type LoadBalancer" -}}
 {{- else if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" (include "crabcache.name" .)) -}}
   {{- fail "the release name must begin with a letter, and have no dots and at most 42 characters" -}}
 {{- end -}}
@@ -34,3 +43,36 @@
     {{- fail (printf "config.%s.%s is unknown, or is managed by the chart; files/settings.txt lists what may be set" $section $key) -}}
   {{- end -}}
 {{- end }}{{ end -}}
+{{- $ports := dict "cluster" 7001 "forward" 7201 "standalone" 7401 "sentinel" 26379 "api" 8000 "http" 9090 "raft" 7101 "replication" 7301 -}}
+{{- range $name, $number := $v.extraPorts }}{{ if $number -}}
+  {{- if or (hasKey $ports $name) (has (int $number) (values $ports)) -}}
+    {{- fail (printf "extraPorts.%s: the name or the number is already in use" $name) -}}
+  {{- end -}}
+  {{- $_ := set $ports $name (int $number) -}}
+{{- end }}{{ end -}}
+{{- $volumes := list "config" "data" "ca" "tls" "ca-bundle" -}}
+{{- range $v.extraVolumes -}}
+  {{- if has .name $volumes }}{{ fail (printf "extraVolumes: the name %s is already in use" .name) }}{{ end -}}
+  {{- $volumes = append $volumes .name -}}
+{{- end -}}
+{{- range $v.extraVolumeMounts -}}
+  {{- if not (has .name $volumes) }}{{ fail (printf "extraVolumeMounts: extraVolumes has no volume %s" .name) }}{{ end -}}
+{{- end -}}
+
+{{- /* A node's own value overrides the cluster's, so a setting must not be in both places. */ -}}
+{{- $own := dict "memory.max_memory" "memory" "guard.audit" "audit" "cluster.leave_wait" "leaveWaitSeconds" -}}
+{{- range $section, $settings := $v.config }}{{ range $key, $_ := $settings -}}
+  {{- $_ := set $own (printf "%s.%s" $section $key) (printf "config.%s.%s" $section $key) -}}
+{{- end }}{{ end -}}
+{{- range $v.extraEnv -}}
+  {{- $_ := set $own (toString .name | trimPrefix "CRABCACHE_" | replace "__" "." | lower) "extraEnv" -}}
+{{- end -}}
+{{- range $name, $value := include "crabcache.clusterSettings" . | fromJson -}}
+  {{- if not (and $name (has $name ($.Files.Lines "files/cluster-settings.txt"))) -}}
+    {{- fail (printf "clusterSettings: %s is not a cluster setting; files/cluster-settings.txt lists them, and node settings belong under config" $name) -}}
+  {{- else if and (contains "." $name) (hasKey $own $name) -}}
+    {{- fail (printf "clusterSettings: %s would have no effect, because the value %s sets it on each node" $name (get $own $name)) -}}
+  {{- else if and (eq $name "replication_factor") (eq $value "1") (gt (int $v.replicas) 1) -}}
+    {{- fail "clusterSettings: with replication_factor 1, an update or a scale-down takes keys offline; use at least 2" -}}
+  {{- end -}}
+{{- end -}}

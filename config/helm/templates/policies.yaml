@@ -30,6 +30,12 @@ spec:
             matchLabels: {{- include "crabcache.backupSelector" . | nindent 14 }}
       ports: [{port: 7001}]
     {{- end }}
+    {{- if .Values.clusterSettings }}
+    - from:
+        - podSelector:
+            matchLabels: {{- include "crabcache.settingsSelector" . | nindent 14 }}
+      ports: [{port: 7001}]
+    {{- end }}
     - from: {{ toJson .Values.networkPolicy.clients }}
       ports:
         {{- range include "crabcache.clientPorts" . | fromYaml }}

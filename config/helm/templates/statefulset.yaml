@@ -1,13 +1,20 @@
 {{- $v := .Values -}}
 {{- $name := include "crabcache.name" . -}}
 {{- $auth := include "crabcache.secret" (list . "auth") -}}
+{{- $autoscaled := ($v.autoscaling).enabled -}}
+{{- /* A release that is upgraded with --reuse-values lacks the defaults of newer values. */ -}}
+{{- $preStop := ternary $v.preStopSeconds 5 (hasKey $v "preStopSeconds") | int -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "crabcache.labels" . | nindent 4 }}
+  {{- if $autoscaled }}
+  annotations: {crabcache/autoscaled: "true"}
+  {{- end }}
 spec:
-  replicas: {{ $v.replicas }}
+  {{- /* Leaving the field out for the autoscaler would reset an existing StatefulSet to one pod. */}}
+  replicas: {{ and $autoscaled (include "crabcache.liveReplicas" .) | default $v.replicas }}
   serviceName: {{ $name }}-nodes
   # Pod N is node N.
   ordinals: {start: 1}
@@ -19,22 +26,34 @@ spec:
     metadata:
       labels: {{- include "crabcache.labels" . | nindent 8 }}
       annotations:
-        checksum/config: {{ include (print .Template.BasePath "/configmap.yaml") . | sha256sum | quote }}
         {{- if $v.monitoring.enabled }}
         prometheus.io/scrape: "true"
         prometheus.io/port: "9090"
         {{- end }}
         {{- with $v.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
-      terminationGracePeriodSeconds: {{ add $v.leaveWaitSeconds 60 }}
+      terminationGracePeriodSeconds: {{ add $preStop $v.leaveWaitSeconds 60 }}
       {{- include "crabcache.pod" . | nindent 6 }}
+      {{- if eq (toString $v.spread.hosts) "ScheduleAnyway" }}
+      # On hosts without a zone label, the scheduler ignores all ScheduleAnyway constraints below.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "crabcache.selector" . | nindent 20 }}
+      {{- end }}
       topologySpreadConstraints:
         {{- range $key, $rule := dict "kubernetes.io/hostname" $v.spread.hosts "topology.kubernetes.io/zone" $v.spread.zones }}
+        {{- if and $rule (ne $rule "off") }}
         - topologyKey: {{ $key }}
           maxSkew: 1
           whenUnsatisfiable: {{ $rule }}
           labelSelector:
             matchLabels: {{- include "crabcache.selector" $ | nindent 14 }}
+        {{- end }}
         {{- end }}
       initContainers:
         {{- if eq (int $v.replicas) 1 }}
@@ -91,14 +110,20 @@ spec:
             - name: CRABCACHE_SERVER__USERS
               value: {{ join "\n" $users | quote }}
             {{- end }}
+            {{- if ($v.caBundle).configMap }}
+            - {name: SSL_CERT_FILE, value: /ca-bundle/ca.crt}
+            {{- end }}
             {{- with $v.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             {{- range $port, $number := include "crabcache.clientPorts" . | fromYaml }}
-            - {name: {{ $port }}, containerPort: {{ $number }}}
+            - {name: {{ quote $port }}, containerPort: {{ $number }}}
             {{- end }}
             - {name: http, containerPort: 9090}
             - {name: raft, containerPort: 7101, protocol: UDP}
             - {name: replication, containerPort: 7301, protocol: UDP}
+          {{- if and $preStop (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}
+          lifecycle: {preStop: {sleep: {seconds: {{ $preStop }}}}}
+          {{- end }}
           readinessProbe:
             httpGet: {path: /ready, port: http}
             periodSeconds: 2
@@ -115,9 +140,20 @@ spec:
             {{- if $v.tls.enabled }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
+            {{- if ($v.caBundle).configMap }}
+            - {name: ca-bundle, mountPath: /ca-bundle, readOnly: true}
+            {{- end }}
+            {{- with $v.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: config
-          configMap: {name: {{ $name }}}
+          configMap: {name: {{ include "crabcache.configMap" . }}}
+        {{- with ($v.caBundle).configMap }}
+        - name: ca-bundle
+          configMap:
+            name: {{ quote . }}
+            items: [{key: {{ $v.caBundle.key | default "ca.crt" | quote }}, path: ca.crt}]
+        {{- end }}
+        {{- with $v.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
         {{- range $kind := ternary (list "ca" "tls") (list "ca") $v.tls.enabled }}
         - name: {{ $kind }}
           secret: {secretName: {{ include "crabcache.secret" (list $ $kind) | quote }}, defaultMode: 288}

@@ -1,0 +1,93 @@
+"""What the chart renders and refuses without a cluster."""
+
+from support import ROOT, Case, attempt, require, run
+
+CHART = ROOT / "config/helm"
+
+
+class Templates(Case):
+    def test_values_files_are_valid(self):
+        require("helm")
+        run(CHART / "update-files", "--check")
+        for name in ("dev", "staging", "prod"):
+            run("helm", "lint", "--strict", CHART, "-f", CHART / f"values-{name}.yaml")
+        text = run("helm", "template", "a", CHART, "-n", "b", "--api-versions", "monitoring.coreos.com/v1")
+        for expected in ("kind: ServiceMonitor", 'up{job="b/a-crabcache"}', "{{ $labels.instance }}"):
+            self.assertIn(expected, text)
+        self.assertIn("require_zone = true", run("helm", "template", CHART, "--set", "requireZone=true"))
+
+    def test_backup_values_reach_the_job_and_the_alert(self):
+        require("helm")
+        template = ("helm", "template", "a", CHART, "-n", "b", "--api-versions", "monitoring.coreos.com/v1", "--set")
+        # `--reuse-values` gives an older release no defaults.
+        self.assertNotIn("CronJob", run(*template, "backup=null"))
+        values = "backup.enabled=true,backup.maxAgeHours=3,backup.existingClaim=mine,backup.upload.image=rclone"
+        text = " ".join(run(*template, values).split())
+        for expected in ('redis_uptime_in_seconds{job="b/a-crabcache"})) > 3 * 3600', 'claimName: "mine"',
+                         "initContainers: - name: backup", 'containers: - {"image":"rclone","name":"upload"'):
+            self.assertIn(expected, text)
+        self.assertNotIn("kind: PersistentVolumeClaim", text)
+
+    def test_wrong_values_are_explained(self):
+        require("helm")
+        for value, message in {
+            "replicas=2": "at least 3",
+            "replicas=0": "minimum",
+            "replica=3": "'replica' not allowed",
+            "replicationFactor=4": "cannot exceed",
+            "backup.keep=0": "/backup/keep",
+            "backup.schedule=daily": "/backup/schedule",
+            "backup.upload.name=a": "needs an image",
+            "memory=4GB": "/memory",
+            "memory=8Gi": "three times",
+            "persistence.enabled=false": "walPolicy must be none",
+            "config.memory.polcy=x": "config.memory.polcy is unknown",
+            "config.server.port=1": "managed by the chart",
+            "clusterSettings.memory.polcy=x": "memory.polcy is not a cluster setting",
+            "clusterSettings.log.level=debug": "node settings belong under config",
+            "clusterSettings.join=token": "join is not a cluster setting",
+            "clusterSettings.replication_factor=1": "use at least 2",
+            "clusterSettings.guard.audit=all": "the value audit sets it",
+            "clusterSettings.slowlog.max_len=1,config.slowlog.max_len=2": "the value config.slowlog.max_len sets it",
+            "clusterSettings.memory.policy=x,extraEnv[0].name=CRABCACHE_MEMORY__POLICY": "the value extraEnv sets it",
+            "autoscaling.enabled=true,replicas=10": "from 3 to autoscaling.maxReplicas",
+            "autoscaling.enabled=true,replicas=1,replicationFactor=1": "from 3 to autoscaling.maxReplicas",
+            "autoscaling.enabled=true,autoscaling.cpuPercent=null": "--reset-then-reuse-values",
+            "extraPorts.memcached=7001": "already in use",
+            "extraPorts.http=11211": "already in use",
+            "extraVolumes[0].name=data": "already in use",
+            "extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/a": "has no volume a",
+            "service.ipFamilyPolicy=RequireDualStack": "needs ipv6",
+            "service.loadBalancerSourceRanges={10.0.0.0/8}": "needs service.type LoadBalancer",
+        }.items():
+            done = attempt("helm", "template", CHART, "--set", value)
+            self.assertNotEqual(done.returncode, 0, value)
+            self.assertIn(message, done.stderr)
+
+    def test_kubernetes_version_is_respected(self):
+        require("helm")
+        template = ("helm", "template", CHART, "--kube-version")
+        self.assertIn("requires kubeVersion", attempt(*template, "1.27.9").stderr)
+        self.assertNotIn("preStop", run(*template, "1.28.3-eks-1"))
+        self.assertIn("preStop: {sleep: {seconds: 5}}", run(*template, "1.30.0-gke.1"))
+
+    def test_ipv6_is_used_only_on_request(self):
+        require("helm")
+        template = ("helm", "template", CHART, "--set", "api.enabled=true")
+        self.assertEqual(run(*template).count('bind = "0.0.0.0"'), 4)
+        self.assertEqual(run(*template, "--set", "ipv6=true").count('bind = "::"'), 4)
+
+    def test_cluster_settings_become_arguments(self):
+        require("helm")
+        values = self.dir / "values.yaml"
+        values.write_text("""clusterSettings:
+          balance: off
+          sync_databases: [1, 16]
+          memory.max_items: 10000000
+          insight: {enabled: false, prefixes: ["a,b", "$(HOME)"]}
+          lease: default
+        """)
+        text = run("helm", "template", CHART, "-f", values, "-s", "templates/settings.yaml")
+        for expected in ("balance=off", "sync_databases=1,16", "memory.max_items=10000000", "insight.enabled=false",
+                         r'insight.prefixes=[\"a,b\",\"$$(HOME)\"]', "unset=lease"):
+            self.assertIn(f'- "{expected}"', text)
