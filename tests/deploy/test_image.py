@@ -120,7 +120,7 @@ class SingleNode(Case):
         self.replacements = {
             "crabcache": image(), "crabcache-data:/data": f"{self.volume}:/data", "7001": self.port,
             "127.0.0.1:7001:7001": f"127.0.0.1:{self.port}:7001",
-            "127.0.0.1:9090:9090": f"127.0.0.1:{self.http_port}:9090",
+            "127.0.0.1:9090:9090": f"127.0.0.1:{self.http_port}:9090", "cache": self.volume,
         }
 
     def command(self, *words):
@@ -147,7 +147,9 @@ class SingleNode(Case):
         command = documented("docker/README.md", "docker run", "/data")
         self.assertNotIn("__BIND", self.start(*command))
         self.assertEqual(self.redis("-a", "change-me", "set", "hello", "world"), "OK")
+        self.assertEqual(self.command(*documented("docker/README.md", "docker exec")), "world")
         run("docker", "stop", "-t", PATIENCE, self.node)
+        run("docker", "rename", self.node, f"{self.volume}-stopped")
         self.start(*command)
         self.assertEqual(self.redis("-a", "change-me", "get", "hello"), "world")
         dashboard = http.client.HTTPConnection("127.0.0.1", self.http_port, PATIENCE)

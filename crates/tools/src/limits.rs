@@ -43,6 +43,19 @@ pub const HEALTHCHECK_MS_MAX: u64 = 3000;
 /// Bytes of an answer that it reads.
 pub const HEALTHCHECK_BYTES_MAX: u64 = 64 * 1024;
 
+// `crabcache cli`.
+
+/// Most redirects that one command follows.
+pub const SHELL_REDIRECTS_MAX: u32 = 16;
+/// Longest line of its input or of a reply. A line of MONITOR contains whole values.
+pub const SHELL_LINE_BYTES_MAX: usize = 2 * 1024 * 1024 * 1024;
+/// Deepest nesting of a reply.
+pub const SHELL_REPLY_DEPTH_MAX: u32 = 256;
+/// Lines of history that a prompt starts with. The file is cut to them when it has twice as many.
+pub const SHELL_HISTORY_LINES_MAX: usize = 1000;
+/// Longest line that is written to the history file.
+pub const SHELL_HISTORY_LINE_BYTES_MAX: usize = 4096;
+
 // Files of the log (`wal`).
 
 /// Interval of the progress messages of `crabcache backup` and `crabcache restore`.

@@ -4,7 +4,18 @@
 use bytes::Bytes;
 
 use super::error::ProtocolError;
-use crate::command::Arg;
+use crate::command::{Arg, Args};
+
+/// The words of a line, with quotation marks and escapes resolved.
+///
+/// # Errors
+/// When its quotation marks are unbalanced, or it is longer than 4 GiB.
+pub fn split_line(line: &[u8]) -> Result<Vec<Vec<u8>>, ProtocolError> {
+    u32::try_from(line.len()).or(Err(ProtocolError::TooLong))?;
+    let mut args = Vec::new();
+    split(line, 0, usize::MAX, &mut args)?;
+    Ok(Args::new(line, &args).iter().map(<[u8]>::to_vec).collect())
+}
 
 /// Appends the words of `line`, which begins at `at` of the buffer that spans refer to.
 ///

@@ -16,6 +16,7 @@ pub use encode::{Encoder, Version};
 pub use error::ProtocolError;
 #[doc(hidden)]
 pub use guess::{begins_with_script, has_further_command, likely_key};
+pub use inline::split_line;
 pub use output::{Mark, Output};
 pub use request::{Forwarding, HangUp, Routed, Scope, split_command, write_command};
 pub use values::{number, outcomes, replay, value_end};

@@ -11,6 +11,7 @@ mod healthcheck;
 mod insight;
 mod migrate;
 mod restore;
+mod shell;
 mod wal;
 
 pub use backup::{fail, say};
@@ -27,6 +28,8 @@ const WRONG_USE: u8 = 2;
 #[derive(Debug, Subcommand)]
 #[allow(missing_docs, private_interfaces, reason = "callers only parse a tool and run it")]
 pub enum Tool {
+    /// Send commands to a node or cluster, one at a time or at a prompt.
+    Cli(Box<shell::ShellOptions>),
     /// Run a local multi-process cluster for trying CrabCache out.
     Demo(demo::DemoOptions),
     /// Generate load and measure throughput, latency and hit ratio.
@@ -63,6 +66,7 @@ impl Tool {
             Tool::Healthcheck(options) => {
                 with_config(&options.settings, |config| healthcheck::run(&config, &options))
             }
+            Tool::Cli(options) => shell::run(&options),
             Tool::Demo(options) => demo::run(&options),
             Tool::Bench(options) => bench::run(*options),
             Tool::Insight(options) => insight::run(&options),

@@ -3,7 +3,7 @@
 
 use super::options::{ConnectOptions, OptionNames};
 use super::tls::Tls;
-use super::url::Url;
+use super::url::{Url, is_socket_path};
 use crate::config::Text;
 use std::fmt;
 use std::io;
@@ -15,7 +15,7 @@ const CRABCACHE_PORT: u16 = 7001;
 /// A server's address and credentials.
 #[derive(Clone)]
 pub(in crate::cli) struct Endpoint {
-    /// `HOST:PORT`.
+    /// `HOST:PORT`, or the path of a Unix socket.
     pub(in crate::cli) address: String,
     /// `None`: plain text.
     pub(in crate::cli) tls: Option<Tls>,
@@ -62,7 +62,10 @@ impl Endpoint {
         let password = password.or_else(variable).or_else(|| user.take());
         let user = options.user.clone().map(String::into_bytes).or(user);
         let user = user.or_else(|| names.read("USER").map(String::into_bytes));
-        let address = format!("{host}:{}", port.unwrap_or(CRABCACHE_PORT));
+        let address = match is_socket_path(&host) {
+            true => host,
+            false => format!("{host}:{}", port.unwrap_or(CRABCACHE_PORT)),
+        };
         Ok(Endpoint { address, tls: None, user, password, database, names })
     }
 
@@ -72,13 +75,24 @@ impl Endpoint {
         Endpoint { address, tls, user: None, password: None, database: None, names }
     }
 
+    /// The address, if it is the path of a Unix socket.
+    pub(super) fn socket_path(&self) -> Option<&str> {
+        is_socket_path(&self.address).then_some(self.address.as_str())
+    }
+
     /// The host of the address.
     pub(in crate::cli) fn host(&self) -> &str {
+        if self.socket_path().is_some() {
+            return "localhost";
+        }
         self.address.rsplit_once(':').map_or(&self.address, |(host, _)| host)
     }
 
-    /// Looks the host up.
+    /// Looks the host up. A Unix socket has no such addresses.
     pub(in crate::cli) fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
+        if self.socket_path().is_some() {
+            return Ok(Vec::new());
+        }
         Ok(self.address.to_socket_addrs()?.collect())
     }
 

@@ -1,9 +1,11 @@
 //! The command line's Redis client: RESP2 over a blocking socket, one command at a time or in
 //! pipelines. `target` adds the options and error messages of the cluster commands. `endpoint` and
-//! `stream` connect, with or without TLS, also for `bench` and `healthcheck`.
+//! `stream` connect, with or without TLS, also for `bench` and `healthcheck`. `frame` also reads
+//! RESP3, for `crabcache cli`.
 
 mod advice;
 mod endpoint;
+mod frame;
 mod options;
 mod pinned;
 mod rate;
@@ -16,20 +18,22 @@ mod url;
 pub(super) use crate::command::error_codes::ends_connection;
 pub(super) use advice::{Explained, without_auth_arguments};
 pub(super) use endpoint::Endpoint;
+pub(super) use frame::{Frame, ListKind};
 pub(super) use options::{ConnectOptions, OptionNames, TlsOptions};
 pub(super) use rate::{call_within_rate, throttled_ms};
 pub(super) use reply::Reply;
 pub(super) use stream::Stream;
 pub(super) use target::{CallError, ServerOptions, Target, address_or_default};
 pub(super) use tls::Tls;
-pub(super) use url::Url;
+pub(super) use url::{Url, is_socket_path};
 
 use crate::limits::operators::{
     ADMIN_CALL_MS_MAX, ADMIN_REPLY_BYTES_MAX, CLIENT_OUT_BYTES_MAX, PROBE_CALL_MS_MAX,
     TRANSFER_CALL_MS_MAX, TRANSFER_REPLY_BYTES_MAX,
 };
 use crate::resp::write_command;
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
 /// How long a client waits for a server, and how much it accepts from it.
@@ -41,7 +45,7 @@ pub(super) struct ClientLimits {
 
 impl ClientLimits {
     /// For commands that inspect or change a cluster.
-    const ADMIN: ClientLimits = ClientLimits {
+    pub(super) const ADMIN: ClientLimits = ClientLimits {
         timeout: Duration::from_millis(ADMIN_CALL_MS_MAX),
         reply_bytes_max: ADMIN_REPLY_BYTES_MAX as u64,
     };
@@ -98,6 +102,27 @@ impl Client {
         Ok(Client { reader, address, limits, out: Vec::new() })
     }
 
+    /// Connects and logs in.
+    pub(super) fn log_in(endpoint: &Endpoint, limits: ClientLimits) -> Result<Client, ClientError> {
+        let mut client = Client::connect(endpoint, limits)?;
+        if endpoint.tls.is_none() && endpoint.password.is_some() {
+            // If TLS was only forgotten, this fails before the password is sent in plain text.
+            match client.call(&[b"PING"]) {
+                Err(ClientError::Refused(text)) if !ends_connection(&text) => {}
+                reply => drop(reply?),
+            }
+        }
+        client.authenticate(endpoint)?;
+        Ok(client)
+    }
+
+    /// Lets all later reads and writes wait for as long as it takes.
+    pub(super) fn remove_timeouts(&mut self) -> Result<(), ClientError> {
+        let socket = self.reader.get_ref().socket();
+        let set = socket.set_read_timeout(None).and_then(|()| socket.set_write_timeout(None));
+        set.map_err(|error| self.read_error(error))
+    }
+
     /// Changes the limits for the following replies.
     pub(super) fn set_limits(&mut self, limits: ClientLimits) -> Result<(), ClientError> {
         self.limits = limits;
@@ -133,26 +158,46 @@ impl Client {
     /// Sends the queued commands and returns the next reply, which may be [`Reply::Error`].
     pub(super) fn receive(&mut self) -> Result<Reply, ClientError> {
         self.flush()?;
-        reply::read(&mut self.reader, self.limits.reply_bytes_max).map_err(|error| {
-            match error.kind() {
-                io::ErrorKind::InvalidData => ClientError::Protocol,
-                _ => io_error(&self.address, self.limits, error),
-            }
-        })
+        let read = reply::read(&mut self.reader, self.limits.reply_bytes_max);
+        read.map_err(|error| self.read_error(error))
+    }
+
+    /// Sends a command and returns the next frame, of any size and in either protocol.
+    pub(super) fn exchange(&mut self, words: &[&[u8]]) -> Result<Frame, ClientError> {
+        let sent = self.queue(words).and_then(|()| self.flush());
+        // A server that refuses a large value replies and closes before the value has been sent.
+        self.receive_frame().map_err(|error| sent.err().unwrap_or(error))
+    }
+
+    /// Waits for the next frame.
+    pub(super) fn receive_frame(&mut self) -> Result<Frame, ClientError> {
+        frame::read(&mut self.reader).map_err(|error| self.read_error(error))
     }
 
     /// Whether a connection on which no reply is due can take another command. Servers close idle
-    /// connections.
+    /// connections. If not, the next read returns a message that has arrived, or fails.
     pub(super) fn is_open(&mut self) -> bool {
-        let stream = self.reader.get_mut();
-        let read = stream.socket().set_nonblocking(true).and_then(|()| stream.read(&mut [0]));
+        let set = self.reader.get_ref().socket().set_nonblocking(true);
+        let read = set.and_then(|()| self.reader.fill_buf().map(drop));
         let is_silent = read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
-        stream.socket().set_nonblocking(false).is_ok() && is_silent
+        self.reader.get_ref().socket().set_nonblocking(false).is_ok() && is_silent
+    }
+
+    /// The socket, to shut it down.
+    pub(super) fn socket(&self) -> BorrowedFd<'_> {
+        self.reader.get_ref().socket().as_fd()
     }
 
     /// The connection, for a protocol of the caller's. No reply may be outstanding.
     pub(super) fn into_stream(self) -> Stream {
         self.reader.into_inner()
+    }
+
+    fn read_error(&self, error: io::Error) -> ClientError {
+        match error.kind() {
+            io::ErrorKind::InvalidData => ClientError::Protocol,
+            _ => io_error(&self.address, self.limits, error),
+        }
     }
 
     fn flush(&mut self) -> Result<(), ClientError> {

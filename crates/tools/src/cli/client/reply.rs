@@ -99,32 +99,42 @@ pub(super) fn read(from: &mut impl BufRead, bytes_max: u64) -> io::Result<Reply>
 
 fn read_nested(from: &mut impl BufRead, depth_left: u32) -> io::Result<Reply> {
     let invalid = || io::Error::from(io::ErrorKind::InvalidData);
-    let mut line = Vec::new();
-    from.by_ref().take(CLIENT_LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
-    if !line.ends_with(b"\n") && line.len() < CLIENT_LINE_BYTES_MAX {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
+    let line = read_line(from, CLIENT_LINE_BYTES_MAX)?;
     let text = String::from_utf8_lossy(&line);
-    let parts = text.strip_suffix("\r\n").and_then(|text| text.split_at_checked(1));
-    let (kind, rest) = parts.ok_or_else(invalid)?;
+    let (kind, rest) = text.split_at_checked(1).ok_or_else(invalid)?;
     match (kind, rest.parse::<i64>()) {
         ("+", _) => Ok(Reply::Status(rest.to_owned())),
         ("-", _) => Ok(Reply::Error(rest.to_owned())),
         (":", Ok(number)) => Ok(Reply::Integer(number)),
         ("$" | "*", Ok(-1)) => Ok(Reply::Null),
-        ("$", Ok(length @ 0..)) => {
-            let mut bytes = Vec::new();
-            from.by_ref().take(length.unsigned_abs()).read_to_end(&mut bytes)?;
-            let mut end = [0; 2];
-            from.read_exact(&mut end)?;
-            if &end == b"\r\n" { Ok(Reply::Bulk(bytes)) } else { Err(invalid()) }
-        }
+        ("$", Ok(length @ 0..)) => read_bulk(from, length.unsigned_abs()).map(Reply::Bulk),
         ("*", Ok(length @ 0..)) if depth_left > 0 => {
             let elements = (0..length).map(|_| read_nested(from, depth_left - 1));
             elements.collect::<io::Result<_>>().map(Reply::Array)
         }
         _ => Err(invalid()),
     }
+}
+
+/// Reads a line, and returns it without its CR LF.
+pub(super) fn read_line(from: &mut impl BufRead, bytes_max: usize) -> io::Result<Vec<u8>> {
+    let mut line = Vec::new();
+    from.by_ref().take(bytes_max as u64).read_until(b'\n', &mut line)?;
+    if !line.ends_with(b"\n") && line.len() < bytes_max {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    let length = line.strip_suffix(b"\r\n").ok_or(io::ErrorKind::InvalidData)?.len();
+    line.truncate(length);
+    Ok(line)
+}
+
+/// Reads the bytes of a bulk string and the CR LF after them.
+pub(super) fn read_bulk(from: &mut impl BufRead, length: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    from.by_ref().take(length).read_to_end(&mut bytes)?;
+    let mut end = [0; 2];
+    from.read_exact(&mut end)?;
+    if &end == b"\r\n" { Ok(bytes) } else { Err(io::ErrorKind::InvalidData.into()) }
 }
 
 #[cfg(test)]

@@ -1,11 +1,12 @@
-//! A TCP connection to a server, with or without TLS. Every command connects through it. Knows
-//! nothing of the protocol inside.
+//! A connection to a server over TCP or a Unix socket, with or without TLS. Every command connects
+//! through it. Knows nothing of the protocol inside.
 
 use super::advice::Explained;
 use super::endpoint::Endpoint;
 use super::options::OptionNames;
 use crate::limits::operators::CLIENT_TLS_PENDING_BYTES_MAX;
 use rustls::ClientConnection;
+use socket2::{Domain, SockAddr, Socket, Type};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -17,7 +18,7 @@ const TLS_REQUIRED: &[u8] = b"-ERR this port requires TLS";
 
 /// A connection. With TLS, written bytes may stay buffered until [`Write::flush`] succeeds.
 pub(in crate::cli) struct Stream {
-    socket: TcpStream,
+    socket: Socket,
     tls: Option<Box<ClientConnection>>,
     names: OptionNames,
     has_certificate: bool,
@@ -26,18 +27,21 @@ pub(in crate::cli) struct Stream {
 }
 
 impl Stream {
-    /// Connects to the first of the endpoint's resolved `addresses` that accepts, and completes
-    /// the TLS handshake. `timeout` bounds that and every later read and write.
+    /// Connects to the endpoint's Unix socket, or to the first of its resolved `addresses` that
+    /// accepts, and completes the TLS handshake. `timeout` bounds that and every later read and
+    /// write.
     pub(in crate::cli) fn connect(
         endpoint: &Endpoint,
         addresses: &[SocketAddr],
         timeout: Duration,
     ) -> io::Result<Stream> {
         let session = endpoint.tls.as_ref().map(|tls| tls.session(endpoint.host())).transpose()?;
-        let socket = connect_any(addresses, timeout)?;
+        let socket = match endpoint.socket_path() {
+            Some(path) => connect_unix(path, timeout)?,
+            None => connect_any(addresses, timeout)?,
+        };
         socket.set_read_timeout(Some(timeout))?;
         socket.set_write_timeout(Some(timeout))?;
-        socket.set_nodelay(true)?;
         let mut stream = Stream {
             socket,
             tls: session.map(Box::new),
@@ -50,7 +54,7 @@ impl Stream {
     }
 
     /// The socket, to poll or configure it.
-    pub(in crate::cli) fn socket(&self) -> &TcpStream {
+    pub(in crate::cli) fn socket(&self) -> &Socket {
         &self.socket
     }
 
@@ -170,11 +174,19 @@ impl Drop for Stream {
     }
 }
 
-fn connect_any(addresses: &[SocketAddr], timeout: Duration) -> io::Result<TcpStream> {
+fn connect_unix(path: &str, timeout: Duration) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    // This also bounds the wait for a place in a full backlog.
+    socket.set_write_timeout(Some(timeout))?;
+    socket.connect(&SockAddr::unix(path)?)?;
+    Ok(socket)
+}
+
+fn connect_any(addresses: &[SocketAddr], timeout: Duration) -> io::Result<Socket> {
     let mut last = io::Error::new(ErrorKind::NotFound, "the host name has no address");
     for address in addresses {
         match TcpStream::connect_timeout(address, timeout) {
-            Ok(socket) => return Ok(socket),
+            Ok(socket) => return socket.set_nodelay(true).map(|()| socket.into()),
             Err(error) => last = error,
         }
     }
@@ -190,7 +202,7 @@ fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
 }
 
 /// Writes all records that are ready.
-fn send_pending(tls: &mut ClientConnection, socket: &mut TcpStream) -> io::Result<()> {
+fn send_pending(tls: &mut ClientConnection, socket: &mut Socket) -> io::Result<()> {
     while tls.wants_write() {
         match tls.write_tls(socket) {
             Ok(0) => return Err(ErrorKind::WriteZero.into()),
@@ -215,7 +227,7 @@ fn receive(tls: &mut ClientConnection, from: &mut impl Read) -> io::Result<()> {
 /// ordinary end; RESP shows by itself whether a reply is complete.
 fn decrypt(
     tls: &mut ClientConnection,
-    socket: &mut TcpStream,
+    socket: &mut Socket,
     buffer: &mut [u8],
 ) -> io::Result<usize> {
     loop {
@@ -235,7 +247,7 @@ fn decrypt(
 /// 4 KiB at a time, and decrypts them into its start.
 fn decrypt_ready(
     tls: &mut ClientConnection,
-    socket: &mut TcpStream,
+    socket: &mut Socket,
     buffer: &mut [u8],
 ) -> io::Result<usize> {
     let (plain, records) = buffer.split_at_mut((buffer.len() + CLIENT_TLS_PENDING_BYTES_MAX) / 2);

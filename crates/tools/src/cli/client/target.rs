@@ -3,7 +3,6 @@
 use super::url::with_local_host;
 use super::{
     Client, ClientError, ClientLimits, ConnectOptions, Endpoint, Explained, OptionNames, Url,
-    ends_connection,
 };
 use crate::config::Secret;
 use clap::Args;
@@ -16,8 +15,8 @@ const DEFAULT_ADDRESS: &str = "127.0.0.1:7001";
 /// Which node to contact, and how.
 #[derive(Args, Clone, Debug)]
 pub(in crate::cli) struct ServerOptions {
-    /// Client address of any node, its port on this machine, or a redis:// or rediss:// URL
-    /// [default: CRABCACHE_ADDRESS, or 127.0.0.1:7001].
+    /// Client address of any node, its port on this machine, the path of its Unix socket, or a
+    /// redis:// or rediss:// URL [default: CRABCACHE_ADDRESS, or 127.0.0.1:7001].
     #[arg(long, short, value_name = "HOST:PORT")]
     address: Option<String>,
     #[command(flatten)]
@@ -139,17 +138,7 @@ impl Target {
 
     /// Opens an authenticated connection.
     pub(in crate::cli) fn connect(&self, limits: ClientLimits) -> Result<Client, CallError> {
-        let endpoint = self.endpoint()?;
-        let mut client = Client::connect(endpoint, limits)?;
-        if endpoint.tls.is_none() && endpoint.password.is_some() {
-            // If TLS was only forgotten, this fails before the password is sent in plain text.
-            match client.call(&[b"PING"]) {
-                Err(ClientError::Refused(text)) if !ends_connection(&text) => {}
-                reply => drop(reply?),
-            }
-        }
-        client.authenticate(endpoint)?;
-        Ok(client)
+        Ok(Client::log_in(self.endpoint()?, limits)?)
     }
 }
 

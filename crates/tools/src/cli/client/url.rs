@@ -1,5 +1,5 @@
-//! Parses `HOST:PORT`, and `redis://` and `rediss://` URLs. No error quotes the input, which may
-//! contain a password.
+//! Parses `HOST:PORT`, paths of Unix sockets, and `redis://` and `rediss://` URLs. No error quotes
+//! the input, which may contain a password.
 
 use percent_encoding::percent_decode_str;
 
@@ -10,7 +10,7 @@ const INVALID: &str = "expected HOST:PORT or redis[s]://[USER:PASSWORD@]HOST[:PO
 /// The parts of an address. It has no `Debug`, so that the password is never printed.
 #[derive(Default)]
 pub(in crate::cli) struct Url {
-    /// A name or an IP address; IPv6 addresses keep their brackets.
+    /// A name or an IP address; IPv6 addresses keep their brackets. Or the path of a Unix socket.
     pub(in crate::cli) host: String,
     /// `None` for a host without scheme and port.
     pub(in crate::cli) port: Option<u16>,
@@ -25,6 +25,13 @@ impl Url {
     /// `@` of generated passwords.
     pub(in crate::cli) fn parse(text: &str) -> Result<Url, &'static str> {
         let text = with_local_host(text.trim());
+        let path = text.strip_prefix("unix://").unwrap_or(&text);
+        if is_socket_path(path) {
+            if path.contains("?password=") || path.contains("&password=") {
+                return Err("the address of a Unix socket takes no parameters");
+            }
+            return Ok(Url { host: path.to_owned(), ..Url::default() });
+        }
         let (rest, default_port, is_tls) = match text.split_once("://") {
             None => (text.as_str(), None, false),
             Some((scheme, rest)) => match scheme.to_ascii_lowercase().as_str() {
@@ -67,7 +74,7 @@ impl Url {
     /// Parses the `--address` of a command that selects no database.
     pub(in crate::cli) fn of_option(text: &str) -> Result<Url, String> {
         match Url::parse(text).map_err(|reason| format!("--address: {reason}"))? {
-            Url { host, port: None, .. } => {
+            Url { host, port: None, .. } if !is_socket_path(&host) => {
                 Err(format!("{host} has no port: give --address HOST:PORT, such as {host}:7001"))
             }
             Url { database: Some(1..), .. } => {
@@ -76,6 +83,11 @@ impl Url {
             url => Ok(url),
         }
     }
+}
+
+/// Whether an address is the path of a Unix socket. No host name starts like that.
+pub(in crate::cli) fn is_socket_path(address: &str) -> bool {
+    ["/", "./", "../"].iter().any(|start| address.starts_with(start))
 }
 
 /// Turns a number into the address of that port on this machine.

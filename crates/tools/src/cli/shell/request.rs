@@ -1,0 +1,63 @@
+//! A command that the user gave, and what the command table knows about it.
+
+use crate::command::secrets::redacted;
+use crate::command::spec::{self, Spec};
+use crate::command::{Arg, Args};
+use crate::resp::split_line;
+
+/// A command with its arguments.
+#[derive(Clone)]
+pub(super) struct Request {
+    pub(super) words: Vec<Vec<u8>>,
+    /// The row of the subcommand, or else of the command.
+    pub(super) spec: Option<&'static Spec>,
+}
+
+impl Request {
+    pub(super) fn new(words: Vec<Vec<u8>>) -> Request {
+        let command = words.first().and_then(|name| spec::lookup(name));
+        let subcommand =
+            command.zip(words.get(1)).and_then(|(it, name)| spec::subcommand(it, name));
+        Request { spec: subcommand.or(command), words }
+    }
+
+    /// Splits a line with redis-cli's quoting. An empty line has no words.
+    pub(super) fn parse(line: &[u8]) -> Result<Request, &'static str> {
+        split_line(line).map(Request::new).or(Err("unbalanced quotes: the command was not sent"))
+    }
+
+    /// The name in the command table, such as `client|list`; empty for an unknown command.
+    pub(super) fn name(&self) -> &'static str {
+        self.spec.map_or("", |spec| spec.name)
+    }
+
+    /// Whether the word at `index` is this keyword.
+    pub(super) fn has_word(&self, index: usize, keyword: &str) -> bool {
+        self.words.get(index).is_some_and(|word| word.eq_ignore_ascii_case(keyword.as_bytes()))
+    }
+
+    /// Whether the command contains a secret; `None` if the command or subcommand is unknown.
+    pub(super) fn has_secret(&self) -> Option<bool> {
+        let spec = self.spec.filter(|it| it.subcommands().is_empty() || self.words.len() == 1)?;
+        let args: Vec<_> = self.words.iter().map(|word| Arg::Shared(word.clone().into())).collect();
+        let args = Args::new(&[], &args);
+        Some(!redacted(spec, args).eq(args.iter()))
+    }
+
+    /// Whether messages follow the reply until the connection ends.
+    pub(super) fn streams(&self) -> bool {
+        matches!(self.name(), "subscribe" | "psubscribe" | "ssubscribe" | "monitor")
+    }
+
+    /// Whether the command gets a reply for each channel, which RESP3 pushes.
+    pub(super) fn changes_subscriptions(&self) -> bool {
+        self.name().ends_with("subscribe")
+    }
+
+    /// Whether a bulk string in reply is a report of several lines, which is shown without quotes.
+    pub(super) fn returns_text(&self) -> bool {
+        const REPORTS: &str = "info lolwut client|info client|list cluster|info cluster|nodes \
+            latency|doctor latency|graph memory|doctor memory|malloc-stats";
+        REPORTS.split(' ').any(|name| name == self.name()) || self.name().starts_with("crabcache|")
+    }
+}
