@@ -8,6 +8,7 @@ mod category;
 mod check;
 mod connections;
 mod definitions;
+mod foreign;
 mod log;
 mod password;
 mod pattern;

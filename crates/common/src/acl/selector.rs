@@ -2,6 +2,7 @@
 //! and prints its rules; `check` applies them to commands.
 
 use super::category::category_members;
+use super::foreign::is_foreign;
 use super::pattern::Pattern;
 use crate::command::spec::{self, COMMAND_IDS, CommandId, Spec};
 use crate::limits::acl::ENTRIES_MAX;
@@ -134,12 +135,16 @@ impl Selector {
     /// Applies a lower-case rule that begins with `+` or `-`.
     fn change_commands(&mut self, rule: &str, allow: bool) -> Result<(), &'static str> {
         let name = &rule[1..];
-        if let Some(category) = name.strip_prefix('@') {
-            let members = category_members(category.as_bytes()).ok_or(UNKNOWN)?;
+        if let Some(members) = name.strip_prefix('@').and_then(|it| category_members(it.as_bytes()))
+        {
             members.into_iter().for_each(|spec| self.set_command(spec, allow));
         } else if let Some(spec) = spec::lookup_full(name.as_bytes()) {
             spec.subcommands().iter().chain([spec]).for_each(|spec| self.set_command(spec, allow));
-        } else {
+            // PUT is another form of SET, which a deny list from Redis cannot know.
+            if rule == "-set" && !self.command_rules.iter().any(|earlier| earlier == "+put") {
+                spec::lookup_full(b"put").into_iter().for_each(|put| self.set_command(put, false));
+            }
+        } else if !is_foreign(name) {
             let (command, argument) = name.rsplit_once('|').filter(|_| allow).ok_or(UNKNOWN)?;
             let spec = spec::lookup_full(command.as_bytes()).ok_or(UNKNOWN)?;
             match (spec.is_command(), spec.subcommands(), argument) {
