@@ -1,6 +1,8 @@
 //! The entry point of the command line: parses the arguments, and runs a node or a tool.
 
+mod config;
 mod container;
+mod flags;
 mod logging;
 mod manual;
 mod pod;
@@ -8,10 +10,12 @@ mod pod;
 pub use crabcache_tools::cli::bench;
 
 use crate::config::Config;
+use crate::config::redis::Severity;
 use crate::node;
 use clap::error::{ContextKind, ContextValue};
-use clap::{Parser, Subcommand};
-use crabcache_tools::cli::{Settings, Tool, with_config};
+use clap::{CommandFactory, Parser, Subcommand};
+use config::{ConfigCommand, NodeOptions};
+use crabcache_tools::cli::Tool;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -23,13 +27,16 @@ struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
-    settings: Settings,
+    node: NodeOptions,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run a node (the default).
-    Server(Settings),
+    Server(NodeOptions),
+    /// Convert a redis.conf, check a configuration, or print the defaults.
+    #[command(subcommand)]
+    Config(ConfigCommand),
     #[command(flatten)]
     Tool(Box<Tool>),
     /// Print the completion script for a shell.
@@ -49,11 +56,16 @@ enum Command {
 
 /// Runs the command that the process's arguments name.
 pub fn main() -> ExitCode {
-    let cli = Cli::try_parse().unwrap_or_else(|error| without_credentials(error).exit());
-    match cli.command.unwrap_or(Command::Server(cli.settings)) {
-        Command::Server(settings) => {
-            with_config(&settings, |config| serve(config, settings.config.as_deref()))
+    let (words, flags) = match flags::extract(std::env::args_os().collect(), &Cli::command()) {
+        Ok(parts) => parts,
+        Err(advice) => return config::wrong_use(&advice),
+    };
+    let cli = Cli::try_parse_from(words).unwrap_or_else(|error| without_credentials(error).exit());
+    match cli.command.unwrap_or(Command::Server(cli.node)) {
+        Command::Server(node) => {
+            node.with_config(&flags, |config| serve(config, node.settings.config.as_deref()))
         }
+        Command::Config(command) => command.run(&flags),
         Command::Tool(tool) => tool.run(&mut node::library_check()),
         Command::Completions { shell } => manual::completions(shell),
         Command::Man { dir } => manual::pages(&dir),
@@ -78,6 +90,12 @@ fn without_credentials(mut error: clap::Error) -> clap::Error {
 
 fn serve(config: Config, file: Option<&Path>) -> ExitCode {
     logging::start(&config.log);
+    for note in config.given.notes() {
+        match note.severity {
+            Severity::Warning => tracing::warn!("{note}"),
+            Severity::Info | Severity::Unused => tracing::info!("{note}"),
+        }
+    }
     container::explain_defaults(&config);
     match node::run(config, file) {
         Ok(()) => ExitCode::SUCCESS,
@@ -109,8 +127,8 @@ mod tests {
     fn no_subcommand_is_a_node() {
         let cli = Cli::parse_from(["crabcache", "--set", "server.port=1", "--set", "a=b"]);
         assert!(cli.command.is_none());
-        assert_eq!(cli.settings.sets, ["server.port=1", "a=b"]);
+        assert_eq!(cli.node.settings.sets, ["server.port=1", "a=b"]);
         let cli = Cli::parse_from(["crabcache", "server", "--config", "x.toml"]);
-        assert!(matches!(cli.command, Some(Command::Server(s)) if s.config.is_some()));
+        assert!(matches!(cli.command, Some(Command::Server(s)) if s.settings.config.is_some()));
     }
 }

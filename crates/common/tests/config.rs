@@ -192,8 +192,9 @@ fn a_mistake_is_told_with_its_line_and_what_was_expected() {
         ),
         (
             "# Redis\nport 7011\n",
-            "node.toml:2: this is redis.conf syntax; use `port = …` in section `[server]` (key \
-             with no value, expected `=`)",
+            "node.toml:2: this is redis.conf syntax; use `port = …` in section `[server]`, or \
+             convert the file with `crabcache config convert node.toml` (key with no value, \
+             expected `=`)",
         ),
         (
             "[server]\nport = 70000\n",
@@ -222,11 +223,12 @@ fn a_mistake_is_told_with_its_line_and_what_was_expected() {
         ),
         (
             "[sever]\n",
-            "node.toml:1: unknown setting sever; config/crabcache.toml lists all settings",
+            "node.toml:1: unknown setting sever; `crabcache config defaults` lists all settings",
         ),
         (
             "[server.tls]\nkey = 1\n",
-            "node.toml:1: unknown setting server.tls; config/crabcache.toml lists all settings",
+            "node.toml:1: unknown setting server.tls; `crabcache config defaults` lists all \
+             settings",
         ),
     ] {
         assert_eq!(mistake(toml), told);

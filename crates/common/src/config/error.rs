@@ -6,11 +6,11 @@ use std::path::PathBuf;
 /// The place of a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// A file, with the line number starting at 1.
+    /// A file, with the line number starting at 1, or 0 for the file as a whole.
     File(PathBuf, usize),
     /// An environment variable.
     Environment(String),
-    /// A `--set` argument.
+    /// A `--set` argument, or a flag with its hyphens.
     Argument(String),
 }
 
@@ -66,8 +66,10 @@ pub enum ConfigError {
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Place::File(path, 0) => write!(f, "{}", path.display()),
             Place::File(path, line) => write!(f, "{}:{line}", path.display()),
             Place::Environment(name) => write!(f, "environment variable {name}"),
+            Place::Argument(flag) if flag.starts_with("--") => f.write_str(flag),
             Place::Argument(text) => write!(f, "--set {text}"),
         }
     }
@@ -77,6 +79,6 @@ impl fmt::Display for Place {
 fn suggestion(nearest: Option<&str>) -> String {
     match nearest {
         Some(nearest) => format!("did you mean {nearest}?"),
-        None => "config/crabcache.toml lists all settings".to_owned(),
+        None => "`crabcache config defaults` lists all settings".to_owned(),
     }
 }

@@ -1,10 +1,11 @@
-//! Merges defaults, file, environment and `--set` by precedence, and locates each error. Knows
-//! TOML, but no key by name.
+//! Merges defaults, file, environment, flags and `--set` by precedence, and locates each error.
 
-use super::redis::instead_of;
+mod variables;
+
+use super::redis::{self, Directive, Note, Origin, Translator, instead_of};
 use super::text::{Text, TextError, lookalike};
 use super::value::Raw;
-use super::{Config, ConfigError, KEYS, Key, Place, passwords};
+use super::{Config, ConfigError, KEYS, Key, Place, password_in_variable, passwords};
 use std::collections::BTreeSet;
 use std::path::Path;
 use toml::Spanned;
@@ -15,6 +16,8 @@ const PREFIX: &str = "CRABCACHE_";
 /// Stands for the directory of the configuration file, so that a node's directory can be moved.
 /// Other relative paths start at the working directory.
 const CONFIG_DIR: &str = "${config_dir}/";
+/// The variable that the container image sets, and the directory that the image has for data.
+const IN_CONTAINER: (&str, &str) = ("CRABCACHE_IN_CONTAINER", "/data");
 
 /// Applies the defaults, then `file`, then `env`, then `sets`. Later values override earlier ones.
 pub(super) fn load(
@@ -22,25 +25,53 @@ pub(super) fn load(
     env: impl Iterator<Item = (String, String)>,
     sets: &[String],
 ) -> Result<Config, ConfigError> {
-    let mut config = Config::default();
-    if let Some(path) = file {
-        let read = Text::read(path).map_err(|error| unreadable(path, &error))?;
-        read_file(&mut config, path, &read.text)?;
+    Config::load_with_flags(file, env, &[], sets)
+}
+
+impl Config {
+    /// Like [`Config::load`], with Redis's flags between the environment and `sets`.
+    ///
+    /// # Errors
+    /// As [`Config::load`].
+    #[doc(hidden)]
+    pub fn load_with_flags(
+        file: Option<&Path>,
+        env: impl Iterator<Item = (String, String)>,
+        flags: &[Directive],
+        sets: &[String],
+    ) -> Result<Config, ConfigError> {
+        let mut config = Config::default();
+        if let Some(path) = file {
+            let read = Text::read(path).map_err(|error| unreadable(path, &error))?;
+            read_file(&mut config, path, &read.text)?;
+        }
+        let (secrets, env): (Vec<_>, Vec<_>) =
+            env.partition(|(variable, _)| variable.starts_with(passwords::PREFIX));
+        let is_in_container = env.iter().any(|(variable, _)| variable == IN_CONTAINER.0);
+        read_env(&mut config, env.into_iter())?;
+        let mut translator = Translator::new(Origin::CommandLine);
+        for flag in flags {
+            translator.apply(&mut config, flag)?;
+        }
+        for set in sets {
+            read_set(&mut config, &mut translator, set)?;
+        }
+        let data_dir = if is_in_container { IN_CONTAINER.1 } else { redis::DATA_DIR };
+        translator.finish(&mut config, data_dir)?;
+        for (variable, value) in secrets {
+            let added = passwords::add(&mut config, &variable[passwords::PREFIX.len()..], &value);
+            let place = Place::Environment(variable);
+            let key = added.map_err(|reason| ConfigError::Syntax { place, reason })?;
+            config.given.keys.insert(key);
+            config.given.outside_file.insert(key);
+        }
+        check(&config)?;
+        Ok(config)
     }
-    let (secrets, env): (Vec<_>, Vec<_>) =
-        env.partition(|(variable, _)| variable.starts_with(passwords::PREFIX));
-    read_env(&mut config, env.into_iter())?;
-    for set in sets {
-        read_set(&mut config, set)?;
-    }
-    for (variable, value) in secrets {
-        let key =
-            passwords::add(&mut config, &variable[passwords::PREFIX.len()..], &value).map_err(
-                |reason| ConfigError::Syntax { place: Place::Environment(variable), reason },
-            )?;
-        config.given.keys.insert(key);
-        config.given.outside_file.insert(key);
-    }
+}
+
+/// Checks that the settings go together.
+pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
     config.wal.check(&config.data)?;
     config.cluster.check()?;
     config.trace.header_map()?;
@@ -49,7 +80,7 @@ pub(super) fn load(
     config.check_listeners()?;
     config.check_api()?;
     config.users().map_err(|reason| ConfigError::Together { reason })?;
-    Ok(config)
+    Ok(())
 }
 
 fn unreadable(path: &Path, error: &TextError) -> ConfigError {
@@ -102,11 +133,11 @@ pub(super) fn read_file(config: &mut Config, path: &Path, text: &str) -> Result<
         let at = error.span().map_or(0, |span| span.start);
         let reason = error.message().replace('\n', ", ");
         let line = source.line(at);
-        let reason = match lookalike(line).or_else(|| instead_of(line)).or_else(|| code_fence(line))
-        {
-            Some(found) => format!("{found} ({reason})"),
-            None => reason,
-        };
+        let reason =
+            match lookalike(line).or_else(|| code_fence(line)).or_else(|| instead_of(path, line)) {
+                Some(found) => format!("{found} ({reason})"),
+                None => reason,
+            };
         ConfigError::Syntax { place: source.place(at), reason }
     })?;
     for (section, value) in table.get_ref() {
@@ -164,37 +195,54 @@ fn raw(value: &DeValue<'_>, written: &str) -> Raw {
 }
 
 /// Applies environment variables: `CRABCACHE_SERVER__PORT` is `server.port`. Variables without `__`
-/// are ignored, because container systems define some for every service.
+/// are no error, because container systems define some for every service.
 fn read_env(
     config: &mut Config,
     env: impl Iterator<Item = (String, String)>,
 ) -> Result<(), ConfigError> {
     for (variable, value) in env {
-        let Some((section, key)) =
-            variable.strip_prefix(PREFIX).and_then(|rest| rest.split_once("__"))
-        else {
+        let rest = variable.strip_prefix(PREFIX);
+        let Some(rest) = rest.filter(|rest| !variables::is_for_service(rest, &value)) else {
+            continue;
+        };
+        let Some((section, key)) = rest.split_once("__") else {
+            config.given.notes.extend(variables::mistyped(rest));
             continue;
         };
         let name = format!("{section}.{key}").to_ascii_lowercase();
         let place = || Place::Environment(variable.clone());
         let found = Key::find(&name).ok_or_else(|| unknown(place(), &name))?;
-        put(config, found, &Raw::Text(value), place)?;
+        let is_password = found.name == "server.requirepass";
+        let text = if is_password { password_in_variable(&value) } else { &value };
+        if text.is_empty() && !value.is_empty() {
+            let reason = "the password is only a line break".into();
+            return Err(ConfigError::Syntax { place: place(), reason });
+        }
+        put(config, found, &Raw::Text(text.to_owned()), place)?;
     }
     Ok(())
 }
 
-fn read_set(config: &mut Config, set: &str) -> Result<(), ConfigError> {
+fn read_set(
+    config: &mut Config,
+    translator: &mut Translator,
+    set: &str,
+) -> Result<(), ConfigError> {
     let Some((name, value)) = set.split_once('=') else {
-        let place = Place::Argument(set.to_owned());
+        // What follows a blank may be a password.
+        let place = Place::Argument(set.split_whitespace().next().unwrap_or_default().to_owned());
         return Err(ConfigError::Syntax { place, reason: "expected section.key=value".into() });
     };
     let name = name.trim();
     let place = || Place::Argument(name.to_owned());
+    if redis::is_directive(name) {
+        return translator.apply(config, &Directive::new(name, vec![value.to_owned()], place()));
+    }
     let found = Key::find(name).ok_or_else(|| unknown(place(), name))?;
     put(config, found, &Raw::Text(value.to_owned()), place)
 }
 
-fn put(
+pub(super) fn put(
     config: &mut Config,
     key: &'static Key,
     raw: &Raw,
@@ -227,9 +275,16 @@ pub struct Given {
     pub(super) in_cluster: BTreeSet<&'static str>,
     /// The keys that CONFIG SET has changed since the start or the last CONFIG REWRITE, in order.
     pub(super) changed: Vec<&'static str>,
+    pub(super) notes: Vec<Note>,
 }
 
 impl Given {
+    /// What the user should know about how flags and variables were understood.
+    #[doc(hidden)]
+    pub fn notes(&self) -> &[Note] {
+        &self.notes
+    }
+
     /// Whether this key was set explicitly, even if to its default.
     pub fn has(&self, key: &str) -> bool {
         self.keys.contains(key)
@@ -248,5 +303,12 @@ impl PartialEq for Given {
 }
 
 fn unknown(place: Place, name: &str) -> ConfigError {
-    ConfigError::UnknownKey { place, name: name.to_owned(), nearest: Key::nearest(name) }
+    // Only `--set` accepts Redis's names.
+    let is_set = matches!(place, Place::Argument(_));
+    let directive = redis::nearest_directive(name).filter(|_| is_set);
+    let last = name.rsplit('.').next().unwrap_or_default();
+    let nearest = Key::nearest(name).or(directive).or_else(|| {
+        redis::nearest_setting(last).filter(|_| redis::is_directive(&last.replace('_', "-")))
+    });
+    ConfigError::UnknownKey { place, name: name.to_owned(), nearest }
 }

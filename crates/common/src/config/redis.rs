@@ -1,5 +1,25 @@
 //! CONFIG GET and CONFIG SET: access to settings by their own and by Redis's names, including Redis
-//! settings that are fixed here. Knows names and formats; `keys` knows the values.
+//! settings that are fixed here. Knows names and formats; `keys` knows the values. The submodules
+//! use the same table to translate `redis.conf` and the flags of `redis-server`.
+
+mod convert;
+mod directive;
+mod limits;
+mod names;
+mod network;
+mod permissions;
+mod persistence;
+mod syntax;
+mod translate;
+mod unsupported;
+
+#[doc(hidden)]
+pub use convert::{Converted, convert};
+#[doc(hidden)]
+pub use directive::{Directive, Note, Severity};
+pub(super) use names::{is_directive, nearest_directive, nearest_setting};
+pub(super) use persistence::DATA_DIR;
+pub(super) use translate::{Origin, Translator};
 
 use super::value::{Raw, parse_size};
 use super::{
@@ -7,6 +27,7 @@ use super::{
 };
 use crate::engine::{Policy, glob_match};
 use crate::limits::MAX_MEMORY_BYTES_MIN;
+use std::path::Path;
 
 /// The meaning of a Redis setting in CrabCache.
 enum Meaning {
@@ -102,7 +123,8 @@ static NAMES: &[(&str, Meaning)] = &[
     ("tls-ca-cert-file", Ours("tls.ca", Form::Text)),
     ("tls-auth-clients", Derived(|config| auth_clients(config.tls.clients).into())),
     ("tls-auth-clients-user", Derived(|config| auth_clients_user(config.tls.users).into())),
-    ("unixsocket", Fixed("")),
+    ("unixsocket", Ours("server.unix_socket", Form::Text)),
+    ("unixsocketperm", Ours("server.unix_socket_mode", Form::Text)),
     // The limits by which OBJECT ENCODING names an encoding. Collections have their own format.
     ("hash-max-listpack-entries", Fixed("512")),
     ("hash-max-listpack-value", Fixed("64")),
@@ -122,25 +144,22 @@ static NAMES: &[(&str, Meaning)] = &[
     ("stream-node-max-bytes", Fixed("4096")),
 ];
 
-/// What to write instead of a line of Redis's configuration file.
-pub(super) fn instead_of(line: &str) -> Option<String> {
-    if line.contains('=') {
+/// What to do about a line that is not TOML, if it or its file is in the syntax of `redis.conf`.
+pub(super) fn instead_of(path: &Path, line: &str) -> Option<String> {
+    let mut words = line.split_whitespace();
+    let name = words.next()?.to_ascii_lowercase();
+    let is_assignment = words.next().is_some_and(|word| word.starts_with('='));
+    let is_named_so = path.extension().is_some_and(|it| it == "conf") && !line.contains('=');
+    if is_assignment || !is_named_so && !is_directive(&name) {
         return None;
     }
-    let word = line.split_whitespace().next()?.to_ascii_lowercase();
-    let (_, meaning) = NAMES.iter().find(|(name, _)| *name == word)?;
-    let own = match meaning {
-        Ours(key, _) => key.split_once('.'),
-        Derived(_) | Fixed(_) => None,
-    };
-    Some(match own {
-        Some((section, key)) => {
-            format!("this is redis.conf syntax; use `{key} = …` in section `[{section}]`")
-        }
-        None => {
-            "this is redis.conf syntax; see config/crabcache.toml for the available settings".into()
-        }
-    })
+    let own = names::setting_of(&name).and_then(|key| key.split_once('.'));
+    let own = own.map(|(section, key)| format!("use `{key} = …` in section `[{section}]`, or "));
+    Some(format!(
+        "this is redis.conf syntax; {}convert the file with `crabcache config convert {}`",
+        own.unwrap_or_default(),
+        path.display()
+    ))
 }
 
 /// All settings whose name matches one of `patterns`, without repetition: Redis's names first, then
