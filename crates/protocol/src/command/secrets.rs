@@ -7,7 +7,8 @@ use super::{Args, migrate};
 /// What is shown in place of a secret.
 pub const REDACTED: &[u8] = b"(redacted)";
 /// Parts of the names of secret settings, including those that only Redis has.
-const SECRET_SETTINGS: [&str; 5] = ["pas", "masterauth", "primaryauth", "token", "users"];
+const SECRET_SETTINGS: [&str; 6] =
+    ["pas", "masterauth", "primaryauth", "token", "users", "headers"];
 
 /// The arguments of a command, including its names, with secrets replaced by [`REDACTED`].
 pub fn redacted<'a>(spec: &Spec, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
@@ -23,7 +24,7 @@ pub fn redacted<'a>(spec: &Spec, args: Args<'a>) -> impl Iterator<Item = &'a [u8
     let first_secret = match op {
         Some(SessionOp::Connection(ConnectionOp::Auth)) => Some(1),
         Some(SessionOp::Connection(ConnectionOp::Hello)) => Some(2),
-        Some(SessionOp::Config(ConfigOp::Set)) => {
+        Some(SessionOp::Config(ConfigOp::Set) | SessionOp::Crabcache(CrabcacheOp::Settings)) => {
             args.iter().position(is_secret_name).map(|name| name + 1)
         }
         Some(SessionOp::Acl(AclOp::DryRun)) => Some(4),
