@@ -373,6 +373,9 @@ fn crabcache(text: &mut Text, reading: &Reading) {
         text.line(format_args!("latency_usec_{name}:{micros:.3}"));
     }
     text.fields(reading, "protocol_errors timed_out_connections");
+    if let Some(checksum) = &reading.facts.access.node_checksum {
+        text.field("cluster_certificates", checksum);
+    }
     for metric in METRICS {
         if let Some(name) = metric.info_crabcache {
             text.field(name, metric.number(reading));

@@ -1,9 +1,9 @@
-//! The cluster's certificate authority. Created once, it signs the certificates of nodes. Its name
+//! The cluster's certificate authority. It signs the certificates of nodes. Its name
 //! contains the cluster's ID, and it cannot sign for any other cluster. Knows files and
 //! certificates, but no connection.
 
 use super::identity::certificates;
-use super::name::{AUTHORITY, domain, of_authority, renewal_name};
+use super::name::{AUTHORITY, domain, of_authority, renewal_name, successor_name};
 use super::{ClusterId, Identity, NodeName, PemFile, SecurityError, files, tls, x509};
 use crate::clock;
 use cluster::topology::NodeId;
@@ -26,6 +26,8 @@ pub const CA_KEY: &str = "ca.key";
 pub const NODE_CERT: &str = "node.crt";
 /// File with a node's private key.
 pub const NODE_KEY: &str = "node.key";
+/// File with the certificate of the authority's successor, which exists during a rotation.
+pub(super) const NEXT_CERT: &str = "next.crt";
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Certificates are valid from a day before their creation, since clocks differ.
@@ -36,8 +38,10 @@ const NODE_LIFE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// A cluster's certificate authority with its private key.
 pub struct Authority {
     cluster: ClusterId,
-    key: KeyPair,
-    cert_pem: String,
+    pub(super) key: KeyPair,
+    pub(super) cert_pem: String,
+    /// Its folder, if it is being replaced. A certificate that it signed now would be left behind.
+    rotating: Option<PathBuf>,
 }
 
 impl Authority {
@@ -52,9 +56,27 @@ impl Authority {
             SecurityError::Make("the system's random number generator failed".into())
         })?;
         let cluster = ClusterId(u128::from_le_bytes(id));
+        Authority::self_signed(cluster, &authority_params(cluster)?)
+    }
+
+    /// Creates another authority for an existing cluster, whose hash seed derives from `origin`.
+    pub(super) fn successor(
+        cluster: ClusterId,
+        origin: [u8; 32],
+    ) -> Result<Authority, SecurityError> {
+        let mut params = authority_params(cluster)?;
+        let name = successor_name(origin, cluster).try_into();
+        params.subject_alt_names.push(SanType::DnsName(name.map_err(|error| make(&error))?));
+        Authority::self_signed(cluster, &params)
+    }
+
+    fn self_signed(
+        cluster: ClusterId,
+        params: &CertificateParams,
+    ) -> Result<Authority, SecurityError> {
         let key = new_key()?;
-        let cert = authority_params(cluster)?.self_signed(&key).map_err(|error| make(&error))?;
-        Ok(Authority { cluster, cert_pem: cert.pem(), key })
+        let cert = params.self_signed(&key).map_err(|error| make(&error))?;
+        Ok(Authority { cluster, cert_pem: cert.pem(), key, rotating: None })
     }
 
     /// Creates an authority in a folder, as [`CA_CERT`] and [`CA_KEY`], which only the owner can
@@ -87,7 +109,15 @@ impl Authority {
     /// # Errors
     /// When there is none, or its files are not a certificate and its key.
     pub fn load(dir: &Path) -> Result<Authority, SecurityError> {
-        let (cert_path, key_path) = (dir.join(CA_CERT), dir.join(CA_KEY));
+        let authority = Authority::from_files(dir.join(CA_CERT), dir.join(CA_KEY))?;
+        let rotating = files::is_written(&dir.join(NEXT_CERT)).then(|| dir.to_owned());
+        Ok(Authority { rotating, ..authority })
+    }
+
+    pub(super) fn from_files(
+        cert_path: PathBuf,
+        key_path: PathBuf,
+    ) -> Result<Authority, SecurityError> {
         let in_file = |path: PathBuf, reason: String| SecurityError::File { path, reason };
         let cert_pem = PemFile::read(&cert_path)?.certificates_pem()?;
         let key = KeyPair::try_from(PemFile::read(&key_path)?.private_key()?.secret_der())
@@ -97,7 +127,7 @@ impl Authority {
         if public != key.subject_public_key_info() {
             return Err(in_file(key_path, SecurityError::OtherKey.to_string()));
         }
-        Ok(Authority { cluster, key, cert_pem })
+        Ok(Authority { cluster, key, cert_pem, rotating: None })
     }
 
     /// The cluster of this authority.
@@ -160,6 +190,16 @@ impl Authority {
     /// # Errors
     /// When the folder does not have the certificate and key of this node, or cannot be written.
     pub fn renew(&self, node: NodeId, out: &Path) -> Result<NodeName, SecurityError> {
+        self.renew_from(certificates(&self.cert_pem)?, node, out)
+    }
+
+    /// Like [`Authority::renew`], for a certificate that one of `issuers` has signed.
+    pub(super) fn renew_from(
+        &self,
+        issuers: Vec<CertificateDer<'static>>,
+        node: NodeId,
+        out: &Path,
+    ) -> Result<NodeName, SecurityError> {
         let (cert_path, key_path) = (out.join(NODE_CERT), out.join(NODE_KEY));
         let key = PemFile::read(&key_path)?.private_key()?;
         let chain = PemFile::read(&cert_path)?.certificates()?;
@@ -167,8 +207,7 @@ impl Authority {
             path: cert_path.clone(),
             reason: error.to_string(),
         };
-        let old = Identity::from_der(certificates(&self.cert_pem)?, chain, key.clone_key())
-            .map_err(wrong)?;
+        let old = Identity::from_der(issuers, chain, key.clone_key()).map_err(wrong)?;
         let (found, name) = (old.name(), NodeName { node, cluster: self.cluster });
         if found.cluster != self.cluster {
             return Err(wrong(SecurityError::OtherCluster { found, expected: self.cluster }));
@@ -190,6 +229,10 @@ impl Authority {
     }
 
     fn certify(&self, params: &CertificateParams, key: &KeyPair) -> Result<String, SecurityError> {
+        if let Some(dir) = &self.rotating {
+            let reason = "this CA is being replaced: finish `crabcache cluster ca rotate` first";
+            return Err(SecurityError::File { path: dir.clone(), reason: reason.into() });
+        }
         let mut own = authority_params(self.cluster)?;
         // Issuer and subject are compared as bytes, and Helm uses another string type.
         if let Ok(der) = CertificateDer::from_pem_slice(self.cert_pem.as_bytes())

@@ -78,6 +78,11 @@ impl Certificates {
         self.error.lock().clone()
     }
 
+    /// The [`Identity::checksum`] of a cluster's node.
+    pub fn node_checksum(&self) -> Option<String> {
+        self.node.as_ref().map(|(node, _)| node.checksum())
+    }
+
     /// When the certificates in use expire.
     pub fn expiry(&self) -> Expiry {
         let (client, ca) = self.client.as_ref().map(|client| client.expiry()).unzip();

@@ -82,6 +82,16 @@ pub(super) fn put_aside(dir: &Path, names: &[&str]) -> Result<(), SecurityError>
     Ok(())
 }
 
+/// Renames a file durably, and replaces the target if that exists.
+///
+/// # Errors
+/// Which file it is and what the system says.
+pub(super) fn rename(dir: &Path, from: &str, to: &str) -> Result<(), SecurityError> {
+    let path = dir.join(from);
+    let renamed = std::fs::rename(&path, dir.join(to)).and_then(|()| folder::sync(dir));
+    renamed.map_err(|error| failed(&path, &error))
+}
+
 fn write(path: &Path, text: &str) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(OWNER_FILE).open(path)?;
     file.write_all(text.as_bytes())?;
@@ -98,7 +108,7 @@ pub(super) fn read(path: &Path) -> Result<String, SecurityError> {
     Ok(Text::read(path).map_err(failed)?.text)
 }
 
-fn failed(path: &Path, error: &io::Error) -> SecurityError {
+pub(super) fn failed(path: &Path, error: &io::Error) -> SecurityError {
     if error.kind() == ErrorKind::AlreadyExists {
         return SecurityError::Exists(path.to_owned());
     }

@@ -1,10 +1,10 @@
 //! The identity of a node (certificate, private key and trusted authority), and that of a verified
 //! peer. Knows no connection.
 
-use super::name::renewed_fingerprint;
+use super::name::{origin, renewed_fingerprint, to_hex};
 use super::tls::Credentials;
 use super::token::digest;
-use super::{ClusterId, NodeName, PemFile, SecurityError, tls, x509};
+use super::{ClusterId, NodeName, PemFile, SecurityError, Trust, tls, x509};
 use crate::clock;
 use arc_swap::ArcSwap;
 use rustls::pki_types::pem::PemObject;
@@ -13,6 +13,7 @@ use rustls::sign::CertifiedKey;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// A node's certificate and private key, and its cluster's authority. The key is never shown.
 pub struct Identity {
@@ -21,8 +22,10 @@ pub struct Identity {
     pub(super) credentials: Arc<ArcSwap<Credentials>>,
     /// The key with which the node has started.
     key: PrivateKeyDer<'static>,
-    /// SHA-256 of the authority's certificate.
-    authority: [u8; 32],
+    /// The [`origin`] of the first authority in the file.
+    pub(super) origin: [u8; 32],
+    /// Signals that a reload has removed an authority.
+    removals: watch::Sender<()>,
 }
 
 /// A peer whose certificate was verified.
@@ -61,8 +64,9 @@ impl Identity {
             return Ok(false);
         }
         let wrong = |path: &Path, reason| SecurityError::File { path: path.to_owned(), reason };
-        if new.authority != self.authority {
-            let reason = "the first certificate identifies the cluster and cannot change";
+        if new.origin != self.origin {
+            let reason = "the first certificate identifies the cluster: replace it only with \
+                `crabcache cluster ca rotate`";
             return Err(wrong(ca, reason.into()));
         }
         if (new.name, new.fingerprint()) != (self.name, self.fingerprint()) {
@@ -71,8 +75,25 @@ impl Identity {
             return Err(wrong(cert, reason.into()));
         }
         new.check().map_err(|error| wrong(cert, error.to_string()))?;
+        let has_removed = current.authorities.iter().any(|it| !next.authorities.contains(it));
         self.credentials.store(next);
+        if has_removed {
+            self.removals.send_replace(());
+        }
         Ok(true)
+    }
+
+    /// Follows the authorities that this identity trusts.
+    pub fn trust(&self) -> Trust {
+        Trust::new(tls::Verifier::new(self), self.removals.subscribe())
+    }
+
+    /// A short checksum of the node's certificate and of the authorities in use. It shows which
+    /// files a node has loaded, and is not secret.
+    pub fn checksum(&self) -> String {
+        let current = self.credentials.load();
+        let all = current.key.cert.iter().chain(&current.authorities);
+        to_hex(&digest(&Vec::from_iter(all.map(|der| &der[..])))[..8])
     }
 
     /// When the node's certificate expires, and when the first of the authorities does, in seconds
@@ -101,12 +122,12 @@ impl Identity {
         key: PrivateKeyDer<'static>,
     ) -> Result<Identity, SecurityError> {
         let name = NodeName::of_certificate(&chain[0])?;
-        let authority = digest(&[&authorities[0]]);
+        let origin = origin(&authorities[0]);
         let certified = CertifiedKey::from_der(chain, key.clone_key(), &tls::provider())
             .map_err(|_| SecurityError::OtherKey)?;
         let credentials =
             Arc::new(ArcSwap::from_pointee(Credentials::new(certified, authorities)?));
-        Ok(Identity { name, credentials, key, authority })
+        Ok(Identity { name, credentials, key, origin, removals: watch::Sender::new(()) })
     }
 
     /// Checks that the authority signed this certificate and that it is valid now.
@@ -150,7 +171,7 @@ impl Identity {
 
     /// Bytes known to all nodes of the cluster but not to its clients; different for each purpose.
     pub fn shared_secret(&self, purpose: &str) -> [u8; 32] {
-        digest(&[purpose.as_bytes(), &[0], self.authority.as_ref()])
+        digest(&[purpose.as_bytes(), &[0], self.origin.as_ref()])
     }
 
     /// Bytes known only to this node, and the same after each restart; different for each purpose.

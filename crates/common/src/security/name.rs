@@ -1,6 +1,7 @@
 //! The name in a node's certificate: its number and its cluster, as a DNS name. Does not verify
 //! signatures; `tls` does.
 
+use super::token::digest;
 use super::{SecurityError, x509};
 use cluster::node::ClusterId;
 use cluster::topology::NodeId;
@@ -19,6 +20,8 @@ const ANY: &str = "any";
 
 /// Prefix of the further name by which a renewed certificate refers to the node's first one.
 const RENEWS: &str = "renews-";
+/// Prefix of the further name by which an authority refers to the cluster's first one.
+const SUCCEEDS: &str = "succeeds-";
 
 /// Name of a cluster's node in its certificate: `node-<16 hex>.<32 hex>.crabcache`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -42,15 +45,39 @@ pub fn any_node(cluster: ClusterId) -> String {
 /// The name that lets a renewed certificate keep a fingerprint. The cluster has registered that, so
 /// connections with the old and the new certificate are both accepted, without a gap.
 pub(super) fn renewal_name(fingerprint: [u8; 32], cluster: ClusterId) -> String {
-    let digits: String = fingerprint.iter().map(|byte| format!("{byte:02x}")).collect();
-    // A label has at most 63 characters.
-    format!("{RENEWS}{}.{}.{}", &digits[..32], &digits[32..], domain(cluster))
+    digest_name(RENEWS, fingerprint, cluster)
 }
 
 /// The fingerprint that a certificate keeps, if it is a renewed one.
 pub(super) fn renewed_fingerprint(der: &CertificateDer<'_>) -> Option<[u8; 32]> {
+    named_digest(RENEWS, der)
+}
+
+/// The name that lets a new authority keep the cluster's [`origin`].
+pub(super) fn successor_name(origin: [u8; 32], cluster: ClusterId) -> String {
+    digest_name(SUCCEEDS, origin, cluster)
+}
+
+/// SHA-256 of the certificate of the cluster's first authority, given that or a successor. It is
+/// secret, because the hash seed derives from it.
+pub(super) fn origin(authority: &CertificateDer<'_>) -> [u8; 32] {
+    named_digest(SUCCEEDS, authority).unwrap_or_else(|| digest(&[authority]))
+}
+
+/// Bytes as hexadecimal digits in lower case.
+pub(super) fn to_hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn digest_name(prefix: &str, digest: [u8; 32], cluster: ClusterId) -> String {
+    // A label has at most 63 characters.
+    let (high, low) = digest.split_at(16);
+    format!("{prefix}{}.{}.{}", to_hex(high), to_hex(low), domain(cluster))
+}
+
+fn named_digest(prefix: &str, der: &CertificateDer<'_>) -> Option<[u8; 32]> {
     names(der).ok()?.iter().find_map(|name| {
-        let mut labels = name.strip_prefix(RENEWS)?.split('.');
+        let mut labels = name.strip_prefix(prefix)?.split('.');
         let (high, low) = (hex(labels.next()?, 32)?, hex(labels.next()?, 32)?);
         [high.to_be_bytes(), low.to_be_bytes()].concat().try_into().ok()
     })

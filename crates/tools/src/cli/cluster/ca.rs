@@ -1,5 +1,7 @@
-//! `crabcache cluster ca`: creates the certificate authority of a cluster and certificates for its
-//! nodes.
+//! `crabcache cluster ca`: creates and replaces the certificate authority of a cluster, and creates
+//! certificates for its nodes.
+
+mod rotate;
 
 use crate::security::{
     Authority, CA_CERT, CA_KEY, Identity, NODE_CERT, NODE_KEY, SecurityError, is_written,
@@ -49,6 +51,11 @@ pub(in crate::cli) enum CaCommand {
         #[arg(long, conflicts_with = "renew")]
         missing: bool,
     },
+    /// Replace the certificate authority while the cluster runs.
+    ///
+    /// Changes the files in the nodes' directories in three stages, and waits after each until all
+    /// nodes have loaded them. If it is interrupted, the same command continues.
+    Rotate(Box<rotate::RotateOptions>),
 }
 
 /// Runs the subcommand; the exit code is 0 on success.
@@ -59,8 +66,13 @@ pub(super) fn run(options: &CaCommand) -> ExitCode {
         CaCommand::Issue { dir, node, out, missing: true, .. } => issue_missing(dir, *node, out),
         CaCommand::Issue { dir, node, out, renew: true, .. } => renew(dir, *node, out),
         CaCommand::Issue { dir, node, out, .. } => issue(dir, *node, out),
+        CaCommand::Rotate(options) => return report(rotate::run(options)),
     };
-    match made {
+    report(made)
+}
+
+fn report(result: Result<String, impl std::fmt::Display>) -> ExitCode {
+    match result {
         Ok(told) => {
             let _ = io::stdout().write_all(told.as_bytes());
             ExitCode::SUCCESS
