@@ -8,7 +8,7 @@ use super::probe::PROBE;
 use super::receiver::Receiver;
 use super::sender::Sender;
 use super::transport::{self, Address, Farewell, Plane};
-use super::{Handler, Lanes, PeerError, incoming};
+use super::{Handler, Lanes, PeerError, incoming, recheck};
 use crate::limits;
 use crate::security::{Identity, NodeName, any_node};
 use bytes::Bytes;
@@ -68,16 +68,18 @@ pub(super) struct Core {
     pub(super) client: quinn::ClientConfig,
     pub(super) handler: Arc<dyn Handler>,
     /// Connections to other nodes.
-    links: Mutex<BTreeMap<NodeId, Arc<Link>>>,
+    pub(super) links: Mutex<BTreeMap<NodeId, Arc<Link>>>,
     /// The latest connection from each node.
     pub(super) from: Mutex<BTreeMap<NodeId, Connection>>,
+    /// All incoming connections, by their IDs.
+    pub(super) accepted: Mutex<BTreeMap<usize, Connection>>,
     /// Number of incoming handshakes in progress.
     pub(super) handshakes: AtomicUsize,
     /// Number of incoming connections for single calls.
     pub(super) visits: AtomicUsize,
     pub(super) refusals: Refusals,
     pub(super) lookups: Lookups,
-    lanes: Option<Lanes>,
+    pub(super) lanes: Option<Lanes>,
     closing: watch::Sender<bool>,
     runtime: Handle,
 }
@@ -135,6 +137,7 @@ impl Endpoint {
             handler,
             links: Mutex::default(),
             from: Mutex::default(),
+            accepted: Mutex::default(),
             handshakes: AtomicUsize::new(0),
             visits: AtomicUsize::new(0),
             refusals: Refusals::default(),
@@ -145,6 +148,7 @@ impl Endpoint {
         });
         core.lanes.iter().try_for_each(|lanes| lanes.start(&core))?;
         core.runtime.spawn(incoming::accept(core.clone()));
+        core.runtime.spawn(recheck::run(core.clone(), identity.trust()));
         Ok(Endpoint { core })
     }
 

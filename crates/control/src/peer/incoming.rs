@@ -60,7 +60,13 @@ async fn serve(core: Arc<Core>, incoming: Incoming) {
     let connection = handshake(&core, incoming).await;
     core.handshakes.fetch_sub(1, Ordering::Relaxed);
     let done = match connection {
-        Ok((connection, peer)) => greet(&core, connection, peer).await,
+        Ok((connection, peer)) => {
+            let id = connection.stable_id();
+            core.accepted.lock().insert(id, connection.clone());
+            let done = greet(&core, connection, peer).await;
+            core.accepted.lock().remove(&id);
+            done
+        }
         Err(error) => Err(error),
     };
     let plane = core.plane.name();

@@ -7,7 +7,7 @@ use super::redial::Redial;
 use super::transport::{Address, Farewell};
 use super::{Handler, PeerError};
 use crate::logging;
-use crate::security::{NodeName, Peer};
+use crate::security::{NodeName, Peer, any_node};
 use crate::{clock, limits};
 use cluster::topology::NodeId;
 use futures_util::FutureExt;
@@ -239,6 +239,16 @@ impl Link {
         }
     }
 
+    /// The certificates that the node presents now, from a separate, short connection.
+    pub(super) async fn current_chain(&self, core: &Core) -> Option<Chain> {
+        // With the node's own name, this connection would replace the existing one.
+        let (address, name) = (self.address.lock().clone(), any_node(core.name.cluster));
+        let (connection, peer) = dial(core, &address, &self.last_seen, &name).await.ok()?;
+        let chain = chain_of(connection.peer_identity());
+        say(&connection, Farewell::Closing);
+        chain.filter(|_| peer.name.node == self.node)
+    }
+
     async fn dial(&self, core: &Core) -> io::Result<Connection> {
         let address = self.address.lock().clone();
         let name = NodeName { node: self.node, cluster: core.name.cluster };
@@ -258,11 +268,18 @@ pub(super) fn admit_identity(
     identity: Option<Box<dyn std::any::Any>>,
     handler: &dyn Handler,
 ) -> Result<Peer, String> {
-    let identity = identity.and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
-    let chain = identity.ok_or("no certificate")?;
+    let chain = chain_of(identity).ok_or("no certificate")?;
     let peer = Peer::of(&chain).map_err(|error| error.to_string())?;
     handler.admit(&peer)?;
     Ok(peer)
+}
+
+/// A peer's certificate, followed by any intermediate ones.
+pub(super) type Chain = Vec<CertificateDer<'static>>;
+
+/// The certificates in the identity from a handshake.
+pub(super) fn chain_of(identity: Option<Box<dyn std::any::Any>>) -> Option<Chain> {
+    identity?.downcast().ok().map(|chain| *chain)
 }
 
 /// Whether the connection is still open. Its owner may not have noticed yet that it was closed.

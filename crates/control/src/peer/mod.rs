@@ -15,6 +15,7 @@ mod lanes;
 mod link;
 mod probe;
 mod receiver;
+mod recheck;
 mod redial;
 mod runtime;
 mod sender;

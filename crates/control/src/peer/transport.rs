@@ -200,6 +200,8 @@ pub(super) enum Farewell {
     Silent,
     /// The node sent invalid data.
     Nonsense,
+    /// The authority that signed the node's certificate was removed.
+    Untrusted,
 }
 
 impl Farewell {
@@ -211,6 +213,7 @@ impl Farewell {
             Farewell::Replaced => 2,
             Farewell::Silent => 3,
             Farewell::Nonsense => 4,
+            Farewell::Untrusted => 5,
         })
     }
 
@@ -222,6 +225,7 @@ impl Farewell {
             Farewell::Replaced => b"replaced by a newer connection",
             Farewell::Silent => b"peer stopped responding",
             Farewell::Nonsense => b"protocol violation",
+            Farewell::Untrusted => b"the certificate's CA is no longer trusted",
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::limits::lanes::{SHARED_BUFFER_BYTES, STALLED_MS};
 use crate::limits::{PEER_CLOSE_MS_MAX, PEER_DIAL_MS_MAX};
 use crate::logging;
 use crate::peer::Handler;
-use crate::peer::link::admit_identity;
+use crate::peer::link::{Chain, admit_identity, chain_of};
 use crate::peer::transport::Farewell;
 use bytes::Bytes;
 use cluster::topology::NodeId;
@@ -87,6 +87,11 @@ impl Link {
 
     pub(super) fn is_closed(&self) -> bool {
         matches!(self.phase, Phase::Closed(_))
+    }
+
+    /// The other node's certificates, while the connection is open.
+    pub(super) fn chain(&self) -> Option<Chain> {
+        chain_of(self.quic.crypto_session().peer_identity()).filter(|_| !self.is_closed())
     }
 
     pub(super) fn is_stalled(&self, now: Instant) -> bool {

@@ -19,6 +19,7 @@ mod timer;
 pub use channel::{Channel, ChannelHandler};
 
 use super::endpoint::Core;
+use super::link::Chain;
 use super::transport::Farewell;
 use super::{EndpointOptions, Handler, PeerError};
 use crate::clock;
@@ -248,6 +249,20 @@ impl Lanes {
     pub(super) fn disconnect(&self, node: NodeId, incoming: bool, farewell: Farewell) {
         let is_selected = |link: &Link| incoming || link.quic.side().is_client();
         self.close_links(&|link| link.node == Some(node) && is_selected(link), farewell);
+    }
+
+    /// The certificates of the other side of each open connection.
+    pub(super) fn chains(&self) -> Vec<Chain> {
+        let mut chains = Vec::new();
+        for lane in &self.0.port.lanes {
+            chains.extend(lane.links.lock().by_number.values().filter_map(|link| link.chain()));
+        }
+        chains
+    }
+
+    /// Closes the connections that were authenticated with these certificates.
+    pub(super) fn distrust(&self, chain: &Chain) {
+        self.close_links(&|link| link.chain().as_ref() == Some(chain), Farewell::Untrusted);
     }
 
     fn close_links(&self, selects: &dyn Fn(&Link) -> bool, farewell: Farewell) {
