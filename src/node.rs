@@ -33,6 +33,7 @@ mod shares;
 mod signals;
 mod storage;
 mod streams;
+mod unix_socket;
 mod vote;
 
 pub(crate) use crate::script::library_check;
@@ -40,16 +41,19 @@ pub(crate) use crate::script::library_check;
 use crate::acl::Acl;
 use crate::clock;
 use crate::clock::ticks;
+use crate::config::shared::StoredCopy;
 use crate::config::{Config, Port};
 use crate::engine::{Engine, StatsReader};
 use crate::http::{self, HttpAccess, HttpServer, HttpState};
 use crate::limits;
 use crate::nonblocking::NonBlocking;
 use crate::security::{self, requires_password};
-use crate::server::{Dashboard, Identity, Server, restore_shared_settings, stored_users};
+use crate::server::{Dashboard, Identity, Server, stored_users};
 use crate::wal::files::{Files, SystemFiles};
 use crate::wal::snapshotter::Snapshotter;
-use crate::worker::{self, DemandMeter, Elastic, Handshakes, Shared, WorkerOptions};
+use crate::worker::{
+    self, DemandMeter, Elastic, Handshakes, ListeningSocket, Shared, WorkerOptions,
+};
 use ::cluster::node::Protocols;
 use cluster::{Cluster, Given, Membership};
 use elastic::{meter, weigh};
@@ -61,7 +65,7 @@ use memory::Preparer;
 use shared::share;
 use signals::Signals;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -126,11 +130,10 @@ pub fn run_with(
     prepared: impl FnOnce(&Arc<Shared>, &[SocketAddr]),
 ) -> Result<(), NodeError> {
     let Environment { files, clustered, protocols } = environment;
-    let copy = restore_shared_settings(&mut config)
-        .map_err(|reason| NodeError::Data(config.data.dir.clone(), reason))?;
+    let copy = modes::restore(&mut config)?;
     let workers = config.server.worker_count();
     let budget = files::divide(&mut config, clustered, workers)?;
-    let Doors { by_worker, addresses, mut ports, announced } =
+    let Doors { by_worker, addresses, mut ports, announced, socket_files: _socket_files } =
         listen::open(&config, clustered, workers)?;
     let api = api::open(&config, &mut ports.entrances)?;
     let address = addresses.first().copied().unwrap_or((config.server.bind, 0).into());
@@ -139,7 +142,6 @@ pub fn run_with(
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     ticks::Origin::now().align_ticks();
     let mut signals = Signals::new(&runtime)?;
-    let config = modes::restore(config);
     let membership = Membership::load(&config, protocols, &mut ports.certificates)?;
     let hash_seed = membership.as_ref().map_or_else(clock::random_u64, Membership::hash_seed);
     let shared = Arc::new(share(&config, workers, ports, hash_seed, users(&config, clustered)?));
@@ -156,18 +158,13 @@ pub fn run_with(
     shared.status.set_loading(storage.is_some() || membership.is_some());
     let (end, mut ending) = watch::channel(false);
     let identity = Identity::new(address, file);
-    let mut server = Server::new(shared.clone(), config.clone(), identity, end).with_files(budget);
-    let snapshots = storage.as_ref().map(|storage| storage.snapshots(&config, &shared));
-    let snapshots = snapshots.transpose()?;
-    if let Some(snapshots) = &snapshots {
-        server = server.with_snapshots(snapshots.clone());
-    }
-    let server = Arc::new(server);
+    let server = Server::new(shared.clone(), config.clone(), identity, end).with_files(budget);
+    let snapshots = storage.as_ref().map(|it| it.snapshots(&config, &shared)).transpose()?;
+    let server = Arc::new(with_snapshots(server, snapshots.clone()));
     check_memory(&config, &shared.engine)?;
     let _preparer = Preparer::start(&shared.engine)?;
     let http = start_http(&config, &shared, &server, &ready, budget.http_connections())?;
-    spawn_tasks(&runtime, &server, &shared, membership.is_some());
-    runtime.spawn(server.clone().maintain_shared_settings(copy));
+    spawn_tasks(&runtime, &server, &shared, membership.is_some(), copy);
     let maintenance = Maintenance::start(shared.clone(), server.clone())?;
     let (thread, numbers) = mpsc::channel();
     let threads = start_workers(by_worker, &shared, &server, &ending, thread)?;
@@ -204,12 +201,21 @@ pub fn run_with(
     server.final_save_error().map_or(Ok(()), |error| Err(NodeError::unsaved(&config, error)))
 }
 
+/// Lets the server write snapshots, if the node has a data directory.
+fn with_snapshots(server: Server, snapshots: Option<Arc<Snapshotter>>) -> Server {
+    match snapshots {
+        Some(snapshots) => server.with_snapshots(snapshots),
+        None => server,
+    }
+}
+
 /// Starts the server's periodic work on the main thread.
 fn spawn_tasks(
     runtime: &runtime::Runtime,
     server: &Arc<Server>,
     shared: &Arc<Shared>,
     is_clustered: bool,
+    settings: StoredCopy,
 ) {
     streams::start(runtime, shared, is_clustered);
     if is_clustered {
@@ -218,6 +224,7 @@ fn spawn_tasks(
     runtime.spawn(note_numbers(server.clone()));
     runtime.spawn(server.clone().announce_masters());
     runtime.spawn(server.clone().maintain_users());
+    runtime.spawn(server.clone().maintain_shared_settings(settings));
 }
 
 fn warn_if_open(config: &Config, acl: &Acl, address: SocketAddr) {
@@ -408,7 +415,7 @@ async fn announce_refusals(server: Arc<Server>) {
 type Thread = JoinHandle<io::Result<()>>;
 
 fn start_workers(
-    listeners: Vec<Vec<TcpListener>>,
+    listeners: Vec<Vec<ListeningSocket>>,
     shared: &Arc<Shared>,
     server: &Arc<Server>,
     ending: &watch::Receiver<bool>,

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
@@ -17,10 +17,26 @@ const NOTHING: &str = "/dev/null";
 /// An open file whose descriptor a connection gets when there is no other one.
 pub(crate) struct Spare(Cell<Option<File>>);
 
+/// A listening socket.
+pub(crate) trait Accept {
+    type Stream;
+
+    /// Accepts a connection. Only the task that polled last is woken.
+    fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Self::Stream, SocketAddr)>>;
+}
+
+impl Accept for TcpListener {
+    type Stream = TcpStream;
+
+    fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
+        TcpListener::poll_accept(self, cx)
+    }
+}
+
 /// A connection that was accepted.
 #[derive(Debug)]
-pub(crate) struct Accepted {
-    pub(crate) stream: TcpStream,
+pub(crate) struct Accepted<S = TcpStream> {
+    pub(crate) stream: S,
     pub(crate) peer: SocketAddr,
     /// It has the last descriptor: until it closes, nobody else can be accepted.
     pub(crate) is_last: bool,
@@ -36,11 +52,11 @@ impl Spare {
     ///
     /// # Errors
     /// The system's. Another attempt may succeed after [`ACCEPT_RETRY_MS`].
-    pub(crate) async fn accept(&self, listener: &TcpListener) -> io::Result<Accepted> {
+    pub(crate) async fn accept<L: Accept>(&self, listener: &L) -> io::Result<Accepted<L::Stream>> {
         loop {
             let retry = Duration::from_millis(ACCEPT_RETRY_MS);
             let next = tokio::select! {
-                next = listener.accept() => next,
+                next = poll_fn(|cx| listener.poll_accept(cx)) => next,
                 () = sleep(retry), if !self.is_there() => continue,
             };
             let (stream, peer) = match next {
@@ -65,10 +81,10 @@ impl Spare {
 
     /// Accepts a connection with the descriptor of the file. `None` if nobody waits: the system
     /// looks for a free descriptor before it looks for a connection.
-    async fn accept_with_it(
+    async fn accept_with_it<L: Accept>(
         &self,
-        listener: &TcpListener,
-    ) -> io::Result<Option<(TcpStream, SocketAddr)>> {
+        listener: &L,
+    ) -> io::Result<Option<(L::Stream, SocketAddr)>> {
         drop(self.0.take());
         let next = poll_fn(|cx| {
             Poll::Ready(match listener.poll_accept(cx) {

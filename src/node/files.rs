@@ -29,6 +29,8 @@ pub(super) fn divide(
         data: clustered || !config.data.dir.as_os_str().is_empty(),
         clustered,
     };
+    // Each Unix socket has a listener and a handle of its file.
+    files.open += 2 * config.unix_sockets(clustered).len() as u64;
     let wanted = config.server.max_clients;
     let others = FileBudget::new(&files, u64::MAX).files(wanted);
     let allowed = raise_open_files(others + api_files(config, workers));

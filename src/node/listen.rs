@@ -1,10 +1,12 @@
-//! Opens the node's listeners, one of each for every worker. Knows no connection.
+//! Opens the node's listeners: each port for every worker, and Unix sockets for the first one.
+//! Knows no connection.
 
 use super::NodeError;
+use super::unix_socket::{self, SocketFile};
 use crate::config::{Config, Listener, Service};
 use crate::dispatch::Entrance;
 use crate::security::{self, Certificates};
-use crate::worker::{self, Transport};
+use crate::worker::{self, ListeningSocket, Transport};
 use cluster::node::ClientAddress;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
@@ -13,13 +15,15 @@ use std::sync::Arc;
 /// The open listeners of a node.
 pub(super) struct Doors {
     /// Listeners by worker, then by entrance.
-    pub(super) by_worker: Vec<Vec<TcpListener>>,
-    /// Address of each entrance.
+    pub(super) by_worker: Vec<Vec<ListeningSocket>>,
+    /// Address of each entrance that is a TCP port.
     pub(super) addresses: Vec<SocketAddr>,
     /// What workers need to serve them.
     pub(super) ports: Ports,
     /// Addresses that other nodes announce to clients.
     pub(super) announced: Vec<ClientAddress>,
+    /// The files of the Unix sockets, which are removed when these are dropped.
+    pub(super) socket_files: Vec<SocketFile>,
 }
 
 /// What workers know about the listeners.
@@ -46,7 +50,7 @@ pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<D
             );
         }
     }
-    let mut by_worker: Vec<Vec<TcpListener>> = (0..workers).map(|_| Vec::new()).collect();
+    let mut by_worker: Vec<Vec<ListeningSocket>> = (0..workers).map(|_| Vec::new()).collect();
     let (mut addresses, mut entrances, mut announced) = (Vec::new(), Vec::new(), Vec::new());
     let mut transports = Vec::new();
     for listener in config.listeners(clustered) {
@@ -79,24 +83,54 @@ pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<D
             announced.push(listener.registered(address.port()));
         }
         transports.push(Transport { proxy: listener.proxy, tls: listener.tls });
-        entrances.push(Entrance {
-            name: listener.registered_name(),
-            forwards: listener.forward,
-            numbering: listener.service.numbering(),
-            is_sentinel,
-            is_memcached: listener.memcached,
-            is_open: is_sentinel && !config.sentinel.require_auth,
-        });
+        entrances.push(entrance(config, &listener));
     }
+    let socket_files = open_unix_sockets(config, clustered, &mut by_worker[0], &mut entrances)?;
     let ports = Ports { entrances: entrances.into(), transports, certificates };
-    Ok(Doors { by_worker, addresses, ports, announced })
+    Ok(Doors { by_worker, addresses, ports, announced, socket_files })
+}
+
+fn entrance(config: &Config, listener: &Listener) -> Entrance {
+    let is_sentinel = listener.service == Service::Sentinel;
+    Entrance {
+        name: listener.registered_name(),
+        forwards: listener.forward,
+        numbering: listener.service.numbering(),
+        is_sentinel,
+        is_memcached: listener.memcached,
+        is_open: is_sentinel && !config.sentinel.require_auth,
+    }
+}
+
+/// Opens the Unix sockets for one worker, which distributes their clients. Workers that shared a
+/// socket would all be woken by every new connection. Sockets are never announced.
+fn open_unix_sockets(
+    config: &Config,
+    clustered: bool,
+    of_worker: &mut Vec<ListeningSocket>,
+    entrances: &mut Vec<Entrance>,
+) -> Result<Vec<SocketFile>, NodeError> {
+    let (mode, backlog) = (config.server.unix_socket_mode, config.server.tcp_backlog);
+    let mut files = Vec::new();
+    for listener in config.unix_sockets(clustered) {
+        let Some(path) = listener.path() else { continue };
+        let (shown, setting) = (path.display().to_string(), listener.setting());
+        let (socket, file) = unix_socket::listen(path, mode, backlog).map_err(|error| {
+            NodeError::Bind(format!("cannot listen on {shown} ({setting}): {error}"))
+        })?;
+        tracing::info!(path = %shown, "listening for clients on a Unix socket");
+        files.push(file);
+        of_worker.push(ListeningSocket::Unix(socket, shown.into()));
+        entrances.push(entrance(config, &listener));
+    }
+    Ok(files)
 }
 
 /// Opens a listener for each worker, all at the same address.
 fn open_one(
     listener: &Listener,
     backlog: u32,
-    by_worker: &mut [Vec<TcpListener>],
+    by_worker: &mut [Vec<ListeningSocket>],
 ) -> Result<SocketAddr, NodeError> {
     let mut address = listener.address;
     // Others may share a port that shares itself; whether it is free is asked without sharing.
@@ -107,7 +141,7 @@ fn open_one(
             worker::listen(address, backlog).map_err(|error| NodeError::Listen(address, error))?;
         // With port 0, the first listener chooses a free port and the others share it.
         address = opened.local_addr()?;
-        of_worker.push(opened);
+        of_worker.push(ListeningSocket::Tcp(opened));
     }
     Ok(address)
 }

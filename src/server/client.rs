@@ -225,6 +225,7 @@ pub(super) fn flags(client: &Client, tracking: &Tracking) -> String {
         (tracker.is_some(), 't'),
         (tracker.is_some_and(Tracker::is_broken), 'R'),
         (tracker.is_some_and(|tracker| tracker.options.broadcast.is_some()), 'B'),
+        (client.unix_socket().is_some(), 'U'),
         (client.is_no_evict(), 'e'),
         (client.is_no_touch(), 'T'),
     ] {
@@ -263,8 +264,8 @@ pub(super) fn line(client: &Client, tracking: &Tracking, now: u64) -> String {
          multi-mem=0 rbs=0 rbp=0 obl=0 oll={} omem={output} tot-mem={} events={} cmd={} \
          user={user} redir={redirect} resp={} lib-name={} lib-ver={} io-thread={}",
         client.id,
-        client.peer,
-        client.local,
+        client.shown_peer(),
+        client.shown_local(),
         client.fd,
         text(&names.name),
         seconds(client.opened_nanos),

@@ -63,6 +63,8 @@ pub struct Client {
     /// Counts the connection for its address, until it closes.
     permit: Mutex<Option<AddressPermit>>,
     certificate_names: OnceLock<Box<[String]>>,
+    /// Set for a client of a Unix socket, whose addresses above are loopback with port 0.
+    pub(super) unix_socket: OnceLock<Arc<str>>,
     is_lingering: AtomicBool,
     /// Set for a client of the REST API.
     pub(super) http_request: OnceLock<Arc<Mutex<HttpRequest>>>,
@@ -208,6 +210,7 @@ impl Client {
             event_stream: AtomicBool::new(false),
             permit: Mutex::default(),
             certificate_names: OnceLock::new(),
+            unix_socket: OnceLock::new(),
             is_lingering: AtomicBool::new(false),
             http_request: OnceLock::new(),
             trace: Mutex::new(None),

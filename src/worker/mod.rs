@@ -25,6 +25,7 @@ pub use clients::{Client, Clients, Meter, Names, Pulse};
 pub use connection::accept::{check_free, listen};
 pub use connection::arrival::Transport;
 pub use connection::handshakes::Handshakes;
+pub use connection::listener::ListeningSocket;
 pub use connection::local::RemoteClient;
 pub use connection::mail::Mail;
 pub use hot::HotKeys;
@@ -57,6 +58,7 @@ use crate::spare::Spare;
 use connection::accept;
 use connection::direct::{Direct, SpareRequests};
 use connection::gate::Gate;
+use connection::listener::Acceptor;
 use connection::socket::is_delivered;
 use pipeline::batch::Tools;
 use scheduler::connections::Connections;
@@ -66,9 +68,8 @@ use scheduler::relief::Listeners;
 use scheduler::{sweep, upkeep};
 use std::cell::{Cell, RefCell};
 use std::io;
-use std::net::TcpListener;
 use std::ops::Deref;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
@@ -170,8 +171,9 @@ pub struct WorkerOptions {
     pub shared: Arc<Shared>,
     /// Executes commands about connections and the node.
     pub sessions: Arc<dyn Sessions>,
-    /// One listener for each entrance, in the same order.
-    pub listeners: Vec<TcpListener>,
+    /// One listener for each entrance, in the same order. Unix sockets come last, and only the
+    /// first worker has them.
+    pub listeners: Vec<ListeningSocket>,
     /// Receives the ID of the worker's thread.
     pub thread: std::sync::mpsc::Sender<(usize, libc::pid_t)>,
     /// Becomes true when the node must end.
@@ -245,8 +247,7 @@ pub fn run(options: WorkerOptions) -> io::Result<()> {
         let _ = thread.send((index, unsafe { libc::gettid() }));
         // Do not let anyone wait for an ID that will not come.
         drop(thread);
-        let listeners = listeners.into_iter().map(tokio::net::TcpListener::from_std);
-        let listeners = listeners.collect::<io::Result<Vec<_>>>()?;
+        let listeners = listeners.into_iter().map(Acceptor::new).collect::<io::Result<Vec<_>>>()?;
         let poll = mio::Poll::new()?;
         let desk = RefCell::new(Desk {
             read: vec![0; limits::READ_BYTES].into(),
@@ -274,7 +275,8 @@ pub fn run(options: WorkerOptions) -> io::Result<()> {
             is_busy: Cell::new(false),
         });
         worker.metrics().beat(clock::monotonic_nanos());
-        let event_loop = EventLoop::new(&worker, poll, listeners.iter().map(AsRawFd::as_raw_fd))?;
+        let descriptors = listeners.iter().map(|listener| listener.as_fd().as_raw_fd());
+        let event_loop = EventLoop::new(&worker, poll, descriptors)?;
         tokio::task::spawn_local(event_loop.run(worker.clone()));
         tokio::task::spawn_local(upkeep::upkeep(worker.clone()));
         tokio::task::spawn_local(sweep::sweep(worker.clone()));

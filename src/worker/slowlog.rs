@@ -52,7 +52,7 @@ impl SlowEntry {
             unix_seconds: now.0 / 1000,
             micros: nanos / 1000,
             args,
-            peer: client.map_or_else(|| "0.0.0.0:0".into(), |it| it.peer.to_string()),
+            peer: client.map_or_else(|| "0.0.0.0:0".into(), Client::shown_peer),
             name: client.map_or_else(|| b"forwarded".to_vec(), |it| it.names.lock().name.clone()),
             user: client.and_then(Client::user).map(|it| it.name().to_owned()).unwrap_or_default(),
             route: SlowRoute::Local,

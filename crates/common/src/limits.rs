@@ -84,9 +84,11 @@ pub const HOST_BYTES_MAX: usize = 253;
 pub const LISTENERS_MAX: usize = 16;
 /// Longest name of a listener.
 pub const LISTENER_NAME_BYTES_MAX: usize = 32;
+/// Longest path of a Unix socket, which is the limit of Linux.
+pub const UNIX_SOCKET_PATH_BYTES_MAX: usize = 107;
 
-// Five more listeners have settings of their own.
-const _: () = assert!(LISTENERS_MAX + 5 <= u8::MAX as usize);
+// Six more listeners have settings of their own.
+const _: () = assert!(LISTENERS_MAX + 6 <= u8::MAX as usize);
 
 /// Most names in `sentinel.masters`.
 pub const SENTINEL_MASTERS_MAX: usize = 64;

@@ -4,6 +4,9 @@ use crate::PATIENCE;
 use crate::replies::{Frame, Reply, read_frame};
 use std::io::{BufReader, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpStream};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
 
 /// A connection to a node.
 pub struct Client {
@@ -17,6 +20,14 @@ impl Client {
         stream.set_write_timeout(Some(PATIENCE)).expect("a socket");
         stream.set_nodelay(true).expect("a socket");
         Client { stream }
+    }
+
+    /// Connects to a Unix socket. Methods that need the peer's address do not work then.
+    pub fn connect_unix(path: &Path) -> Client {
+        let stream = UnixStream::connect(path).expect("the node listens");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+        stream.set_write_timeout(Some(PATIENCE)).expect("a socket");
+        Client { stream: OwnedFd::from(stream).into() }
     }
 
     /// Connects to a port on loopback.

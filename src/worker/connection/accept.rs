@@ -3,6 +3,7 @@
 use super::Connection;
 use super::arrival::{Arrival, Transport};
 use super::handshakes::Handshakes;
+use super::listener::Acceptor;
 use super::socket::Socket as ClientSocket;
 use crate::clock;
 use crate::limits;
@@ -48,7 +49,7 @@ pub fn check_free(address: SocketAddr) -> io::Result<()> {
 }
 
 /// Accepts clients on all listeners forever.
-pub(crate) async fn accept_all(worker: Rc<Worker>, listeners: Vec<tokio::net::TcpListener>) {
+pub(crate) async fn accept_all(worker: Rc<Worker>, listeners: Vec<Acceptor>) {
     let mut tasks = JoinSet::new();
     for (entrance, listener) in (0..).zip(listeners) {
         let listener = Rc::new(listener);
@@ -59,19 +60,18 @@ pub(crate) async fn accept_all(worker: Rc<Worker>, listeners: Vec<tokio::net::Tc
 }
 
 /// Accepts the clients of one listener forever.
-async fn accept(worker: Rc<Worker>, listener: Rc<tokio::net::TcpListener>, entrance: u8) {
+async fn accept(worker: Rc<Worker>, listener: Rc<Acceptor>, entrance: u8) {
     loop {
-        match worker.spare.accept(&listener).await {
+        match worker.spare.accept(&*listener).await {
             Ok(Accepted { stream, peer, is_last }) => {
-                let Ok(stream) = stream.into_std() else { continue };
+                let arrival = listener.arrival(&worker.shared, stream, peer, entrance);
                 if is_last {
                     // The next client needs its file descriptor to get a reply as well.
                     worker.metrics().connections_rejected.add(1);
                     warn(&worker, "too many open files");
-                    let transport = worker.shared.handshakes.transport(entrance);
-                    linger(Arrival::new(stream, peer, entrance, transport).refuse(FULL)).await;
+                    linger(arrival.refuse(FULL)).await;
                 } else {
-                    place(&worker, stream, peer, entrance);
+                    place(&worker, arrival);
                 }
             }
             Err(error) => {
@@ -91,10 +91,8 @@ fn warn(worker: &Worker, error: &str) {
 
 /// Takes a new connection. One that begins with a PROXY header or TLS goes to the handshake thread,
 /// and returns to [`enter`].
-pub(crate) fn place(worker: &Rc<Worker>, stream: TcpStream, peer: SocketAddr, entrance: u8) {
-    let transport = worker.shared.handshakes.transport(entrance);
-    let arrival = Arrival::new(stream, peer, entrance, transport);
-    if transport == Transport::default() {
+pub(crate) fn place(worker: &Rc<Worker>, arrival: Arrival) {
+    if arrival.transport == Transport::default() {
         enter(worker, arrival);
     } else if let Some(arrival) = check_address(worker, arrival) {
         Handshakes::submit(&worker.shared, arrival);
@@ -117,14 +115,22 @@ pub(crate) fn enter(worker: &Rc<Worker>, arrival: Arrival) {
     let Some(entry) = register(worker, &arrival) else {
         return turn_away(worker, arrival, FULL);
     };
-    entry.client().set_stateless(arrival.local.is_some());
+    entry.client().set_stateless(arrival.request.is_some());
+    // The kernel spreads TCP clients over the workers, but one worker accepts on a Unix socket.
+    let is_spread = arrival.unix_socket.is_none();
+    if let Some(path) = &arrival.unix_socket {
+        let _ = entry.client().unix_socket.set(path.clone());
+    }
     let Arrival { tcp, tls, entrance, transport, permit, certificate_names, .. } = arrival;
     entry.set_origin(permit, transport.proxy, certificate_names, arrival.request);
     let socket = ClientSocket::new(tcp, tls);
-    if shared.load.serves(worker.index) {
+    let to = match is_spread && shared.load.serves(worker.index) {
+        true => worker.index,
+        false => shared.load.lightest(|w| shared.connections(w)),
+    };
+    if to == worker.index {
         return admit(worker, socket, entry, entrance);
     }
-    let to = shared.load.lightest(|w| shared.connections(w));
     match shared.inboxes.send(to, Newcomer::Accepted(socket, entry, entrance)) {
         Ok(()) => {}
         Err(Newcomer::Accepted(socket, entry, entrance)) => admit(worker, socket, entry, entrance),

@@ -36,6 +36,8 @@ pub(crate) struct Arrival {
     pub(super) peer: SocketAddr,
     /// The address that the client connected to, if it is not the socket's.
     pub(super) local: Option<SocketAddr>,
+    /// The path of the Unix socket that the client connected to, if it did.
+    pub(super) unix_socket: Option<Arc<str>>,
     pub(super) entrance: u8,
     pub(super) transport: Transport,
     /// Present once the client's address has been admitted.
@@ -83,6 +85,7 @@ impl Arrival {
             tls: None,
             peer,
             local: None,
+            unix_socket: None,
             entrance,
             transport,
             permit: None,

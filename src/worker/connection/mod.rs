@@ -10,6 +10,7 @@ pub(crate) mod gate;
 pub(crate) mod handshakes;
 pub(crate) mod incoming_value;
 mod large;
+pub(crate) mod listener;
 pub(crate) mod local;
 pub(crate) mod mail;
 mod memcached;

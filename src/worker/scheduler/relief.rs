@@ -5,18 +5,17 @@ use crate::limits::NEWCOMERS_MAX;
 use crate::script::Lateness;
 use crate::worker::Worker;
 use crate::worker::connection::accept;
-use socket2::SockRef;
+use crate::worker::connection::listener::Acceptor;
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
-use tokio::net::TcpListener;
 
 /// The listeners of a worker, until it accepts no more clients.
 #[derive(Debug, Default)]
-pub(crate) struct Listeners(RefCell<Vec<Weak<TcpListener>>>);
+pub(crate) struct Listeners(RefCell<Vec<Weak<Acceptor>>>);
 
 impl Listeners {
     /// Adds the listener of the next entrance.
-    pub(crate) fn add(&self, listener: &Rc<TcpListener>) {
+    pub(crate) fn add(&self, listener: &Rc<Acceptor>) {
         self.0.borrow_mut().push(Rc::downgrade(listener));
     }
 }
@@ -50,10 +49,8 @@ impl Worker {
             let Some(listener) = listener.upgrade() else { continue };
             // Stop at any error: the backlog is empty, or the accept loop reports it later.
             for _ in 0..NEWCOMERS_MAX {
-                let Ok((socket, peer)) = SockRef::from(&*listener).accept() else { break };
-                if let (Ok(()), Some(peer)) = (socket.set_nonblocking(true), peer.as_socket()) {
-                    accept::place(self, socket.into(), peer, entrance);
-                }
+                let Ok((stream, peer)) = listener.accept_now() else { break };
+                accept::place(self, listener.arrival(&self.shared, stream, peer, entrance));
             }
         }
     }

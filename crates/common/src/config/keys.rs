@@ -7,7 +7,7 @@ use super::cluster::{Hosts, Name};
 use super::databases::ByDatabase;
 use super::guard::Networks;
 use super::insight::Prefixes;
-use super::listeners::{Endpoint, Listeners};
+use super::listeners::{Endpoint, FileMode, Listeners};
 use super::sentinel::Masters;
 use super::tls::Ports;
 use super::trace::{CollectorUrl, Fraction};
@@ -148,6 +148,8 @@ pub static KEYS: &[Key] = &[
     key!(server.standalone_advertise, Node, AtStart, Endpoint, ()),
     key!(server.sentinel_port, Node, AtStart, Number, 0..=65535),
     key!(server.sentinel_advertise, Node, AtStart, Endpoint, ()),
+    key!(server.unix_socket, Node, AtStart, Folder, ()),
+    key!(server.unix_socket_mode, Node, AtStart, FileMode, ()),
     key!(server.listeners, Node, AtStart, Listeners, ()),
     key!(server.workers, Node, AtStart, Number, 0..=limits::WORKERS_MAX as u64),
     key!(server.elastic, Node, AtStart, Flag, ()),

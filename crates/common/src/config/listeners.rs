@@ -4,12 +4,13 @@
 use super::cluster::{host_and_port, without_brackets};
 use super::sentinel::pinned_database;
 use super::value::{Expected, Kind, Raw, Setting, Words};
-use super::{Config, ConfigError, Port, Server, machine};
+use super::{Config, ConfigError, LOOPBACK, Port, Server, machine};
 use crate::limits;
 use ::cluster::database::{Database, Numbering};
 use ::cluster::node::ClientAddress;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 
 /// Address that MOVED and CLUSTER SLOTS announce for a listener. Missing parts are taken from where
 /// it listens.
@@ -26,7 +27,7 @@ pub struct Advertised {
 pub struct Listener {
     /// Listeners with the same name on different nodes serve the same network.
     pub name: String,
-    /// Address on which it listens; port 0: any free one.
+    /// Address on which it listens; port 0: any free one. Loopback and port 0 for a Unix socket.
     pub address: SocketAddr,
     /// Address under which clients reach it.
     pub advertise: Advertised,
@@ -42,6 +43,8 @@ pub struct Listener {
     pub proxy: bool,
     /// The setting that says where it listens.
     setting: &'static str,
+    /// Present for a Unix socket.
+    path: Option<PathBuf>,
 }
 
 /// What a listener offers its clients.
@@ -107,6 +110,8 @@ const SERVICE_MARK: char = '@';
 const TLS_MARK: &str = "+tls";
 /// Precedes the registered name of a listener with the option `proxy`. No configured name has it.
 const PROXY_MARK: &str = "proxy:";
+/// Precedes the path of a Unix socket in `server.listeners`. An absolute path does not need it.
+const UNIX_PREFIX: &str = "unix:";
 
 /// Whether a registered listener accepts connections from proxies only.
 pub fn is_proxy_listener(address: &ClientAddress) -> bool {
@@ -128,6 +133,11 @@ impl Listener {
     /// The setting that says where it listens.
     pub fn setting(&self) -> &'static str {
         self.setting
+    }
+
+    /// The path on which it listens, if it is a Unix socket.
+    pub fn path(&self) -> Option<&Path> {
+        self.path.as_deref()
     }
 
     /// The name by which nodes match their listeners. It includes TLS and the service, so that a
@@ -163,9 +173,9 @@ impl Listener {
 }
 
 impl Config {
-    /// All listeners, beginning with that of `server.port`. The forwarding, Sentinel and standalone
-    /// ports exist only in a cluster. The standalone port is last, so that it takes no other
-    /// listener's port.
+    /// All TCP listeners, beginning with that of `server.port`. The forwarding, Sentinel and
+    /// standalone ports exist only in a cluster. The standalone port is last, so that it takes no
+    /// other listener's port.
     pub fn listeners(&self, clustered: bool) -> Vec<Listener> {
         let server = &self.server;
         let at = |name: &str, setting, port, advertise, service| Listener {
@@ -178,6 +188,7 @@ impl Config {
             tls: self.is_tls(setting),
             proxy: false,
             setting,
+            path: None,
         };
         let is_on = |port| clustered && port != 0;
         let or_main_host = |own: &Advertised| match own.host.is_empty() {
@@ -190,7 +201,7 @@ impl Config {
             let (port, advertise) = (server.forward_port, server.forward_advertise.clone());
             all.push(at(FORWARD, "server.forward_port", port, advertise, Service::Cluster));
         }
-        all.extend(server.listeners.iter().cloned());
+        all.extend(server.listeners.iter().filter(|it| it.path.is_none()).cloned());
         if self.tls.port != 0 {
             let advertise = or_main_host(&self.tls.advertise);
             all.push(at(MAIN, "tls.port", self.tls.port, advertise, Service::Cluster));
@@ -206,6 +217,34 @@ impl Config {
             all.push(at("standalone", STANDALONE_PORT, server.standalone_port, advertise, service));
         }
         all
+    }
+
+    /// The listeners on Unix sockets. In a cluster they forward, because their clients cannot
+    /// follow a redirect.
+    pub fn unix_sockets(&self, clustered: bool) -> Vec<Listener> {
+        let Server { unix_socket, listeners, .. } = &self.server;
+        let main = Listener::on_path(MAIN, unix_socket, "server.unix_socket");
+        let others = listeners.iter().filter(|it| it.path.is_some()).cloned();
+        let all = main.into_iter().chain(others);
+        all.map(|it| Listener { forward: it.forward || clustered, ..it }).collect()
+    }
+
+    fn check_unix_sockets(&self) -> Result<(), ConfigError> {
+        let sockets = self.unix_sockets(self.cluster.enabled);
+        for (at, socket) in sockets.iter().enumerate() {
+            let Some(path) = socket.path() else { continue };
+            let max = limits::UNIX_SOCKET_PATH_BYTES_MAX;
+            let fault = if path.as_os_str().len() > max {
+                format!("is too long: the path of a Unix socket has at most {max} bytes")
+            } else if sockets[..at].iter().any(|other| other.path == socket.path) {
+                "is configured twice: give each Unix socket its own path".to_owned()
+            } else {
+                continue;
+            };
+            let reason = format!("{}: {} {fault}", socket.setting, path.display());
+            return Err(ConfigError::Together { reason });
+        }
+        Ok(())
     }
 
     /// Whether the port with this setting speaks TLS.
@@ -246,7 +285,7 @@ impl Config {
                 ));
             }
         }
-        Ok(())
+        self.check_unix_sockets()
     }
 }
 
@@ -254,12 +293,16 @@ impl Config {
 pub(super) struct Endpoint;
 /// Value type: a list of listeners.
 pub(super) struct Listeners;
+/// Value type: the permission bits of a file, in octal.
+pub(super) struct FileMode;
 
 const ENDPOINT: &str = "a host, or host:port, such as \"cache1.example\" or \"127.0.0.1:7001\"";
+const FILE_MODE: &str = "a string with octal permissions up to \"777\", such as \"770\"";
 const LISTENER: &str = "strings such as \"outer 0.0.0.0:17001 advertise localhost:17001\" (name, \
     address and port; optionally advertise and host:port; optionally one of forward, sentinel, \
     or database and a number from 1 to 16; optionally memcached, except with sentinel; \
-    optionally tls; optionally proxy)";
+    optionally tls; optionally proxy) or \"local /run/crabcache/local.sock\" (a Unix socket takes \
+    only the options forward, database and memcached)";
 
 /// Whether the text can be announced as a host name or address.
 fn is_host(text: &str) -> bool {
@@ -295,26 +338,45 @@ impl fmt::Display for Advertised {
 }
 
 impl Listener {
-    fn parse(text: &str) -> Option<Listener> {
-        let mut words = text.split_ascii_whitespace();
-        let name = words.next().filter(|name| {
-            let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-            name.len() <= limits::LISTENER_NAME_BYTES_MAX && name.chars().all(plain)
-        })?;
-        let mut listener = Listener {
+    /// A TCP listener without options.
+    fn plain(name: &str, address: SocketAddr, setting: &'static str) -> Listener {
+        Listener {
             name: name.into(),
-            address: words.next()?.parse().ok()?,
+            address,
             advertise: Advertised::default(),
             forward: false,
             service: Service::Cluster,
             memcached: false,
             tls: false,
             proxy: false,
-            setting: "server.listeners",
+            setting,
+            path: None,
+        }
+    }
+
+    /// A Unix socket without options, unless the path is empty.
+    fn on_path(name: &str, path: &Path, setting: &'static str) -> Option<Listener> {
+        let plain = Listener::plain(name, SocketAddr::new(LOOPBACK, 0), setting);
+        (!path.as_os_str().is_empty()).then(|| Listener { path: Some(path.into()), ..plain })
+    }
+
+    fn parse(text: &str) -> Option<Listener> {
+        let mut words = text.split_ascii_whitespace();
+        let name = words.next().filter(|name| {
+            let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+            name.len() <= limits::LISTENER_NAME_BYTES_MAX && name.chars().all(plain)
+        })?;
+        let (place, setting) = (words.next()?, "server.listeners");
+        let path = place.strip_prefix(UNIX_PREFIX).or(place.starts_with('/').then_some(place));
+        let mut listener = match path {
+            Some(path) if path.contains(char::is_control) => return None,
+            Some(path) => Listener::on_path(name, Path::new(path), setting)?,
+            None => Listener::plain(name, place.parse().ok()?, setting),
         };
         while let Some(word) = words.next() {
             let is_plain = listener.service == Service::Cluster;
             match word {
+                "sentinel" | "advertise" | "tls" | "proxy" if path.is_some() => return None,
                 "database" if is_plain => {
                     listener.service = Service::Standalone(pinned_database(words.next()?)?);
                 }
@@ -334,7 +396,11 @@ impl Listener {
 
 impl fmt::Display for Listener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.name, self.address)?;
+        match &self.path {
+            Some(path) if path.is_absolute() => write!(f, "{} {}", self.name, path.display()),
+            Some(path) => write!(f, "{} {UNIX_PREFIX}{}", self.name, path.display()),
+            None => write!(f, "{} {}", self.name, self.address),
+        }?;
         if self.advertise != Advertised::default() {
             write!(f, " advertise {}", self.advertise)?;
         }
@@ -380,6 +446,21 @@ impl Kind<Vec<Listener>> for Listeners {
     }
 }
 
+impl Kind<u32> for FileMode {
+    type Bound = ();
+
+    /// A TOML integer is refused, because 504 could have been written as 0o770.
+    fn read(raw: &Raw, (): ()) -> Result<u32, Expected> {
+        let Raw::Text(text) = raw else { return Err(FILE_MODE.into()) };
+        let mode = u32::from_str_radix(text.trim(), 8).ok();
+        mode.filter(|mode| *mode <= 0o777).ok_or_else(|| FILE_MODE.into())
+    }
+
+    fn show(value: &u32) -> Setting {
+        Setting::Text(format!("{value:o}"))
+    }
+}
+
 impl Words for Routing {
     const WORDS: &'static [(&'static str, Routing)] =
         &[("redirect", Routing::Redirect), ("forward", Routing::Forward)];
@@ -404,9 +485,12 @@ mod tests {
             "billing 0.0.0.0:6380 database 3",
             "watch 0.0.0.0:26379 advertise localhost sentinel",
             "balanced 0.0.0.0:7601 forward tls proxy",
+            "jobs /run/crabcache/jobs.sock database 3",
+            "mc unix:mc.sock memcached",
         ] {
             assert_eq!(shown(text).as_deref(), Some(text));
         }
+        assert_eq!(shown("a unix:"), None);
         for text in ["", "outer", "outer 7001", "out;er 1.2.3.4:1", "a 1.2.3.4:1 advertise"] {
             assert_eq!(shown(text), None, "{text}");
         }

@@ -147,6 +147,10 @@ pub struct Server {
     pub sentinel_port: u16,
     /// Address under which clients reach that port.
     pub sentinel_advertise: Advertised,
+    /// Path of a Unix socket for clients; empty: none.
+    pub unix_socket: PathBuf,
+    /// Permission bits of the files of Unix sockets; 0: those that the umask leaves.
+    pub unix_socket_mode: u32,
     /// More listeners.
     pub listeners: Vec<Listener>,
     /// Worker threads; 0: one per core.
@@ -220,6 +224,8 @@ impl Default for Server {
             standalone_advertise: Advertised::default(),
             sentinel_port: 0,
             sentinel_advertise: Advertised::default(),
+            unix_socket: PathBuf::new(),
+            unix_socket_mode: 0o700,
             listeners: Vec::new(),
             workers: 0,
             tokens: Vec::new(),

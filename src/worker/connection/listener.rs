@@ -1,0 +1,115 @@
+//! The sockets on which a worker accepts clients: TCP ports and Unix sockets.
+//!
+//! Only accepting differs between the two. The same system calls serve both kinds of connection,
+//! and TCP's options are optional, so a connection is always held as a `TcpStream`.
+
+use super::arrival::Arrival;
+use crate::spare::Accept;
+use crate::worker::{Client, Shared};
+use socket2::SockRef;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixListener;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+/// The address under which rules and limits count the clients of Unix sockets.
+const UNIX_PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+
+/// A listening socket that does not block, and belongs to no runtime yet.
+#[derive(Debug)]
+pub enum ListeningSocket {
+    /// A TCP port.
+    Tcp(TcpListener),
+    /// A Unix socket, and its path.
+    Unix(UnixListener, Arc<str>),
+}
+
+/// A [`ListeningSocket`] in the runtime of a worker.
+#[derive(Debug)]
+pub(crate) enum Acceptor {
+    Tcp(tokio::net::TcpListener),
+    Unix(tokio::net::UnixListener, Arc<str>),
+}
+
+impl Acceptor {
+    /// Registers a socket with the current runtime.
+    pub(crate) fn new(socket: ListeningSocket) -> io::Result<Acceptor> {
+        Ok(match socket {
+            ListeningSocket::Tcp(socket) => Acceptor::Tcp(socket.try_into()?),
+            ListeningSocket::Unix(socket, path) => Acceptor::Unix(socket.try_into()?, path),
+        })
+    }
+
+    /// Accepts a waiting connection without the runtime.
+    pub(crate) fn accept_now(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        let (socket, peer) = SockRef::from(self).accept()?;
+        socket.set_nonblocking(true)?;
+        Ok((socket.into(), peer.as_socket().unwrap_or(UNIX_PEER)))
+    }
+
+    /// Describes a connection that was accepted here.
+    pub(crate) fn arrival(
+        &self,
+        shared: &Shared,
+        stream: TcpStream,
+        peer: SocketAddr,
+        entrance: u8,
+    ) -> Arrival {
+        let transport = shared.handshakes.transport(entrance);
+        let mut arrival = Arrival::new(stream, peer, entrance, transport);
+        if let Acceptor::Unix(_, path) = self {
+            arrival.local = Some(UNIX_PEER);
+            arrival.unix_socket = Some(path.clone());
+        }
+        arrival
+    }
+}
+
+impl AsFd for Acceptor {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match self {
+            Acceptor::Tcp(listener) => listener.as_fd(),
+            Acceptor::Unix(listener, _) => listener.as_fd(),
+        }
+    }
+}
+
+impl Accept for Acceptor {
+    type Stream = TcpStream;
+
+    fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
+        Poll::Ready(Ok(match self {
+            Acceptor::Tcp(listener) => {
+                let (stream, peer) = ready!(listener.poll_accept(cx))?;
+                (stream.into_std()?, peer)
+            }
+            Acceptor::Unix(listener, _) => {
+                let (stream, _) = ready!(listener.poll_accept(cx))?;
+                (OwnedFd::from(stream.into_std()?).into(), UNIX_PEER)
+            }
+        }))
+    }
+}
+
+impl Client {
+    /// The path of the Unix socket to which it has connected, if it has.
+    pub fn unix_socket(&self) -> Option<&str> {
+        self.unix_socket.get().map(|path| &**path)
+    }
+
+    /// Its address as Redis shows it, which is `PATH:0` on a Unix socket.
+    pub fn shown_peer(&self) -> String {
+        self.shown(self.peer)
+    }
+
+    /// The address that it connected to, in the same format.
+    pub fn shown_local(&self) -> String {
+        self.shown(self.local)
+    }
+
+    fn shown(&self, address: SocketAddr) -> String {
+        self.unix_socket().map_or_else(|| address.to_string(), |path| format!("{path}:0"))
+    }
+}
