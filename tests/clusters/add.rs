@@ -250,3 +250,32 @@ fn who_has_not_joined_yet_keeps_its_number() {
         assert!(told.starts_with("node 6: "), "{told}");
     }
 }
+
+#[test]
+fn listeners_and_paths_are_moved_to_the_new_host() {
+    let logs = tempfile::tempdir().expect("a directory");
+    let audit = logs.path().join("audit.log");
+    let site = Site::start(&[
+        "server.protected=false",
+        "server.listeners=outer 127.0.0.1:0 advertise one.example:17001 forward",
+        &format!("guard.audit_file={}", audit.display()),
+    ]);
+    let told = site.desk.well(&site.words("four", &["--host", "10.0.0.4"]));
+    assert!(told.contains("where the other node has one.example:17001"), "{told}");
+    let config = settings(&site.file("four"));
+    let listener = config.server.listeners[0].to_string();
+    assert_eq!(listener, "outer 127.0.0.1:0 advertise 10.0.0.4 forward");
+    assert_eq!((config.audit.audit_file, config.server.port), (audit.clone(), 7001));
+    // Another node runs on this host, and has the usual ports and the audit file.
+    let told = site.desk.well(&site.words("five", &["--host", "10.0.0.1"]));
+    assert!(told.contains("guard.audit_file was not copied"), "{told}");
+    let config = settings(&site.file("five"));
+    assert!(config.audit.audit_file != audit && config.server.port != 7001);
+}
+
+#[test]
+fn token_is_printed_as_json() {
+    let printed = Site::here(&[]).desk.well(&["token", "9", "--json"]);
+    let json: serde_json::Value = serde_json::from_str(&printed).expect("JSON");
+    assert_eq!((json["node"].as_u64(), json["token"].as_str().map(str::len)), (Some(9), Some(64)));
+}

@@ -9,8 +9,8 @@ mod told;
 
 use super::client::CallError;
 use super::cluster::node_file::{NODE_FILE, NewNode, Ports, failed};
+use super::cluster::ports::NodePorts;
 use super::cluster::print;
-use crate::config::Sentinel;
 use crate::limits::operators::{DEMO_NODES_MAX, DEMO_START_MS_MAX};
 use crate::security::Authority;
 use ::cluster::node::NodeId;
@@ -93,6 +93,27 @@ impl DemoSite {
         let none = || CallError::Other(format!("--port-base {} is too large", self.port_base));
         let ports = Ports::of(self.port_base, i).ok_or_else(none)?;
         Ok(if has_tls { ports } else { Ports { tls: 0, ..ports } })
+    }
+
+    /// A new node with all its ports, also those that another program has today.
+    fn node(
+        &self,
+        id: NodeId,
+        seeds: &[String],
+        has_tls: bool,
+        durable: bool,
+    ) -> Result<NewNode, CallError> {
+        // The node gets the port of the REST API as an argument.
+        let ports = Ports { api: 0, ..self.ports(id.number(), has_tls)? };
+        let place = NodePorts { host: "127.0.0.1".into(), bind: Ipv4Addr::LOCALHOST.into(), ports };
+        let mut node = NewNode::new(id, &place, seeds);
+        if has_tls {
+            certificates::configure(&mut node, &self.dir());
+        }
+        if durable {
+            node.set("wal.policy", "async");
+        }
+        Ok(node)
     }
 }
 
@@ -307,24 +328,9 @@ fn make(
     let mut made = Vec::new();
     for (number, _) in ids {
         let Some(id) = NodeId::new(*number) else { continue };
-        let node = NewNode {
-            id,
-            host: "127.0.0.1".into(),
-            bind: Ipv4Addr::LOCALHOST.into(),
-            clients_token: None,
-            protected: true,
-            // All of them, also those that another program has today.
-            ports: options.place.ports(*number, has_tls)?,
-            tls: if has_tls { certificates::settings(dir) } else { Vec::new() },
-            guard: Vec::new(),
-            sentinel: Sentinel::default(),
-            seeds: seeds.clone(),
-            zone: String::new(),
-            max_memory: Some(options.memory.clone().unwrap_or_else(|| "256MiB".into())),
-            factor: Some(options.factor.unwrap_or(2)),
-            policy: durable.then(|| "async".to_owned()),
-            token: None,
-        };
+        let mut node = options.place.node(id, &seeds, has_tls, durable)?;
+        node.set("memory.max_memory", options.memory.as_deref().unwrap_or("256MiB"));
+        node.set("cluster.replication_factor", options.factor.unwrap_or(2));
         made.push((*number, node.write(&authority, &dir.join(format!("node-{number}")))?));
     }
     Ok(made)

@@ -3,13 +3,14 @@
 
 use super::change::{say, until_balanced};
 use super::document::{Node, Status};
-use super::node_file::{NODE_FILE, NewNode, Ports, TlsSettings, certified};
-use super::ports::{NodePorts, host};
+use super::node_file::{NODE_FILE, NewNode, certified};
+use super::ports::host;
+use super::tls_ca::{SERVER_CERT, TLS_CA_KEY, TlsCa};
 use super::wait::{Progress, Watch};
-use super::{CallResult, Waiting, print};
+use super::{CallResult, Waiting, inherit, print, shell_word};
 use crate::cli::Settings;
 use crate::cli::client::{CallError, Target};
-use crate::config::{Config, KEYS, Secret, host_and_port};
+use crate::config::{Config, host_and_port};
 use crate::security::{Authority, JoinToken, check_listeners};
 use ::cluster::node::NodeId;
 use clap::Args;
@@ -20,7 +21,8 @@ use std::process::Command;
 /// Options of `add`.
 #[derive(Args, Clone, Debug)]
 pub(in crate::cli) struct AddOptions {
-    /// Directory of the cluster's certificate authority (ca.crt, ca.key).
+    /// Directory of the cluster's certificate authority (ca.crt, ca.key), such as the `ca` that
+    /// `init` has written.
     #[arg(long, value_name = "DIR")]
     ca: PathBuf,
     /// ID of the new node [default: the next unused one].
@@ -80,7 +82,8 @@ pub(super) fn run(options: &AddOptions) -> CallResult {
             )));
         }
     }
-    let mut node = new_node(options, &status, id)?;
+    let (mut node, notes) = new_node(options, &status, id)?;
+    let config = node.config()?;
     if let Some(how) = node.differs(&authority, &out)? {
         let out = out.display();
         return Err(CallError::Other(format!(
@@ -93,6 +96,9 @@ pub(super) fn run(options: &AddOptions) -> CallResult {
     let path = node.write(&authority, &out)?;
     let obstacle = obstacle(&path);
     let program = std::env::current_exe().unwrap_or_else(|_| "crabcache".into());
+    if options.start || options.target.json {
+        notes.iter().for_each(|note| eprintln!("crabcache: {note}"));
+    }
     if options.start {
         if let Some(why) = obstacle {
             return Err(CallError::Other(format!(
@@ -104,8 +110,7 @@ pub(super) fn run(options: &AddOptions) -> CallResult {
         return Err(CallError::Other(format!("{}: {error}", program.display())));
     }
     if !options.target.json {
-        let has_own_token = options.target.token()?.is_some();
-        print(&told(&node, &path, &out, has_own_token, obstacle));
+        print(&told(id, &config, &path, &out, &notes, obstacle));
     }
     wait(options, id)
 }
@@ -204,103 +209,43 @@ pub(super) fn print_token(options: &ForNode) -> CallResult {
     let wrong = || CallError::Other("node IDs start at 1".into());
     let node = NodeId::new(options.node).ok_or_else(wrong)?;
     let token = token(&options.target, node, options.seconds)?;
-    print(&format!("{}\n", token.expose()));
+    let json = serde_json::json!({ "node": options.node, "token": token.expose() });
+    let text = if options.target.json { json.to_string() } else { token.expose().to_owned() };
+    print(&format!("{text}\n"));
     Ok(())
 }
 
-fn new_node(options: &AddOptions, status: &Status, number: u64) -> Result<NewNode, CallError> {
+/// A node that is configured like the target, and notes for the operator about its settings.
+fn new_node(
+    options: &AddOptions,
+    status: &Status,
+    number: u64,
+) -> Result<(NewNode, Vec<String>), CallError> {
     let wrong = || CallError::Other("node IDs start at 1".into());
     let id = NodeId::new(number).ok_or_else(wrong)?;
-    let place = NodePorts::of(options.host.as_deref(), &options.target, status, number)?;
-    let NodePorts { host, bind, mut ports } = place;
-    // The nodes of a cluster should be alike.
-    let theirs = listener_settings(&options.target)?;
-    let (tls_port, tls) = tls_settings(&options.target)?;
-    let is_usual = ports == Ports::USUAL;
-    for (port, of_target) in [
-        (&mut ports.standalone, theirs.server.standalone_port),
-        (&mut ports.sentinel, theirs.server.sentinel_port),
-        (&mut ports.tls, tls_port),
-    ] {
-        if is_usual || of_target == 0 {
-            *port = of_target;
+    let (mut node, mut notes) =
+        inherit::new_node(&options.target, status, id, options.host.as_deref())?;
+    if !options.zone.is_empty() {
+        node.set("cluster.zone", &options.zone);
+    } else if node.get("cluster.require_zone").is_some() {
+        let reason = "the other nodes have cluster.require_zone: pass --zone ZONE";
+        return Err(CallError::Other(reason.into()));
+    }
+    let Some(cert) = node.get("tls.cert").map(str::to_owned) else { return Ok((node, notes)) };
+    let port = node.get("tls.port").map_or(String::new(), |port| format!(" on port {port}"));
+    let host = node.host.clone();
+    // A certificate with another name is the operator's own, which clients may trust instead.
+    match TlsCa::load(&options.ca)?.filter(|_| Path::new(&cert).ends_with(SERVER_CERT)) {
+        Some(ca) => {
+            node.issue_server_certificate(&ca)?;
+            notes.push(format!("TLS{port} uses a certificate for {host}, signed by {TLS_CA_KEY}"));
         }
+        None => notes.push(format!(
+            "TLS{port} uses the same paths as the other nodes: {cert} must be valid for {host}"
+        )),
     }
-    let max_memory = options.target.setting("memory.max_memory")?;
-    let policy = options.target.setting("wal.policy")?;
-    let protected = options.target.setting("server.protected")?;
-    Ok(NewNode {
-        id,
-        host,
-        bind,
-        ports,
-        tls,
-        guard: guard_settings(&options.target)?,
-        clients_token: clients_token(&options.target)?,
-        protected: protected.as_deref() != Some("false"),
-        sentinel: theirs.sentinel,
-        seeds: status.nodes.iter().map(|node| node.control.clone()).collect(),
-        zone: options.zone.clone(),
-        max_memory,
-        factor: None,
-        policy: policy.filter(|policy| policy != "none"),
-        token: None,
-    })
-}
-
-/// The operator's token, if the target has tokens. Otherwise a random one if the target needs a
-/// login, since a node without tokens lets anyone in until it has joined. A password must not
-/// become a token: it could never be rotated.
-fn clients_token(target: &Target) -> Result<Option<Secret>, CallError> {
-    let own = target.token()?;
-    let has_tokens = target.setting("server.tokens")?.is_some_and(|shown| !shown.is_empty());
-    let is_open = !has_tokens && target.endpoint()?.password.is_none();
-    if is_open || has_tokens && own.is_some() {
-        return Ok(own);
-    }
-    let random = JoinToken::new().map_err(|error| CallError::Other(error.to_string()))?;
-    Ok(Some(Secret::new(random.expose())))
-}
-
-/// The target's settings of section `guard` that are not the defaults, except its audit file.
-fn guard_settings(target: &Target) -> Result<Vec<(&'static str, String)>, CallError> {
-    let (mut settings, defaults) = (Vec::new(), Config::default());
-    for key in KEYS.iter().filter(|key| key.name != "guard.audit_file") {
-        let Some(name) = key.name.strip_prefix("guard.") else { continue };
-        let value = target.setting(key.name)?.filter(|value| *value != key.get(&defaults).plain());
-        settings.extend(value.map(|value| (name, value)));
-    }
-    Ok(settings)
-}
-
-/// The target's TLS port, and the rest of its section `tls` if it has a certificate.
-fn tls_settings(target: &Target) -> Result<(u16, TlsSettings), CallError> {
-    let setting = |name: &str| -> Result<Option<String>, CallError> {
-        Ok(target.setting(&format!("tls.{name}"))?.filter(|value| !value.is_empty()))
-    };
-    let mut settings = TlsSettings::new();
-    for name in ["cert", "key", "ca", "clients", "users", "enable_on"] {
-        match setting(name)? {
-            None if name == "cert" => return Ok((0, settings)),
-            value => settings.extend(value.map(|value| (name, value))),
-        }
-    }
-    Ok((setting("port")?.and_then(|port| port.parse().ok()).unwrap_or(0), settings))
-}
-
-/// The target's settings of the standalone and Sentinel ports. Those that it does not know, and all
-/// others, have their defaults.
-fn listener_settings(target: &Target) -> Result<Config, CallError> {
-    let mut sets = Vec::new();
-    for name in [
-        "server.standalone_port",
-        "server.sentinel_port",
-        "sentinel.masters",
-        "sentinel.require_auth",
-    ] {
-        sets.extend(target.setting(name)?.map(|value| format!("{name}={value}")));
-    }
-    Config::load(None, std::iter::empty(), &sets).map_err(|e| CallError::Other(e.to_string()))
+    notes.extend(node.get("tls.ca").map(|path| format!("tls.ca is {path}, which the node needs")));
+    Ok((node, notes))
 }
 
 /// Why a node could not start here with these settings, if so.
@@ -313,45 +258,26 @@ fn obstacle(path: &Path) -> Option<String> {
 
 /// Instructions for starting the new node.
 fn told(
-    node: &NewNode,
+    id: u64,
+    Config { server, cluster, .. }: &Config,
     path: &Path,
     out: &Path,
-    has_own_token: bool,
+    notes: &[String],
     obstacle: Option<String>,
 ) -> String {
-    let id = node.id.number();
-    let tokens = match node.clients_token {
-        Some(_) if has_own_token => {
-            "clients need a token: yours is in the configuration file; add others there\n"
-        }
-        Some(_) => {
-            "clients need a token: the configuration file has a random one; replace it with the \
-             other nodes' server.tokens\n"
-        }
-        None => "",
-    };
-    let tls = node.tls.first().map_or(String::new(), |(_, cert)| {
-        let port = match node.ports.tls {
-            0 => String::new(),
-            port => format!(" on port {port}"),
-        };
-        format!(
-            "TLS{port} uses the same paths as the other nodes: {cert} must be valid for {}\n",
-            node.host
-        )
-    });
+    let notes: String = notes.iter().flat_map(|note| [note.as_str(), "\n"]).collect();
     let obstacle = obstacle.map(|why| format!("\nthe node cannot start yet: {why}\n"));
     format!(
         "node {id}: certificate, key, join token and configuration are in {}; the token can \
          be\nused once, within 10 minutes\nclients on {}, forwarding {}, control {}/udp, data \
-         {}/udp\n{tokens}{tls}to run it on another host, move that directory there and update the \
-         paths in the configuration\n\nstart it:  crabcache server --config {}\n{}",
+         {}/udp\n{notes}to run it on another host, move that directory there\n\n\
+         start it:  crabcache server --config {}\n{}",
         out.display(),
-        host_and_port(&node.host, node.ports.clients),
-        node.ports.forward,
-        node.ports.control,
-        node.ports.data,
-        path.display(),
+        host_and_port(&cluster.host(), server.port),
+        server.forward_port,
+        cluster.port,
+        cluster.data_port,
+        shell_word(&path.display().to_string()),
         obstacle.unwrap_or_default(),
     )
 }

@@ -7,9 +7,12 @@ mod ca;
 mod change;
 mod config;
 pub(super) mod document;
+mod inherit;
+mod init;
 pub(super) mod node_file;
-mod ports;
+pub(super) mod ports;
 pub(super) mod show;
+pub(super) mod tls_ca;
 mod usage;
 pub(super) mod wait;
 
@@ -21,6 +24,8 @@ use std::process::ExitCode;
 /// What to do with the cluster.
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterCommand {
+    /// Write the directories of a new cluster: certificates, configuration and an admin password.
+    Init(init::InitOptions),
     /// Show nodes, slots and migrations; exits with 1 if the cluster is unhealthy.
     Status(Target),
     /// Prepare a new node, and wait until it has received its slots.
@@ -46,7 +51,7 @@ pub(super) enum ClusterCommand {
     /// Continue with the surviving nodes after most voters were permanently lost.
     RecoverMajority(change::RecoverMajority),
     /// Show or change the settings of all nodes.
-    Config(config::ConfigOptions),
+    Config(Box<config::ConfigOptions>),
     /// Form a cluster without waiting for unreachable seeds.
     Form(change::Form),
     /// Create the cluster's certificate authority and certificates for its nodes.
@@ -73,6 +78,7 @@ pub(super) fn run(options: &ClusterCommand) -> ExitCode {
             Ok(false) => return ExitCode::FAILURE,
             done => done.map(drop),
         },
+        ClusterCommand::Init(options) => init::run(options),
         ClusterCommand::Add(options) => add::run(options),
         ClusterCommand::Token(options) => add::print_token(options),
         ClusterCommand::Remove(options) => change::remove(options),
@@ -100,6 +106,14 @@ pub(super) fn run(options: &ClusterCommand) -> ExitCode {
 pub(super) fn print(text: &str) {
     let _ = io::stdout().write_all(text.as_bytes());
     let _ = io::stdout().flush();
+}
+
+/// Quotes a word for the shell, if it needs that.
+pub(super) fn shell_word(word: &str) -> String {
+    match word.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', "'\\''")),
+    }
 }
 
 type CallResult = Result<(), CallError>;

@@ -1,51 +1,62 @@
 //! Writes the settings and the certificate of a new node. Knows no running node.
 
+use super::ports::NodePorts;
+use super::tls_ca::{Issued, SERVER_CERT, SERVER_KEY, TlsCa};
 use crate::cli::client::CallError;
-use crate::config::{Config, Secret, Sentinel};
+use crate::config::{Config, KEYS, Setting};
+use crate::folder;
 use crate::security::{
     Authority, CA_CERT, Identity, JOIN_TOKEN, JoinToken, NODE_CERT, NODE_KEY, NodeName, is_written,
 };
 use ::cluster::node::NodeId;
-use std::fmt::Write;
-use std::fs::OpenOptions;
+use std::collections::BTreeMap;
+use std::fmt::{Display, Write};
 use std::io::{self, Write as _};
-use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 /// Name of the settings file.
 pub(in crate::cli) const NODE_FILE: &str = "crabcache.toml";
+/// Name of the data directory in a node's directory.
+pub(super) const DATA: &str = "data";
+/// Starts a path in the node's directory, wherever that is moved.
+pub(super) const OWN_DIRECTORY: &str = "${config_dir}/";
 
-/// Names and values of section `tls`, except the port.
-pub(in crate::cli) type TlsSettings = Vec<(&'static str, String)>;
+/// Settings that identify one node, so that two nodes never get the same value.
+pub(super) const IDENTITY: &[&str] = &[
+    "server.advertise",
+    "server.forward_advertise",
+    "server.standalone_advertise",
+    "server.sentinel_advertise",
+    "tls.advertise",
+    "cluster.enabled",
+    "cluster.advertise",
+    "cluster.seeds",
+    "cluster.zone",
+    "cluster.join_token",
+    "cluster.ca",
+    "cluster.cert",
+    "cluster.key",
+];
+/// Settings that define who may log in. A running cluster keeps its users in Raft.
+pub(super) const LOGINS: &[&str] = &[
+    "server.tokens",
+    "server.requirepass",
+    "server.users",
+    "server.acl_file",
+    "server.reset_default_user",
+];
+/// Paths that a node writes to, so that nodes on one host cannot share them.
+pub(super) const WRITTEN_PATHS: &[&str] = &["data.dir", "server.unix_socket", "guard.audit_file"];
 
 /// A node that does not exist yet.
-#[derive(Clone, Debug)]
 pub(in crate::cli) struct NewNode {
     pub(in crate::cli) id: NodeId,
     /// Host under which others reach it.
-    pub(in crate::cli) host: String,
-    /// Address that it listens on.
-    pub(in crate::cli) bind: IpAddr,
-    pub(in crate::cli) ports: Ports,
-    /// Empty if it has no certificate for clients.
-    pub(in crate::cli) tls: TlsSettings,
-    /// Names and values of section `guard`.
-    pub(in crate::cli) guard: Vec<(&'static str, String)>,
-    /// A token for its clients, if the cluster uses tokens.
-    pub(in crate::cli) clients_token: Option<Secret>,
-    /// Whether it refuses to listen on other addresses than loopback without tokens
-    /// (`server.protected`).
-    pub(in crate::cli) protected: bool,
-    /// The names that its Sentinel port knows, and whether that port needs a token.
-    pub(in crate::cli) sentinel: Sentinel,
-    pub(in crate::cli) seeds: Vec<String>,
-    pub(in crate::cli) zone: String,
-    /// Memory limit; `None`: chosen by the node.
-    pub(in crate::cli) max_memory: Option<String>,
-    pub(in crate::cli) factor: Option<u32>,
-    /// `wal.policy`, if the node stores data on disk.
-    pub(in crate::cli) policy: Option<String>,
+    pub(super) host: String,
+    /// The content of its file, with values as they follow `--set name=`.
+    settings: BTreeMap<&'static str, String>,
+    /// Its certificate for clients, if that belongs in its directory.
+    server_certificate: Option<Issued>,
     /// One-time token to join an existing cluster.
     pub(in crate::cli) token: Option<JoinToken>,
 }
@@ -66,7 +77,7 @@ pub(in crate::cli) struct Ports {
     pub(in crate::cli) control: u16,
     pub(in crate::cli) data: u16,
     pub(in crate::cli) http: u16,
-    /// The REST API; 0: none. Only a demo has it.
+    /// The REST API; 0: none.
     pub(in crate::cli) api: u16,
 }
 
@@ -84,6 +95,9 @@ impl Ports {
         http: 9090,
         api: 0,
     };
+
+    /// The highest `i` for which the ports of [`Ports::of`] do not overlap.
+    pub(super) const NODES_MAX: usize = 100;
 
     /// Ports of node `i` of several on one machine; `None` if they would exceed 65535.
     pub(in crate::cli) fn of(base: u16, i: u64) -> Option<Ports> {
@@ -105,6 +119,26 @@ impl Ports {
         })
     }
 
+    /// The ports that have a setting of their own, with its name.
+    pub(super) fn by_setting(&mut self) -> [(&'static str, &mut u16); 9] {
+        [
+            ("server.port", &mut self.clients),
+            ("server.forward_port", &mut self.forward),
+            ("server.standalone_port", &mut self.standalone),
+            ("server.sentinel_port", &mut self.sentinel),
+            ("tls.port", &mut self.tls),
+            ("http.port", &mut self.http),
+            ("api.port", &mut self.api),
+            ("cluster.port", &mut self.control),
+            ("cluster.data_port", &mut self.data),
+        ]
+    }
+
+    /// Whether 0 in this setting means any free port, instead of none.
+    pub(super) fn is_always_open(setting: &str) -> bool {
+        ["server.port", "cluster.port", "cluster.data_port"].contains(&setting)
+    }
+
     /// The required ports of a node, with their purpose, and whether they use UDP.
     pub(in crate::cli) fn required(self) -> impl Iterator<Item = (&'static str, u16, bool)> {
         let all = [
@@ -118,16 +152,71 @@ impl Ports {
     }
 }
 
-/// A section with these names and values; nothing without any.
-fn section(title: &str, settings: &[(&str, String)]) -> String {
-    let line =
-        |(name, value): &(&str, String)| format!("{name} = {}\n", toml::Value::from(&**value));
-    let lines: String = settings.iter().map(line).collect();
-    if lines.is_empty() { lines } else { format!("\n[{title}]\n{lines}") }
-}
-
 impl NewNode {
-    /// Creates the folder, the certificate and the settings, unless they exist, and replaces an
+    /// A node with addresses, ports and paths, and defaults for everything else.
+    pub(in crate::cli) fn new(id: NodeId, place: &NodePorts, seeds: &[String]) -> NewNode {
+        let (host, settings) = (place.host.clone(), BTreeMap::new());
+        let mut node = NewNode { id, host, settings, server_certificate: None, token: None };
+        for name in ["server.bind", "cluster.bind"] {
+            node.set(name, place.bind);
+        }
+        for name in ["server.advertise", "server.forward_advertise", "cluster.advertise"] {
+            node.set(name, &place.host);
+        }
+        let mut ports = place.ports;
+        for (name, port) in ports.by_setting() {
+            if *port != 0 || !["tls.port", "api.port"].contains(&name) {
+                node.set(name, port);
+            }
+        }
+        node.set("cluster.enabled", true);
+        node.set_list("cluster.seeds", seeds);
+        for (name, file) in [
+            ("data.dir", DATA),
+            ("cluster.ca", CA_CERT),
+            ("cluster.cert", NODE_CERT),
+            ("cluster.key", NODE_KEY),
+            // A token may be added later.
+            ("cluster.join_token", JOIN_TOKEN),
+        ] {
+            node.set(name, format!("{OWN_DIRECTORY}{file}"));
+        }
+        node
+    }
+
+    /// Puts a setting into the node's file.
+    pub(in crate::cli) fn set(&mut self, name: &'static str, value: impl Display) {
+        self.settings.insert(name, value.to_string());
+    }
+
+    /// Puts a list into the node's file. Its entries may contain commas.
+    pub(super) fn set_list(&mut self, name: &'static str, entries: &[impl AsRef<str>]) {
+        self.set(name, toml::Value::from(Vec::from_iter(entries.iter().map(AsRef::as_ref))));
+    }
+
+    /// The value of a setting in the node's file.
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.settings.get(name).map(String::as_str)
+    }
+
+    /// Gives the node a certificate for clients that is valid for its host.
+    pub(super) fn issue_server_certificate(&mut self, ca: &TlsCa) -> Result<(), CallError> {
+        let mut hosts = vec![self.host.as_str()];
+        hosts.extend(super::ports::is_local(&self.host).then_some("localhost"));
+        self.server_certificate = Some(ca.server(&hosts)?);
+        self.set("tls.cert", format!("{OWN_DIRECTORY}{SERVER_CERT}"));
+        self.set("tls.key", format!("{OWN_DIRECTORY}{SERVER_KEY}"));
+        Ok(())
+    }
+
+    /// Checks the settings. Paths in the result still start with [`OWN_DIRECTORY`].
+    pub(super) fn config(&self) -> Result<Config, CallError> {
+        let sets = self.settings.iter().map(|(name, value)| format!("{name}={value}"));
+        let config = Config::load(None, std::iter::empty(), &Vec::from_iter(sets));
+        config.map_err(|error| CallError::Other(error.to_string()))
+    }
+
+    /// Creates the folder, the certificates and the settings, unless they exist, and replaces an
     /// earlier token. Returns the path of the settings.
     pub(in crate::cli) fn write(
         &self,
@@ -135,17 +224,21 @@ impl NewNode {
         dir: &Path,
     ) -> Result<PathBuf, CallError> {
         let dir = std::path::absolute(dir).map_err(|error| failed(dir, &error))?;
+        let path = dir.join(NODE_FILE);
+        let text = (!path.exists()).then(|| self.toml()).transpose()?;
         let issued = authority.issue_missing(self.id, &dir);
         issued.map_err(|error| CallError::Other(error.to_string()))?;
         if let Some(token) = &self.token {
             token.save(&dir).map_err(|error| CallError::Other(error.to_string()))?;
         }
-        let path = dir.join(NODE_FILE);
-        if !path.exists() {
-            // It may contain a token.
-            let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-            let written = file.and_then(|mut file| file.write_all(self.toml(&dir).as_bytes()));
-            written.map_err(|error| failed(&path, &error))?;
+        if let Some(Issued { cert, key }) = &self.server_certificate
+            && !is_written(&dir.join(SERVER_CERT))
+        {
+            write_private(&dir.join(SERVER_KEY), key)?;
+            write_private(&dir.join(SERVER_CERT), cert)?;
+        }
+        if let Some(text) = text {
+            write_private(&path, &text)?;
         }
         Ok(path)
     }
@@ -166,94 +259,71 @@ impl NewNode {
         if !path.exists() {
             return Ok(None);
         }
-        let config = Config::load(Some(&path), std::iter::empty(), &[]);
-        Ok(self.differs_from(&config.map_err(|error| CallError::Other(error.to_string()))?))
+        let found = Config::load(Some(&path), std::iter::empty(), &[]);
+        let found = found.map_err(|error| CallError::Other(error.to_string()))?;
+        Ok(difference(&found, &self.config()?))
     }
 
-    /// Compares what other nodes depend on; operators may change the rest.
-    fn differs_from(&self, found: &Config) -> Option<String> {
-        let (server, cluster, ports) = (&found.server, &found.cluster, self.ports);
-        if self.clients_token.is_some() && server.tokens.is_empty() {
-            return Some("has no server.tokens, but clients of this cluster need one".into());
-        }
-        let texts = [
-            ("cluster.advertise", cluster.host(), &self.host),
-            ("cluster.zone", cluster.zone.clone(), &self.zone),
-        ];
-        let numbers = [
-            ("server.port", server.port, ports.clients),
-            ("server.forward_port", server.forward_port, ports.forward),
-            ("cluster.port", cluster.port, ports.control),
-            ("cluster.data_port", cluster.data_port, ports.data),
-        ];
-        let texts =
-            texts.iter().map(|(name, is, asked)| (*name, format!("{is:?}"), format!("{asked:?}")));
-        let numbers =
-            numbers.iter().map(|(name, is, asked)| (*name, is.to_string(), asked.to_string()));
-        let (name, is, asked) = texts.chain(numbers).find(|(_, is, asked)| is != asked)?;
-        Some(format!("has {name} = {is}, but {asked} was requested"))
-    }
-
-    /// The settings as TOML, with all paths in `dir`.
-    fn toml(&self, dir: &Path) -> String {
-        let quoted = |text: &str| toml::Value::from(text).to_string();
-        let file = |name: &str| quoted(&dir.join(name).display().to_string());
-        let (bind, host) = (quoted(&self.bind.to_string()), quoted(&self.host));
-        let ports = self.ports;
-        let seeds: Vec<String> = self.seeds.iter().map(|seed| quoted(seed)).collect();
-        let mut text = format!("# Node {} of a cluster.\n\n[server]\n", self.id.number());
-        let _ = writeln!(text, "bind = {bind}\nport = {}\nadvertise = {host}", ports.clients);
-        let _ = writeln!(text, "forward_port = {}\nforward_advertise = {host}", ports.forward);
-        let _ = writeln!(text, "standalone_port = {}", ports.standalone);
-        let _ = writeln!(text, "sentinel_port = {}", ports.sentinel);
-        if let Some(token) = &self.clients_token {
-            let _ = writeln!(text, "tokens = [{}]", quoted(token.expose()));
-        }
-        if !self.protected {
-            let _ = writeln!(text, "protected = false");
-        }
-        if self.sentinel != Sentinel::default() {
-            let Sentinel { masters, require_auth } = &self.sentinel;
-            let masters: Vec<String> = masters.iter().map(|one| quoted(&one.to_string())).collect();
-            let _ = writeln!(text, "\n[sentinel]\nmasters = [{}]", masters.join(", "));
-            let _ = writeln!(text, "require_auth = {require_auth}");
-        }
-        if !self.tls.is_empty() {
-            let _ = writeln!(text, "\n[tls]\nport = {}", ports.tls);
-            for (name, value) in &self.tls {
-                let value = match *name {
-                    "enable_on" => toml::Value::from(value.split(',').collect::<Vec<_>>()),
-                    _ => toml::Value::from(value.as_str()),
-                };
-                let _ = writeln!(text, "{name} = {value}");
+    /// The content of the node's file.
+    fn toml(&self) -> Result<String, CallError> {
+        let config = self.config()?;
+        let mut text = format!(
+            "# Node {} of a cluster. `crabcache cluster config set` changes the shared settings of \
+             all nodes;\n# a value in this file overrides that.\n",
+            self.id.number()
+        );
+        let mut section = "";
+        for key in KEYS {
+            let Some(given) = self.get(key.name) else { continue };
+            if section != key.section() {
+                section = key.section();
+                let _ = writeln!(text, "\n[{section}]");
             }
+            let value = match key.get(&config) {
+                Setting::Number(number) if i64::try_from(number).is_ok() => number.to_string(),
+                Setting::Flag(flag) => flag.to_string(),
+                Setting::List(list) => toml::Value::from(list).to_string(),
+                Setting::Hidden(_) => {
+                    let list = given.parse().ok().filter(toml::Value::is_array);
+                    list.unwrap_or_else(|| given.into()).to_string()
+                }
+                _ => toml::Value::from(given).to_string(),
+            };
+            let _ = writeln!(text, "{} = {value}", &key.name[section.len() + 1..]);
         }
-        text += &section("guard", &self.guard);
-        let _ = writeln!(text, "\n[http]\nport = {}", ports.http);
-        if let Some(most) = &self.max_memory {
-            let _ = writeln!(text, "\n[memory]\nmax_memory = {}", quoted(most));
-        }
-        let _ = writeln!(text, "\n[data]\ndir = {}", file("data"));
-        if let Some(policy) = &self.policy {
-            let _ = writeln!(text, "\n[wal]\npolicy = {}", quoted(policy));
-        }
-        let _ = writeln!(text, "\n[cluster]\nenabled = true\nbind = {bind}\nadvertise = {host}");
-        let _ = writeln!(text, "port = {}\ndata_port = {}", ports.control, ports.data);
-        let _ = writeln!(text, "seeds = [{}]", seeds.join(", "));
-        if !self.zone.is_empty() {
-            let _ = writeln!(text, "zone = {}", quoted(&self.zone));
-        }
-        if let Some(factor) = self.factor {
-            let _ = writeln!(text, "replication_factor = {factor}");
-        }
-        // A token may be added later.
-        let files =
-            [("ca", CA_CERT), ("cert", NODE_CERT), ("key", NODE_KEY), ("join_token", JOIN_TOKEN)];
-        for (key, name) in files {
-            let _ = writeln!(text, "{key} = {}", file(name));
-        }
-        text
+        Ok(text)
     }
+}
+
+/// Compares what other nodes depend on; operators may change the rest.
+fn difference(found: &Config, requested: &Config) -> Option<String> {
+    if !requested.server.tokens.is_empty() && found.server.tokens.is_empty() {
+        return Some("has no server.tokens, but clients of this cluster need one".into());
+    }
+    let compared = |Config { server, cluster, .. }: &Config| {
+        [
+            ("cluster.advertise", format!("{:?}", cluster.host())),
+            ("cluster.zone", format!("{:?}", cluster.zone)),
+            ("server.port", server.port.to_string()),
+            ("server.forward_port", server.forward_port.to_string()),
+            ("cluster.port", cluster.port.to_string()),
+            ("cluster.data_port", cluster.data_port.to_string()),
+        ]
+    };
+    let mut pairs = compared(found).into_iter().zip(compared(requested));
+    let ((name, is), (_, asked)) = pairs.find(|(is, asked)| is != asked)?;
+    Some(format!("has {name} = {is}, but {asked} was requested"))
+}
+
+/// Writes a file that only its owner can read, and waits until it is on disk.
+pub(super) fn write_private(path: &Path, text: &str) -> Result<(), CallError> {
+    let write = || {
+        let mut file = folder::private_file().open(path)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        path.parent().map_or(Ok(()), folder::sync)
+    };
+    write().map_err(|error| failed(path, &error))
 }
 
 /// The name in the folder's certificate, if there is one.
@@ -274,49 +344,34 @@ pub(in crate::cli) fn failed(path: &Path, error: &io::Error) -> CallError {
 
 #[cfg(test)]
 mod tests {
-    use super::{NewNode, Ports};
-    use crate::config::{Config, Secret, Sentinel};
-    use crate::security::JoinToken;
+    use super::{IDENTITY, LOGINS, NewNode, NodePorts, Ports, WRITTEN_PATHS, difference};
+    use crate::config::{Config, Key, Secret};
     use ::cluster::node::NodeId;
     use std::net::Ipv4Addr;
-    use std::path::Path;
 
     #[test]
-    fn the_file_is_one_that_a_node_takes() {
-        let node = NewNode {
-            id: NodeId::new(4).unwrap(),
-            host: "127.0.0.1".into(),
-            bind: Ipv4Addr::LOCALHOST.into(),
-            clients_token: Some(Secret::new("a \"b\"")),
-            protected: false,
-            tls: Vec::new(),
-            guard: Vec::new(),
-            ports: Ports::of(7000, 4).unwrap(),
-            sentinel: Sentinel { require_auth: false, ..Sentinel::default() },
-            seeds: vec!["127.0.0.1:7101".into(), "127.0.0.1:7102".into()],
-            zone: "a".into(),
-            max_memory: Some("256MiB".into()),
-            factor: Some(2),
-            policy: Some("async".into()),
-            token: Some(JoinToken::new().unwrap()),
-        };
+    fn written_file_is_valid() {
+        let ports = Ports::of(7000, 4).unwrap();
+        let place = NodePorts { host: "127.0.0.1".into(), bind: Ipv4Addr::LOCALHOST.into(), ports };
+        let seeds = ["[::1]:7101".to_owned(), "[::1]:7102".to_owned()];
+        let mut node = NewNode::new(NodeId::new(4).unwrap(), &place, &seeds);
+        node.set_list("server.tokens", &["a, \"b\""]);
+        node.set("tls.port", 0);
         let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), node.toml(Path::new("/a b"))).unwrap();
+        std::fs::write(file.path(), node.toml().unwrap()).unwrap();
         let config = Config::load(Some(file.path()), std::iter::empty(), &[]).unwrap();
-        assert!(config.cluster.enabled && !config.server.protected);
-        assert_eq!(config.server.tokens, [Secret::new("a \"b\"")]);
-        assert_eq!(node.differs_from(&config), None);
-        let elsewhere = NewNode { host: "10.0.0.4".into(), ..node.clone() };
-        let told = "has cluster.advertise = \"127.0.0.1\", but \"10.0.0.4\" was requested";
-        assert_eq!(elsewhere.differs_from(&config).as_deref(), Some(told));
-        assert_eq!(config.cluster.seeds, node.seeds);
-        assert_eq!(config.cluster.key, Path::new("/a b/node.key"));
-        assert_eq!(config.cluster.join_token, Path::new("/a b/join.token"));
-        assert_eq!((config.server.port, config.cluster.port), (7004, 7104));
-        assert_eq!(config.cluster.data_port, 7304);
-        assert_eq!((config.server.standalone_port, config.server.sentinel_port), (7404, 7504));
-        assert_eq!(config.sentinel, node.sentinel);
-        assert_eq!((config.http.port, config.memory.max_bytes()), (9093, Some(256 << 20)));
+        assert_eq!(config.server.tokens, [Secret::new("a, \"b\"")]);
+        assert_eq!(config.cluster.seeds, seeds);
+        assert_eq!(config.cluster.key, file.path().with_file_name("node.key"));
+        assert_eq!((config.server.port, config.cluster.port, config.http.port), (7004, 7104, 9093));
+        assert_eq!(difference(&config, &node.config().unwrap()), None);
+    }
+
+    #[test]
+    fn listed_settings_exist() {
+        for name in [IDENTITY, LOGINS, WRITTEN_PATHS].concat() {
+            assert!(Key::find(name).is_some(), "{name}");
+        }
     }
 
     #[test]

@@ -3,29 +3,44 @@
 
 use super::document::Status;
 use super::node_file::Ports;
-use crate::cli::client::{CallError, Target};
+use crate::cli::client::CallError;
 use crate::config::without_brackets;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Address and ports of a node.
-pub(super) struct NodePorts {
+pub(in crate::cli) struct NodePorts {
     /// Host under which other nodes reach it.
-    pub(super) host: String,
+    pub(in crate::cli) host: String,
     /// Address that it listens on.
-    pub(super) bind: IpAddr,
-    pub(super) ports: Ports,
+    pub(in crate::cli) bind: IpAddr,
+    pub(in crate::cli) ports: Ports,
 }
 
 impl NodePorts {
+    /// A place on `host`. A name may resolve to any address, so the node then listens on all
+    /// addresses of one IP version.
+    pub(super) fn on(host: &str, is_ipv6: bool, ports: Ports) -> NodePorts {
+        let bind: IpAddr = match (host.parse(), is_local(host), is_ipv6) {
+            (Ok(address), ..) => address,
+            (_, true, true) => Ipv6Addr::LOCALHOST.into(),
+            (_, true, false) => Ipv4Addr::LOCALHOST.into(),
+            (_, false, true) => Ipv6Addr::UNSPECIFIED.into(),
+            (_, false, false) => Ipv4Addr::UNSPECIFIED.into(),
+        };
+        let host = if is_local(host) { bind.to_string() } else { host.to_owned() };
+        NodePorts { host, bind, ports }
+    }
+
     /// Chooses a place on `host`, or, without one, on this machine if all other nodes run here.
+    /// `is_ipv6` applies to the other nodes. Also returns whether one of them is on the same host.
     pub(super) fn of(
         host: Option<&str>,
-        target: &Target,
+        is_ipv6: bool,
         status: &Status,
         number: u64,
-    ) -> Result<NodePorts, CallError> {
-        let others = status.nodes.iter().filter(|node| node.id != number);
-        let others: Vec<&str> = others.map(|node| host_of(&node.control)).collect();
+    ) -> Result<(NodePorts, bool), CallError> {
+        let nodes = || status.nodes.iter().filter(|node| node.id != number);
+        let others: Vec<&str> = nodes().map(|node| host_of(&node.control)).collect();
         let refused = |reason: String| Err(CallError::Other(reason));
         let near = others.iter().find(|other| is_local(other));
         let far = others.iter().find(|other| !is_local(other));
@@ -42,46 +57,39 @@ impl NodePorts {
                 "--host HOST is required: the address at which other nodes reach the new node"
                     .into(),
             ),
-            (Some(host), ..) if !is_local(host) => NodePorts::elsewhere(host, target),
-            _ => NodePorts::beside(host, &others, status, number),
+            (Some(host), ..) if !is_local(host) => {
+                // A node that is down is being replaced, and leaves its ports to the new one.
+                let is_shared =
+                    nodes().any(|it| it.up && host_of(&it.control).eq_ignore_ascii_case(host));
+                let ports = if is_shared { numbered(status, number)? } else { Ports::USUAL };
+                Ok((NodePorts::on(host, is_ipv6, ports), is_shared))
+            }
+            _ => {
+                let bind = loopback(host, &others);
+                let ports = numbered(status, number)?;
+                Ok((NodePorts { host: bind.to_string(), bind, ports }, true))
+            }
         }
     }
+}
 
-    /// A place on another machine, with the usual ports.
-    fn elsewhere(host: &str, target: &Target) -> Result<NodePorts, CallError> {
-        let bind = match host.parse() {
-            Ok(address) => address,
-            // A name may resolve to any address: listen on all, with the IP version of the other
-            // nodes.
-            Err(_) => match target.setting("cluster.bind")?.map(|bind| bind.parse()) {
-                Some(Ok(IpAddr::V6(_))) => Ipv6Addr::UNSPECIFIED.into(),
-                _ => Ipv4Addr::UNSPECIFIED.into(),
-            },
-        };
-        Ok(NodePorts { host: host.to_owned(), bind, ports: Ports::USUAL })
-    }
+/// The address of a node on this machine that the others can reach.
+fn loopback(host: Option<&str>, others: &[&str]) -> IpAddr {
+    let theirs = others.iter().find_map(|other| other.parse().ok());
+    let theirs = theirs.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
+    // IPv4 and IPv6 sockets do not reach each other.
+    let asked = host.and_then(|host| host.parse().ok());
+    asked.filter(|ip: &IpAddr| ip.is_ipv4() == theirs.is_ipv4()).unwrap_or(theirs)
+}
 
-    /// A place on this machine, with ports numbered like those of the other nodes.
-    fn beside(
-        host: Option<&str>,
-        others: &[&str],
-        status: &Status,
-        number: u64,
-    ) -> Result<NodePorts, CallError> {
-        let theirs = others.iter().find_map(|other| other.parse().ok());
-        let theirs = theirs.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-        // IPv4 and IPv6 sockets do not reach each other.
-        let asked = host.and_then(|host| host.parse().ok());
-        let bind = asked.filter(|ip: &IpAddr| ip.is_ipv4() == theirs.is_ipv4()).unwrap_or(theirs);
-        let base = status.nodes.iter().find_map(|node| {
-            let port: u64 = node.address()?.rsplit(':').next()?.parse().ok()?;
-            u16::try_from(port.checked_sub(node.id)?).ok()
-        });
-        let base = base.unwrap_or(Ports::USUAL.clients - 1);
-        let none = || CallError::Other(format!("no free ports for node {number} on this machine"));
-        let ports = Ports::of(base, number).ok_or_else(none)?;
-        Ok(NodePorts { host: bind.to_string(), bind, ports })
-    }
+/// Ports for a node that shares its host, numbered like those of the other nodes.
+fn numbered(status: &Status, number: u64) -> Result<Ports, CallError> {
+    let base = status.nodes.iter().find_map(|node| {
+        let port: u64 = node.address()?.rsplit(':').next()?.parse().ok()?;
+        u16::try_from(port.checked_sub(node.id)?).ok()
+    });
+    let none = || CallError::Other(format!("no free ports for node {number} on this machine"));
+    Ports::of(base.unwrap_or(Ports::USUAL.clients - 1), number).ok_or_else(none)
 }
 
 /// Parses a host: an IP address, with or without brackets, or a name. Ports are refused.
@@ -112,7 +120,8 @@ fn host_of(address: &str) -> &str {
     without_brackets(address.rsplit_once(':').map_or(address, |(host, _)| host))
 }
 
-fn is_local(host: &str) -> bool {
+/// Whether only this machine can reach a host.
+pub(super) fn is_local(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost")
         || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }

@@ -2,18 +2,16 @@
 
 use super::login::{Login, Observer};
 use super::nodes::{Ending, Nodes, check_ports, outside};
-use super::{DemoSite, MARK, certificates, uses_tls};
+use super::{DemoSite, MARK, uses_tls};
 use crate::cli::client::CallError;
 use crate::cli::cluster::add::token;
 use crate::cli::cluster::document::Status;
-use crate::cli::cluster::node_file::{NODE_FILE, NewNode};
+use crate::cli::cluster::node_file::NODE_FILE;
 use crate::cli::cluster::print;
-use crate::config::Sentinel;
 use crate::limits::operators::{DEMO_NODES_MAX, DEMO_START_MS_MAX};
 use crate::security::Authority;
 use ::cluster::node::NodeId;
 use std::fs;
-use std::net::Ipv4Addr;
 use std::path::Path;
 
 /// Starts the node, waits until it has joined, and runs it until it or the demo ends.
@@ -38,23 +36,12 @@ pub(super) fn run(place: &DemoSite, login: &Login) -> Result<(), CallError> {
     let authority = Authority::load(&dir.join("ca"));
     let authority = authority.map_err(|error| CallError::Other(error.to_string()))?;
     let (max_memory, durable) = as_first(&dir.join("node-1").join(NODE_FILE));
-    let node = NewNode {
-        id,
-        host: "127.0.0.1".into(),
-        bind: Ipv4Addr::LOCALHOST.into(),
-        clients_token: None,
-        protected: true,
-        ports,
-        tls: if has_tls { certificates::settings(&dir) } else { Vec::new() },
-        guard: Vec::new(),
-        sentinel: Sentinel::default(),
-        seeds: status.nodes.iter().map(|node| node.control.clone()).collect(),
-        zone: String::new(),
-        max_memory,
-        factor: None,
-        token: Some(token(&target, id, None)?),
-        policy: durable.then(|| "async".to_owned()),
-    };
+    let seeds: Vec<String> = status.nodes.iter().map(|node| node.control.clone()).collect();
+    let mut node = place.node(id, &seeds, has_tls, durable)?;
+    if let Some(limit) = max_memory {
+        node.set("memory.max_memory", limit);
+    }
+    node.token = Some(token(&target, id, None)?);
     let path = node.write(&authority, &dir.join(format!("node-{number}")))?;
     let ending = Ending::new()?;
     let mut running = Nodes::default();

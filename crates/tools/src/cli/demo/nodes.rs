@@ -1,11 +1,10 @@
 //! Nodes as child processes that end with this one: how to start, watch and stop them.
 
 use super::login::{Observer, unready};
-use super::told::shell_word;
 use crate::cli::client::{CallError, Target};
 use crate::cli::cluster::document::Status;
 use crate::cli::cluster::node_file::{Ports, failed};
-use crate::cli::cluster::print;
+use crate::cli::cluster::{print, shell_word};
 use crate::clock;
 use crate::limits::operators::{
     DEMO_LOG_LINES_TOLD, DEMO_LOOK_ROUNDS, DEMO_POLL_MS, DEMO_STOP_MS_MAX,

@@ -2,6 +2,7 @@
 
 use super::certificates::{self, CA_CERT, CLIENT_CERT, CLIENT_KEY};
 use super::{DemoSite, Ports};
+use crate::cli::cluster::shell_word;
 use std::fmt::Write;
 use std::path::Path;
 
@@ -19,14 +20,6 @@ fn tls(dir: &Path, ids: &[(u64, Ports)]) -> String {
          with a client certificate, which is optional\n  \
          redis-cli -c -p {port} --tls --cacert {ca} --cert {cert} --key {key} get hello\n"
     )
-}
-
-/// Quotes a word for the shell, if it needs that.
-pub(super) fn shell_word(word: &str) -> String {
-    match word.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', "'\\''")),
-    }
 }
 
 fn write_addresses(ids: &[(u64, Ports)], text: &mut String) {

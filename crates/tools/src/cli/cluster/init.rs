@@ -1,0 +1,368 @@
+//! `crabcache cluster init`: writes everything that a new cluster needs, and prints how to start
+//! it. Contacts no host.
+
+use super::node_file::{
+    DATA, IDENTITY, LOGINS, NODE_FILE, NewNode, OWN_DIRECTORY, Ports, WRITTEN_PATHS, failed,
+    write_private,
+};
+use super::ports::{NodePorts, host, is_local};
+use super::tls_ca::{TLS_CA_KEY, TlsCa};
+use super::{CallResult, print, shell_word};
+use crate::cli::client::CallError;
+use crate::config::shared::{self, StoredCopy, Values};
+use crate::config::{Port, Scope, host_and_port};
+use crate::folder;
+use crate::security::{Authority, JoinToken};
+use ::cluster::node::NodeId;
+use clap::Args;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+use std::fs::{self, DirBuilder};
+use std::net::IpAddr;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+/// The directory with the keys of both certificate authorities.
+const CA: &str = "ca";
+/// The certificate with which clients verify the nodes.
+const TLS_CA_CERT: &str = "tls-ca.crt";
+/// The user with all rights.
+const ADMIN: &str = "admin";
+const ADMIN_PASSWORD: &str = "admin.password";
+/// A shell script that sets the variables with which our commands log in as [`ADMIN`].
+const ADMIN_ENV: &str = "admin.env";
+
+/// Options of `init`.
+#[derive(Args, Clone, Debug)]
+pub(in crate::cli) struct InitOptions {
+    /// Name or IP address of each node, separated by commas. Repeat a host to run several nodes
+    /// on it.
+    #[arg(long, required = true, value_name = "HOST", value_delimiter = ',', value_parser = host)]
+    hosts: Vec<String>,
+    /// Failure domain of each node, such as its rack, in the order of --hosts.
+    #[arg(long, value_name = "ZONE", value_delimiter = ',')]
+    zones: Vec<String>,
+    /// Serve clients and the dashboard only over TLS, with certificates from a new CA.
+    #[arg(long)]
+    tls: bool,
+    /// Listen on IPv6 where a host is a name; implied by an IPv6 address in --hosts.
+    #[arg(long)]
+    ipv6: bool,
+    /// A setting for all nodes, such as memory.max_memory=8GiB; may be repeated.
+    #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
+    sets: Vec<String>,
+    /// Number the ports as `crabcache demo` does: node i has the client port PORT+i [default: 7000
+    /// if nodes share a host; otherwise all nodes have the default ports].
+    #[arg(long, value_name = "PORT")]
+    port_base: Option<u16>,
+    /// Directory to create; it must not exist.
+    #[arg(long, value_name = "DIR", default_value = "cluster")]
+    out: PathBuf,
+}
+
+/// The values of `--set`.
+#[derive(Default)]
+struct Sets {
+    /// Those for each node's file.
+    of_nodes: BTreeMap<&'static str, String>,
+    /// Those with which the cluster starts, and which `cluster config set` can change.
+    shared: Values,
+}
+
+/// A cluster that has been checked, but not written yet.
+struct Plan {
+    nodes: Vec<NewNode>,
+    shared: StoredCopy,
+    tls_ca: Option<TlsCa>,
+    /// Random text, of which the nodes get only the SHA-256.
+    password: JoinToken,
+    /// The client port of the first node, as a URL.
+    url: String,
+}
+
+pub(super) fn run(options: &InitOptions) -> CallResult {
+    let out = &options.out;
+    if out.symlink_metadata().is_ok() {
+        let out = out.display();
+        return refuse(format!("{out} already exists: choose another directory with --out DIR"));
+    }
+    let plan = Plan::new(options)?;
+    let absolute = std::path::absolute(out).map_err(|error| failed(out, &error))?;
+    create_whole(&absolute, |dir| plan.write(dir, &absolute))?;
+    print(&plan.instructions(options));
+    Ok(())
+}
+
+fn refuse<T>(reason: impl Into<String>) -> Result<T, CallError> {
+    Err(CallError::Other(reason.into()))
+}
+
+fn other(error: impl ToString) -> CallError {
+    CallError::Other(error.to_string())
+}
+
+impl InitOptions {
+    /// Whether two nodes need different ports. All loopback addresses count as one host.
+    fn shares_hosts(&self) -> bool {
+        let machine = |host: &String| (!is_local(host)).then(|| host.to_ascii_lowercase());
+        BTreeSet::from_iter(self.hosts.iter().map(machine)).len() < self.hosts.len()
+    }
+
+    /// The address and the ports of each node.
+    fn places(&self, sets: &Sets) -> Result<Vec<NodePorts>, CallError> {
+        let hosts = &self.hosts;
+        if let Some(near) = hosts.iter().find(|host| is_local(host))
+            && let Some(far) = hosts.iter().find(|host| !is_local(host))
+        {
+            return refuse(format!("{far} cannot reach {near}: use that machine's own address"));
+        }
+        let addresses = || hosts.iter().filter_map(|host| host.parse::<IpAddr>().ok());
+        let is_ipv6 = self.ipv6 || addresses().any(|address| address.is_ipv6());
+        if let Some(address) = addresses().find(|address| is_ipv6 && address.is_ipv4()) {
+            return refuse(format!("{address} is an IPv4 address, which IPv6 nodes cannot reach"));
+        }
+        let base = self.port_base.or(self.shares_hosts().then_some(Ports::USUAL.clients - 1));
+        if base.is_some() && hosts.len() > Ports::NODES_MAX {
+            return refuse(format!("at most {} nodes can have numbered ports", Ports::NODES_MAX));
+        }
+        let place = |(number, host): (u64, &String)| {
+            let ports = base.map_or(Some(Ports::USUAL), |base| Ports::of(base, number));
+            let ports = ports.ok_or_else(|| other("--port-base is too large"))?;
+            let mut ports = Ports { tls: 0, api: 0, ..ports };
+            self.set_ports(&mut ports, sets)?;
+            Ok(NodePorts::on(host, is_ipv6, ports))
+        };
+        (1..).zip(hosts).map(place).collect()
+    }
+
+    fn set_ports(&self, ports: &mut Ports, sets: &Sets) -> CallResult {
+        for (name, port) in ports.by_setting() {
+            let Some(value) = sets.of_nodes.get(name) else { continue };
+            match value.trim().parse() {
+                Ok(0) if !Ports::is_always_open(name) => *port = 0,
+                Ok(0) | Err(_) => {
+                    return refuse(format!("{name} is {value:?}, expected a port from 1 to 65535"));
+                }
+                Ok(_) if self.shares_hosts() => return Err(not_shareable(name)),
+                Ok(number) => *port = number,
+            }
+        }
+        Ok(())
+    }
+
+    /// Sorts the values of `--set` by their scope.
+    fn sets(&self) -> Result<Sets, CallError> {
+        let mut sets = Sets::default();
+        for set in &self.sets {
+            let Some((name, value)) = set.split_once('=') else {
+                return refuse("--set expects SECTION.KEY=VALUE");
+            };
+            let name = name.trim();
+            let key = shared::find(name).ok_or_else(|| unknown(name))?;
+            if key.scope == Scope::Cluster {
+                sets.shared
+                    .insert(key.name.into(), shared::parse(key, name, value).map_err(other)?);
+                continue;
+            }
+            let is_own = value.is_empty() || value.starts_with(OWN_DIRECTORY);
+            let is_exclusive = key.name == "server.listeners" || WRITTEN_PATHS.contains(&key.name);
+            if IDENTITY.contains(&key.name) {
+                return refuse(format!("{name} cannot be set: it follows from --hosts or --zones"));
+            } else if LOGINS.contains(&key.name) {
+                return refuse(format!(
+                    "{name} cannot be set: the cluster starts with the user {ADMIN}, who creates \
+                     others with ACL SETUSER"
+                ));
+            } else if is_exclusive && !is_own && self.shares_hosts() {
+                return Err(not_shareable(name));
+            }
+            sets.of_nodes.insert(key.name, value.to_owned());
+        }
+        if let Some(name) = sets.shared.keys().next()
+            && sets.of_nodes.contains_key("data.dir")
+        {
+            return refuse(format!(
+                "{name} is stored in the data directory, which data.dir moves elsewhere: set it \
+                 with `crabcache cluster config set` once the cluster runs"
+            ));
+        }
+        Ok(sets)
+    }
+}
+
+fn not_shareable(name: &str) -> CallError {
+    other(format!("nodes on one host cannot have the same {name}: set it in each node's file"))
+}
+
+fn unknown(name: &str) -> CallError {
+    other(match shared::nearest(name) {
+        Some(nearest) => format!("unknown setting {name}; did you mean {nearest}?"),
+        None => format!(
+            "unknown setting {name}: --set takes the settings of crabcache.toml, and \
+             `crabcache cluster config set` changes others once the cluster runs"
+        ),
+    })
+}
+
+impl Plan {
+    fn new(options: &InitOptions) -> Result<Plan, CallError> {
+        let (count, zones) = (options.hosts.len(), &options.zones);
+        if !zones.is_empty() && (zones.len() != count || zones.iter().any(String::is_empty)) {
+            return refuse(format!("--zones needs one zone for each of the {count} hosts"));
+        }
+        let sets = options.sets()?;
+        let places = options.places(&sets)?;
+        let seeds =
+            Vec::from_iter(places.iter().map(|it| host_and_port(&it.host, it.ports.control)));
+        let has_own_certificate = sets.of_nodes.contains_key("tls.cert");
+        let tls_ca = (options.tls && !has_own_certificate).then(TlsCa::new).transpose()?;
+        let password = JoinToken::new().map_err(other)?;
+        let admin = format!("{ADMIN} on #{} ~* &* +@all", password.hash_text());
+        let mut nodes = Vec::new();
+        for (id, place) in (1..).filter_map(NodeId::new).zip(&places) {
+            let mut node = NewNode::new(id, place, &seeds);
+            node.set_list("server.users", &[admin.as_str(), "default off"]);
+            node.set("http.bind", place.bind);
+            node.set("wal.policy", "async");
+            if place.ports.api != 0 {
+                node.set("api.bind", place.bind);
+            }
+            if let Some(zone) = zones.get(nodes.len()) {
+                node.set("cluster.zone", zone);
+            }
+            if options.tls {
+                node.set("tls.enable_on", "main,forward,standalone,sentinel,http,api");
+            }
+            if let Some(ca) = &tls_ca {
+                node.issue_server_certificate(ca)?;
+            }
+            sets.of_nodes.iter().for_each(|(name, value)| node.set(name, value));
+            nodes.push(node);
+        }
+        let urls = nodes.iter().map(|node| check(node, count)).collect::<Result<Vec<_>, _>>()?;
+        let url = urls.into_iter().next().unwrap_or_default();
+        let shared = StoredCopy { cluster: None, values: sets.shared };
+        Ok(Plan { nodes, shared, tls_ca, password, url })
+    }
+
+    /// Writes all files into `dir`, which will be renamed to `out`.
+    fn write(&self, dir: &Path, out: &Path) -> CallResult {
+        let authority = Authority::init(&dir.join(CA)).map_err(other)?;
+        if let Some(ca) = &self.tls_ca {
+            write_private(&dir.join(CA).join(TLS_CA_KEY), &ca.key())?;
+            write_private(&dir.join(TLS_CA_CERT), &ca.certificate()?)?;
+        }
+        for node in &self.nodes {
+            let own = dir.join(directory(node));
+            node.write(&authority, &own)?;
+            if !self.shared.values.is_empty() {
+                create_private(&own.join(DATA))?;
+                self.shared.write(&own.join(DATA)).map_err(other)?;
+            }
+        }
+        write_private(&dir.join(ADMIN_PASSWORD), &format!("{}\n", self.password.expose()))?;
+        let mut env = format!(
+            "# Run `. FILE` to let crabcache commands log in to the cluster as {ADMIN}.\n\
+             export CRABCACHE_ADDRESS={}\nexport CRABCACHE_USER={ADMIN}\n\
+             export CRABCACHE_TOKEN=\"$(cat {})\"\n",
+            shell_word(&self.url),
+            word(out, ADMIN_PASSWORD)
+        );
+        if self.tls_ca.is_some() {
+            let _ = writeln!(env, "export CRABCACHE_CACERT={}", word(out, TLS_CA_CERT));
+        }
+        write_private(&dir.join(ADMIN_ENV), &env)
+    }
+
+    /// What was written, and what to run next.
+    fn instructions(&self, options: &InitOptions) -> String {
+        let out = &options.out;
+        let mut text = format!("Created {}:\n", out.display());
+        let mut files = vec![
+            ("node-N/", "everything that node N needs; it can be moved anywhere"),
+            ("ca/", "secret keys that add nodes; keep them safe, and off the nodes"),
+            (ADMIN_PASSWORD, "the password of the user admin"),
+        ];
+        files.extend(self.tls_ca.as_ref().map(|_| (TLS_CA_CERT, "the CA that clients must trust")));
+        for (name, purpose) in files {
+            let _ = writeln!(text, "  {name:<16}{purpose}");
+        }
+        if options.hosts.iter().all(|host| is_local(host)) {
+            text += "\nStart each node in a terminal of its own:\n";
+            for node in &self.nodes {
+                let file = word(&out.join(directory(node)), NODE_FILE);
+                let _ = writeln!(text, "  crabcache server --config {file}");
+            }
+        } else {
+            text += "\nCopy each directory to its host:\n";
+            for node in &self.nodes {
+                let host = &node.host;
+                let to =
+                    if host.contains(':') { format!("'[{host}]:'") } else { format!("{host}:") };
+                let _ = writeln!(text, "  scp -rp {} {to}", word(out, &directory(node)));
+            }
+            text += "\nStart the nodes there:\n";
+            for node in &self.nodes {
+                let (own, host) = (directory(node), &node.host);
+                let _ =
+                    writeln!(text, "  crabcache server --config {own}/{NODE_FILE}   # on {host}");
+            }
+        }
+        let _ = writeln!(
+            text,
+            "\nThe cluster forms once all nodes run. Then log in and check it:\n  . {}\n  \
+             crabcache cluster status",
+            word(out, ADMIN_ENV)
+        );
+        if options.shares_hosts() && !self.shared.values.contains_key("memory.max_memory") {
+            text += "\nEach node may use 75 % of its host's memory, so set a lower limit:\n  \
+                     crabcache cluster config set memory.max_memory=1GiB\n";
+        }
+        text
+    }
+}
+
+/// Checks the settings of one of `count` nodes, and returns the URL of its client port.
+fn check(node: &NewNode, count: usize) -> Result<String, CallError> {
+    let config = node.config()?;
+    let settings = config.cluster.settings();
+    if !settings.synchronous().is_empty() && count < settings.sync_factor() {
+        let needed = settings.sync_factor();
+        return refuse(format!("a synchronous database needs at least {needed} nodes in --hosts"));
+    }
+    let is_tls = config.tls.is_enabled_on(Port::Main);
+    let scheme = if is_tls { "rediss" } else { "redis" };
+    Ok(format!("{scheme}://{}", host_and_port(&node.host, config.server.port)))
+}
+
+fn directory(node: &NewNode) -> String {
+    format!("node-{}", node.id.number())
+}
+
+/// The path of a file in `dir`, quoted for a shell.
+fn word(dir: &Path, name: &str) -> String {
+    shell_word(&dir.join(name).display().to_string())
+}
+
+fn create_private(dir: &Path) -> CallResult {
+    DirBuilder::new().mode(0o700).create(dir).map_err(|error| failed(dir, &error))
+}
+
+/// Creates the directory `out` with everything that `fill` writes, or not at all.
+fn create_whole(out: &Path, fill: impl FnOnce(&Path) -> CallResult) -> CallResult {
+    let parent = out.parent().unwrap_or(out);
+    let unfinished = parent.join(format!(".crabcache-init-{}.unfinished", std::process::id()));
+    DirBuilder::new().mode(0o700).create(&unfinished).map_err(|error| failed(parent, &error))?;
+    let done = fill(&unfinished).and_then(|()| {
+        // Renaming alone would replace an empty directory that has appeared meanwhile.
+        create_private(out)?;
+        fs::rename(&unfinished, out).map_err(|error| {
+            let _ = fs::remove_dir(out);
+            failed(out, &error)
+        })
+    });
+    if done.is_err() {
+        let _ = fs::remove_dir_all(&unfinished);
+    }
+    done.and_then(|()| folder::sync(parent).map_err(|error| failed(parent, &error)))
+}
