@@ -126,7 +126,7 @@ impl fmt::Display for Wait {
                 write!(
                     f,
                     "waiting for seed {names} to respond; `crabcache cluster form --without` \
-                     continues without it"
+                     continues without it. A seed's port is its cluster.port, by default UDP 7101"
                 )?;
                 seeds.iter().try_for_each(|(seed, reason)| write!(f, "; {seed}: {reason}"))
             }
