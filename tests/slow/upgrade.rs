@@ -3,6 +3,7 @@
 
 use crabcache::config::Config;
 use crabcache::node::Environment;
+use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -10,9 +11,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 use testkit::acl::{as_user, call};
-use testkit::nodes::{Nodes, STEADY, check_answered};
+use testkit::dashboard::Browser;
+use testkit::nodes::{Nodes, STEADY, answered, check_answered};
 use testkit::replies::{Frame, read_frame};
-use testkit::{PATIENCE, eventually, require_some, resp, variable};
+use testkit::{PATIENCE, eventually, insight, require_some, resp, variable};
 
 /// Most rounds of a writer, and the pause that keeps its load light.
 const ROUNDS_MAX: usize = 30_000;
@@ -253,6 +255,42 @@ fn wait_for_synchronous_replicas(nodes: &Nodes) {
     });
 }
 
+/// Checks that the reports of an upgraded node say what the nodes after it have not contributed.
+fn assert_older_nodes_are_not_counted_as_empty(nodes: &Nodes, asked: u16) {
+    let (older, browser) = (asked + 1..=3, Browser::new(nodes.http_port(asked)));
+    let missing: Value =
+        older.clone().map(|it| json!({ "node": it, "reason": "no_reply" })).collect();
+    eventually("insight without the older nodes", || {
+        browser.get("/v1/insight").json()["missing"] == missing
+    });
+    let text = insight::run(nodes.port(asked), &[]).expect("a report");
+    for number in older {
+        let note =
+            format!("Node {number} is not included: it did not reply in time, or runs an older");
+        assert!(text.contains(&note), "{text}");
+    }
+
+    // Older nodes report their keys, but not their CPU time or the latency of their clients.
+    let is_older = |node: &Value| {
+        node["version"].is_string() && node["cpu"].is_null() && node["client_p99_us"].is_null()
+    };
+    eventually("a status with the keys of all nodes", || {
+        // The writers only add keys.
+        let keys = answered(&mut nodes.plain(asked), &["DBSIZE"]);
+        let keys: u64 = keys.trim_start_matches(':').parse().expect("a number");
+        let status = nodes.status(asked).unwrap_or_default();
+        status["database_0"]["keys"].as_u64() >= Some(keys)
+            && status["nodes"][2]["keys"].as_u64() > Some(0)
+            && is_older(&status["nodes"][2])
+    });
+    eventually("a healthy status", || nodes.try_operate(asked, &["status"]).status.success());
+    eventually("an older node on the dashboard", || {
+        is_older(&browser.get("/v1/vitals").json()["nodes"][2])
+    });
+    let databases = browser.get("/v1/databases?all=true").json();
+    assert_eq!(databases[0]["partial"], true, "{databases}");
+}
+
 #[test]
 fn rolling_upgrade_from_the_previous_release_keeps_keys_users_and_databases() {
     let Some(previous) = release("CRABCACHE_PREVIOUS") else { return };
@@ -269,6 +307,9 @@ fn rolling_upgrade_from_the_previous_release_keeps_keys_users_and_databases() {
             nodes.operate(number, &["move", "--db", "16", "--to", "2"]);
             wait_for_synchronous_replicas(nodes);
             write_more();
+            if number < 3 {
+                assert_older_nodes_are_not_counted_as_empty(nodes, number);
+            }
             add_user_and_keys(nodes, 2, &format!("app{number}"));
             (0..=number).for_each(|round| assert_user_and_keys(nodes, &format!("app{round}")));
             assert_tracking_works(nodes, 1, 3);
