@@ -4,16 +4,12 @@ use super::flags::CommonFlags;
 use crate::config::Config;
 use crate::config::redis::{self, Directive, Severity};
 use crate::security::{self, Certificates, Identity};
-use crabcache_tools::cli::{Settings, fail, say};
-use std::fmt::Display;
+use crabcache_tools::cli::{Settings, fail, say, with_config, wrong_use};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 const DEFAULTS: &str = include_str!("../../config/crabcache.toml");
-
-/// Exit code for wrong arguments, the same as clap's.
-const WRONG_USE: u8 = 2;
 
 // The options of a node. Not a doc comment, which clap would show as the command's description.
 #[derive(Debug, clap::Args)]
@@ -41,34 +37,13 @@ impl ConfigCommand {
     pub(super) fn run(self, flags: &[Directive]) -> ExitCode {
         match self {
             ConfigCommand::Convert { file } => convert(&file),
-            ConfigCommand::Check(options) => options.with_config(flags, |config| check(&config)),
+            ConfigCommand::Check(options) => with_config(&options.settings, flags, |it| check(&it)),
             ConfigCommand::Defaults => {
                 say(DEFAULTS.trim_end());
                 ExitCode::SUCCESS
             }
         }
     }
-}
-
-impl NodeOptions {
-    /// Calls `run` with the loaded settings, or reports why they are invalid.
-    pub(super) fn with_config(
-        &self,
-        flags: &[Directive],
-        run: impl FnOnce(Config) -> ExitCode,
-    ) -> ExitCode {
-        let env = std::env::vars_os().filter_map(|(name, value)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
-        });
-        let Settings { config: file, sets } = &self.settings;
-        Config::load_with_flags(file.as_deref(), env, flags, sets)
-            .map_or_else(|error| wrong_use(&error), run)
-    }
-}
-
-pub(super) fn wrong_use(error: &dyn Display) -> ExitCode {
-    eprintln!("crabcache: {error}");
-    ExitCode::from(WRONG_USE)
 }
 
 fn convert(file: &Path) -> ExitCode {

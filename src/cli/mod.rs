@@ -15,7 +15,7 @@ use crate::node;
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser, Subcommand};
 use config::{ConfigCommand, NodeOptions};
-use crabcache_tools::cli::Tool;
+use crabcache_tools::cli::{Tool, with_config, wrong_use};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -58,12 +58,12 @@ enum Command {
 pub fn main() -> ExitCode {
     let (words, flags) = match flags::extract(std::env::args_os().collect(), &Cli::command()) {
         Ok(parts) => parts,
-        Err(advice) => return config::wrong_use(&advice),
+        Err(advice) => return wrong_use(&advice),
     };
     let cli = Cli::try_parse_from(words).unwrap_or_else(|error| without_credentials(error).exit());
     match cli.command.unwrap_or(Command::Server(cli.node)) {
-        Command::Server(node) => {
-            node.with_config(&flags, |config| serve(config, node.settings.config.as_deref()))
+        Command::Server(NodeOptions { settings, .. }) => {
+            with_config(&settings, &flags, |config| serve(config, settings.config.as_deref()))
         }
         Command::Config(command) => command.run(&flags),
         Command::Tool(tool) => tool.run(&mut node::library_check()),

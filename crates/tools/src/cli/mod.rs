@@ -16,8 +16,10 @@ mod wal;
 
 pub use backup::{fail, say};
 
+use crate::config::redis::Directive;
 use crate::config::{Config, ConfigError};
 use clap::{Args, Subcommand};
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -64,7 +66,7 @@ impl Tool {
     pub fn run(self, check_library: &mut LibraryCheck) -> ExitCode {
         match self {
             Tool::Healthcheck(options) => {
-                with_config(&options.settings, |config| healthcheck::run(&config, &options))
+                with_config(&options.settings, &[], |config| healthcheck::run(&config, &options))
             }
             Tool::Cli(options) => shell::run(&options),
             Tool::Demo(options) => demo::run(&options),
@@ -85,32 +87,41 @@ impl Tool {
 /// (CRABCACHE_SECTION__KEY), --set.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Settings {
-    /// Configuration file in TOML; config/crabcache.toml documents all settings.
+    /// Configuration file in TOML; `crabcache config defaults` describes all settings.
     #[arg(long, short, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// A single setting, such as server.port=7002 or memory.max_memory=512MiB; may be repeated.
+    /// A single setting, such as server.port=7002, or maxmemory=512mb with Redis's name; may be
+    /// repeated.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     pub sets: Vec<String>,
 }
 
 impl Settings {
     fn load(&self) -> Result<Config, ConfigError> {
+        self.load_with_flags(&[])
+    }
+
+    fn load_with_flags(&self, flags: &[Directive]) -> Result<Config, ConfigError> {
         let env = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
-        Config::load(self.config.as_deref(), env, &self.sets)
+        Config::load_with_flags(self.config.as_deref(), env, flags, &self.sets)
     }
 }
 
-/// Calls `run` with the loaded settings, or reports why they are invalid.
-pub fn with_config(settings: &Settings, run: impl FnOnce(Config) -> ExitCode) -> ExitCode {
-    match settings.load() {
-        Ok(config) => run(config),
-        Err(error) => {
-            eprintln!("crabcache: {error}");
-            ExitCode::from(WRONG_USE)
-        }
-    }
+/// Calls `run` with the loaded settings and Redis's `flags`, or reports why they are invalid.
+pub fn with_config(
+    settings: &Settings,
+    flags: &[Directive],
+    run: impl FnOnce(Config) -> ExitCode,
+) -> ExitCode {
+    settings.load_with_flags(flags).map_or_else(|error| wrong_use(&error), run)
+}
+
+/// Prints an error in the arguments or settings, and returns its exit code.
+pub fn wrong_use(error: &dyn Display) -> ExitCode {
+    eprintln!("crabcache: {error}");
+    ExitCode::from(WRONG_USE)
 }
 
 #[cfg(test)]
