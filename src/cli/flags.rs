@@ -79,8 +79,13 @@ pub(super) fn extract(
     while let Some(word) = rest.next() {
         let text = word.to_string_lossy().into_owned();
         let Some((name, attached)) = flag(&text) else {
-            words.push(word);
-            words.extend(rest.next_if(|_| OWN_WITH_VALUE.contains(&text.as_str())));
+            let value = rest.next_if(|_| OWN_WITH_VALUE.contains(&text.as_str()));
+            let lacks_value = value.as_ref().is_some_and(|it| !it.to_string_lossy().contains('='));
+            if text == "--set" && lacks_value {
+                // Loading the settings reports this. clap would quote the value, maybe a password.
+                while rest.next_if(|next| !is_option(&next.to_string_lossy())).is_some() {}
+            }
+            words.extend([word].into_iter().chain(value));
             continue;
         };
         let not_utf8 = || format!("--{name}: the value is not valid UTF-8");

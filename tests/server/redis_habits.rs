@@ -124,12 +124,25 @@ fn errors_name_the_flag_and_no_secret() {
         ("--cluster-enabled yes", "`crabcache cluster init`"),
         ("--port 0", "--set server.port=0"),
         ("--tls-port 1", "--tls-auth-clients no"),
+        ("--set requirepass hunter2", "--set requirepass: expected section.key=value"),
         ("--set apendonly=yes", "did you mean appendonly?"),
         ("--set nothing.similar=1", "`crabcache config defaults` lists all settings"),
     ] {
         check(words).expect(2, &[error]).expect_no("hunter2");
     }
     Run::of(&["server", "--help"]).expect(0, &["-p, --port", "--maxmemory", "--appendonly"]);
+}
+
+#[test]
+fn flags_that_protect_less_than_in_redis_get_a_warning() {
+    for (words, warning, remedy) in [
+        ("--dir /no/data", "--dir: unlike Redis", "--appendonly yes"),
+        ("--maxmemory 1gb", "--maxmemory: keys are evicted", "--maxmemory-policy noeviction"),
+        ("--user app +@ALL -KEYS", "--user: app is denied commands", "-backup -crabcache"),
+    ] {
+        check(words).expect(0, &[&format!("WARNING: {warning}"), remedy]);
+        check(&format!("{words} {remedy}")).expect(0, &[]).expect_no("WARNING");
+    }
 }
 
 #[test]
@@ -149,7 +162,7 @@ fn defaults_are_a_valid_file_and_check_refuses_what_a_node_would() {
     let conf = Conf::new("");
     let file = conf.write("crabcache.toml", defaults);
     check(&format!("--config {}", file.display())).expect(0, &["valid"]);
-    check("--bind 0.0.0.0").expect(1, &["refusing to listen on 0.0.0.0"]);
+    check("--bind 0.0.0.0").expect(1, &["refusing to listen on 0.0.0.0", "--requirepass"]);
     let tls = "--tls-port 1 --tls-auth-clients no --tls-cert-file /no/a --tls-key-file /no/b";
     check(tls).expect(1, &["cannot start TLS"]);
 }

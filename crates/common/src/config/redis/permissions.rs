@@ -23,12 +23,12 @@ pub(super) fn add_user(config: &mut Config, user: &Directive) -> Result<(), Conf
         return Err(user.invalid("takes a name and rules, such as: app on >PASSWORD ~* +@all"));
     };
     let digest = |password: &str| Password::of(password.as_bytes()).digest_hex();
-    let rules = rules.iter().map(|rule| match rule.split_at_checked(1) {
+    let hashed = rules.iter().map(|rule| match rule.split_at_checked(1) {
         Some((">", password)) => format!("#{}", digest(password)),
         Some(("<", password)) => format!("!{}", digest(password)),
         _ => rule.clone(),
     });
-    let words: Vec<String> = [name.clone()].into_iter().chain(rules).collect();
+    let words: Vec<String> = [name.clone()].into_iter().chain(hashed).collect();
     if words.iter().any(|word| !word.starts_with('(') && word.contains(char::is_whitespace)) {
         return Err(user.invalid("has a blank in its name or in a pattern"));
     }
@@ -40,9 +40,10 @@ pub(super) fn add_user(config: &mut Config, user: &Directive) -> Result<(), Conf
         let hidden = written.map(|(_, reason)| reason).filter(|it| it.starts_with("Word "));
         return Err(user.invalid(&format!("is invalid: {}", hidden.unwrap_or(reason))));
     }
-    let is_deny_list = words.iter().any(|word| word == "+@all" || word == "allcommands")
-        && words.iter().any(|word| word.starts_with('-') && !word.starts_with("-@"))
-        && !words.iter().any(|word| word == "-@admin" || word == "-@dangerous");
+    let has = |rule: &str| rules.iter().any(|it| it.eq_ignore_ascii_case(rule));
+    let is_deny_list = (has("+@all") || has("allcommands"))
+        && rules.iter().any(|rule| rule.starts_with('-') && !rule.starts_with("-@"))
+        && !(has("-@admin") || has("-@dangerous") || has("-backup") && has("-crabcache"));
     if is_deny_list {
         let text = format!(
             "{name} is denied commands by name, but may run BACKUP and CRABCACHE, which Redis \

@@ -72,6 +72,9 @@ pub(super) fn finish(
 const NOT_LOADED: &str = "a node does not load Redis's RDB or append-only files at its start; copy \
                           their data once with `crabcache import`";
 
+const NO_SAVE_POINTS: &str = "unlike Redis, a node takes no periodic snapshots, so a crash loses \
+                              the writes since its start; add --appendonly yes to keep them";
+
 fn finish_without_log(config: &mut Config, seen: &Seen) -> Result<(), ConfigError> {
     if let Some(fsync) = seen.get("appendfsync").filter(|_| config.wal.policy == WalPolicy::None) {
         fsync.note(config, Severity::Info, "has no effect without appendonly yes");
@@ -80,9 +83,12 @@ fn finish_without_log(config: &mut Config, seen: &Seen) -> Result<(), ConfigErro
     if has_redis_files(&config.data.dir) {
         dir.warn(config, NOT_LOADED);
     }
+    let has_no_log = config.wal.policy == WalPolicy::None && !config.cluster.enabled;
+    if has_no_log && !seen.contains_key("save") && !config.data.dir.as_os_str().is_empty() {
+        dir.warn(config, NO_SAVE_POINTS);
+    }
     // With a directory, a node would save a snapshot when it stops.
-    let is_off = seen.contains_key("save") && config.wal.policy == WalPolicy::None;
-    if is_off && !config.cluster.enabled && config.data.dir == Path::new(dir.value()?) {
+    if has_no_log && seen.contains_key("save") && config.data.dir == Path::new(dir.value()?) {
         dir.set(config, "data.dir", "")?;
         dir.note(config, Severity::Info, "not used, because save and appendonly are off");
     }

@@ -188,7 +188,7 @@ impl Translator {
         {
             let text = "keys are evicted at this limit; for Redis's default, which refuses writes \
                         instead, add --maxmemory-policy noeviction";
-            limit.note(config, Severity::Info, text);
+            limit.warn(config, text);
         }
         Ok(())
     }
