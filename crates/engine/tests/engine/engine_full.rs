@@ -175,6 +175,39 @@ fn a_key_that_is_alone_in_the_main_region_stays_while_it_is_read() {
     }
 }
 
+/// After a flush, new keys start in the window. Without maintenance they stay there until the node
+/// is full; with it, whole segments of them join the main region behind the list's open one.
+#[test]
+fn a_large_key_stays_while_it_is_read_after_a_full_node_was_flushed() {
+    for policy in [Policy::TinyLfu, Policy::AllKeysLfu] {
+        for is_maintained in [false, true] {
+            let engine = engine(policy, 64, 4);
+            flood(&engine, "old", 70);
+            succeed(command(&engine, "flushall"));
+            if is_maintained {
+                maintain(&engine);
+            }
+            (0..45_000).for_each(|_| succeed(write(&engine, "rpush list", 1000)));
+            for i in 0..100 {
+                (0..500).for_each(|j| succeed(write(&engine, &format!("set {i}:{j}"), 1000)));
+                let len = command(&engine, "llen list");
+                assert_eq!(len, Reply::Integer(45_000), "{policy:?} {is_maintained} in round {i}");
+            }
+        }
+    }
+}
+
+/// Its segment never fills, since no other key has a similar TTL.
+#[test]
+fn the_only_key_with_a_ttl_stays_while_it_is_read() {
+    let engine = engine(Policy::AllKeysLru, 16, 2);
+    succeed(write(&engine, "setex hot 9999", 500));
+    for i in 0..200 {
+        (0..500).for_each(|j| succeed(write(&engine, &format!("set {i}:{j}"), 500)));
+        assert_eq!(command(&engine, "strlen hot"), Reply::Integer(500), "in round {i}");
+    }
+}
+
 #[test]
 fn hot_keys_of_one_slot_take_memory_from_cold_keys_in_other_shards() {
     for policy in [Policy::TinyLfu, Policy::AllKeysLru] {

@@ -295,12 +295,14 @@ impl Store {
             && window.items as f64 > most * (window.items + main.items) as f64
     }
 
-    /// Whether an item is several times as large as the mean of the main region.
+    /// Whether an item is several times as large as the mean of the main region, or of the window
+    /// while that has all items.
     fn is_large(&self, found: &Found) -> bool {
         let main = self.segments.sums(Region::Main);
+        let sums = if main.items > 0 { main } else { self.segments.sums(Region::Window) };
         self.limit_items == u64::MAX
-            && (found.bytes as u64).saturating_mul(main.items)
-                > LARGE_FACTOR * (main.bytes + main.big_bytes)
+            && (found.bytes as u64).saturating_mul(sums.items)
+                > LARGE_FACTOR * (sums.bytes + sums.big_bytes)
     }
 
     /// Number of rounds an item may stay; see [`Admission::chances`].
@@ -393,6 +395,11 @@ impl Store {
             let is_last = passed == SECOND_CHANCES_MAX || self.segments.work().is_enough();
             if references == 0 || !second_chance || is_last && !self.is_large(&found) {
                 return Search::Found(found);
+            }
+            let segment = self.segments.segment_of(found.offset);
+            if self.segments.is_open_before_end(segment) {
+                // Written there again, it would meet the hand at once and lose all its chances.
+                self.segments.close(segment);
             }
             if !self.move_to_main(&found, references - 1, now) {
                 return Search::Found(found);

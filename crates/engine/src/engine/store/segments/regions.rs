@@ -106,6 +106,12 @@ impl Segments {
         (head != NONE).then_some(head)
     }
 
+    /// Whether a segment is still open although others follow it in its region.
+    pub(in crate::engine::store) fn is_open_before_end(&self, id: u32) -> bool {
+        let segment = self.get(id);
+        segment.open && segment.next != NONE
+    }
+
     /// Moves the oldest segment of the window to the end of the main region, without copying.
     pub(in crate::engine::store) fn promote_head(&mut self) -> bool {
         let Some(id) = self.head(Region::Window) else { return false };
