@@ -9,6 +9,9 @@ pub const REDACTED: &[u8] = b"(redacted)";
 /// Parts of the names of secret settings, including those that only Redis has.
 const SECRET_SETTINGS: [&str; 6] =
     ["pas", "masterauth", "primaryauth", "token", "users", "headers"];
+/// Settings whose ordinary values resemble such names, as in `join token`.
+const PLAIN_SETTINGS: [&str; 4] =
+    ["join", "cluster.join", "insight.prefixes", "server.migrate_targets"];
 
 /// The arguments of a command, including its names, with secrets replaced by [`REDACTED`].
 pub fn redacted<'a>(spec: &Spec, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
@@ -20,12 +23,16 @@ pub fn redacted<'a>(spec: &Spec, args: Args<'a>) -> impl Iterator<Item = &'a [u8
             |part: &[u8]| word.windows(part.len()).any(|it| it.eq_ignore_ascii_case(part));
         SECRET_SETTINGS.iter().any(|part| is_in_word(part.as_bytes()))
     };
+    let is_plain_value = |i: usize| {
+        PLAIN_SETTINGS.iter().any(|name| args.get(i - 1).eq_ignore_ascii_case(name.as_bytes()))
+    };
     // A password can look like any other word, so nothing after the first secret is shown.
     let first_secret = match op {
         Some(SessionOp::Connection(ConnectionOp::Auth)) => Some(1),
         Some(SessionOp::Connection(ConnectionOp::Hello)) => Some(2),
         Some(SessionOp::Config(ConfigOp::Set) | SessionOp::Crabcache(CrabcacheOp::Settings)) => {
-            args.iter().position(is_secret_name).map(|name| name + 1)
+            let is_secret = |i: &usize| is_secret_name(args.get(*i)) && !is_plain_value(*i);
+            (2..args.len()).find(is_secret).map(|name| name + 1)
         }
         Some(SessionOp::Acl(AclOp::DryRun)) => Some(4),
         _ => None,
@@ -72,6 +79,8 @@ mod tests {
             ("ACL SETUSER app on >pw pw ~a:* +get", "ACL SETUSER app on ? ? ~a:* +get"),
             ("MIGRATE h 1 k 0 5 AUTH pw", "MIGRATE h 1 k 0 5 AUTH ?"),
             ("CONFIG SET masterauth pw", "CONFIG SET masterauth ?"),
+            ("CRABCACHE SETTINGS SET requirepass pw", "CRABCACHE SETTINGS SET requirepass ?"),
+            ("CRABCACHE SETTINGS join token lease 2s", "CRABCACHE SETTINGS join token lease 2s"),
             ("ACL SETUSER >pw", "ACL SETUSER ?"),
             ("SET auth pw", "SET auth pw"),
         ] {
