@@ -1,7 +1,10 @@
-//! The file `SYNCHRONOUS` in the data directory. A node loads its data before it learns the
-//! cluster's settings, and must not evict keys of synchronous databases meanwhile.
+//! The cluster's settings in the data directory. A node loads its data before it learns them from
+//! the cluster, and meanwhile must not evict keys that they protect. The file `SYNCHRONOUS` lists
+//! the synchronous databases.
 
+use super::NodeError;
 use crate::config::Config;
+use crate::config::shared::{self, StoredCopy};
 use crate::server::Server;
 use cluster::database::DatabaseSet;
 use std::fs::{self, File};
@@ -11,12 +14,22 @@ use std::sync::Arc;
 
 const FILE: &str = "SYNCHRONOUS";
 
-/// The configuration, with the databases that were synchronous when the node last ran.
-pub(super) fn restore(mut config: Config) -> Config {
-    if config.cluster.enabled && !config.data.dir.as_os_str().is_empty() {
-        config.memory.synchronous = read(&config.data.dir);
+/// Applies the cluster's settings as they were when the node last ran, and returns the shared ones.
+pub(super) fn restore(config: &mut Config) -> Result<StoredCopy, NodeError> {
+    let dir = config.data.dir.clone();
+    if !config.cluster.enabled || dir.as_os_str().is_empty() {
+        return Ok(StoredCopy::default());
     }
-    config
+    config.memory.synchronous = read(&dir);
+    let copy = StoredCopy::read(&dir).map_err(|reason| NodeError::Data(dir, reason))?;
+    shared::apply(config, &copy.values, |_| false);
+    // Each shard needs an item. A limit that this node could not refuse must not stop it.
+    if !config.given.has("memory.max_items")
+        && let Some(items) = config.memory.items_bound()
+    {
+        config.memory.max_items = items.max(config.memory.shards.next_power_of_two() as u64);
+    }
+    Ok(copy)
 }
 
 /// Applies and stores each change of the synchronous databases.

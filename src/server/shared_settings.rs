@@ -1,7 +1,6 @@
 //! Puts the cluster's shared settings into force on this node, and keeps its copy of them current.
 
 use super::Server;
-use crate::config::Config;
 use crate::config::shared::{self, StoredCopy, Values};
 use crate::limits::operators::SHARED_SETTINGS_RETRY_MS;
 use cluster::control::{ControlCommand, Outcome, Rejection, SharedChange, SharedSettings};
@@ -40,19 +39,6 @@ pub(super) struct NodeValue {
     pub(super) is_local: bool,
 }
 
-/// Applies the node's copy of the shared settings to the configuration with which it starts.
-///
-/// # Errors
-/// The file and the reason, if the copy cannot be read.
-pub fn restore_shared_settings(config: &mut Config) -> Result<StoredCopy, String> {
-    if !config.cluster.enabled || config.data.dir.as_os_str().is_empty() {
-        return Ok(StoredCopy::default());
-    }
-    let copy = StoredCopy::read(&config.data.dir)?;
-    shared::apply(config, &copy.values, |_| false);
-    Ok(copy)
-}
-
 impl Server {
     /// Passes the cluster's settings on to [`Server::maintain_shared_settings`], since applying
     /// them waits for shards. Returns false while a node that has just started does not obey them.
@@ -65,7 +51,7 @@ impl Server {
         own.decided.send_if_modified(|decided| {
             let is_new = decided.as_ref().is_none_or(|(_, it)| it.version != state.shared.version);
             if is_new {
-                *decided = Some((state.cluster.0.to_string(), state.shared.clone()));
+                *decided = Some((state.cluster.to_string(), state.shared.clone()));
             }
             is_new
         });
@@ -77,8 +63,8 @@ impl Server {
         self.shared_settings.applied.subscribe()
     }
 
-    /// Follows the cluster's settings forever. `copy` is what the node has started with. A slow disk
-    /// delays only the copy.
+    /// Follows the cluster's settings forever. `copy` is what the node has started with. A slow
+    /// disk delays only the copy.
     pub async fn maintain_shared_settings(self: Arc<Server>, copy: StoredCopy) {
         tokio::join!(self.keep_applied(&copy), self.keep_stored(&copy));
     }
@@ -202,10 +188,8 @@ impl Server {
         if !(is_named(MAX_CLIENTS) && values.contains_key(MAX_CLIENTS)) {
             next.server.max_clients = now.server.max_clients;
         }
-        match self.check(&now, &next) {
-            Err((name, reason)) => Some(format!("{name}: {reason}")),
-            Ok(()) => next.check_guard().err().map(|error| error.to_string()),
-        }
+        let (name, reason) = self.check(&now, &next).err()?;
+        Some(if reason.starts_with(name) { reason } else { format!("{name}: {reason}") })
     }
 }
 

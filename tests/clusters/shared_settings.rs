@@ -131,8 +131,15 @@ fn a_cluster_that_forms_again_keeps_its_settings() {
     });
     (1..=3).for_each(|number| nodes.kill(number));
     data.iter().for_each(|it| std::fs::remove_dir_all(it.join("control")).expect("the store"));
+    // This limit is too low for the nodes' shards, as if it had been set before they joined.
+    for copy in data.map(|it| it.join("cluster-settings.toml")) {
+        let text = std::fs::read_to_string(&copy).expect("the copy");
+        std::fs::write(copy, text + "\"memory.max_items\" = \"2\"\n").expect("the copy");
+    }
+    nodes.set_for_all("memory.shards=4");
     (1..=3).for_each(|number| nodes.start_one(number));
     nodes.until_well();
+    assert_eq!(value(&mut nodes.client(1), "memory.max_items"), "4");
     eventually("the imported setting", || {
         config(&nodes, "get memory.policy").1.contains("noeviction  cluster")
     });
@@ -150,7 +157,9 @@ fn local_values_override_and_bad_changes_reach_no_node() {
     assert_eq!(values("slowlog.max_len"), ["2", "1", "3"]);
     let row = "slowlog.max_len 2 cluster node 2: 1 (variable or argument); node 3: 3 (CONFIG SET)";
     expect(&nodes, "", true, row);
-    expect(&nodes, "get linger guard.wait", true, "linger 9s cluster guard.wait 1s default");
+    expect(&nodes, "get linger guard.w*", true, "linger 9s cluster guard.wait 1s default");
+    let (_, json) = config(&nodes, "get linger --json");
+    assert!(json.contains(r#""settings":{"linger":"9s"}"#) && !json.contains("slowlog"), "{json}");
     expect(&nodes, "set slowlog.max_len=2", true, "changed");
     eventually("the same value again", || values("slowlog.max_len") == ["2", "1", "2"]);
 
@@ -165,6 +174,8 @@ fn local_values_override_and_bad_changes_reach_no_node() {
         ("lease=1ms", "at least 4 heartbeats"),
         ("slowlog.treshold=1s", "did you mean slowlog.threshold?"),
         ("server.port=1", "a setting of each node"),
+        ("appendonly=yes", "wal.policy is a setting of each node"),
+        ("maxmemroy=1gb", "did you mean memory.max_memory?"),
         ("server.requirepass=hunter2", "ACL SETUSER"),
         ("memory.max_items=2", "must be at least 4"),
         ("databases.max_memory=1=1GiB", "memory.max_memory is only 64 MiB"),

@@ -89,7 +89,8 @@ impl Server {
                 let own = report.values.get(&name).filter(|it| it.is_local || it.value != value)?;
                 Some(json!({ "node": node, "value": own.value, "source": own.source }))
             });
-            json!({ "name": name, "value": value, "source": source, "nodes": Value::from_iter(nodes) })
+            let nodes = Value::from_iter(nodes);
+            json!({ "name": name, "value": value, "source": source, "nodes": nodes })
         };
         let mut reply = settings::json(state);
         reply["sources"] = settings::with_sources(state).into_iter().map(row).collect();

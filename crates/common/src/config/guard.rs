@@ -21,8 +21,7 @@ pub struct Guard {
 
 impl Config {
     /// Checks that some proxy can use each listener with the option `proxy`.
-    #[doc(hidden)]
-    pub fn check_guard(&self) -> Result<(), ConfigError> {
+    pub(super) fn check_guard(&self) -> Result<(), ConfigError> {
         match self.server.listeners.iter().find(|listener| listener.proxy) {
             Some(listener) if self.guard.trusted_proxies.is_empty() => Err(ConfigError::Together {
                 reason: format!(

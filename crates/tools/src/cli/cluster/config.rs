@@ -6,8 +6,10 @@ use super::show::{Side, table};
 use super::{CallResult, print};
 use crate::cli::client::{CallError, Target};
 use crate::config::shared;
+use crate::engine::glob_match;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -25,7 +27,7 @@ pub(in crate::cli) struct ConfigOptions {
 enum Command {
     /// Show settings, their sources, and the nodes that have other values (the default).
     Get {
-        /// Names of settings [default: all].
+        /// Names of settings, or patterns such as 'slowlog.*' [default: all].
         names: Vec<String>,
         #[command(flatten)]
         target: Target,
@@ -109,9 +111,7 @@ impl Change {
 
 fn get(names: &[String], target: &Target) -> CallResult {
     let answer = match target.ask(&["SETTINGS", "NODES"]) {
-        Err(CallError::Refused(why)) if why.contains("name-value pairs") => {
-            target.ask(&["SETTINGS"])
-        }
+        Err(CallError::Refused(why)) if why.contains("pairs") => target.ask(&["SETTINGS"]),
         answer => answer,
     }?;
     let Report { settings, fixed, sources: mut rows, no_reply } = read(&answer)?;
@@ -123,16 +123,35 @@ fn get(names: &[String], target: &Target) -> CallResult {
     }
     let selected: Vec<&Row> = match names {
         [] => rows.iter().collect(),
-        names => names.iter().map(|name| find(&rows, name)).collect::<Result<_, _>>()?,
+        names => {
+            names.iter().map(|name| find(&rows, name)).collect::<Result<Vec<_>, _>>()?.concat()
+        }
     };
-    print(&if target.json { format!("{answer}\n") } else { text(&selected, &no_reply) });
+    print(&if target.json { json(&answer, &selected)? } else { text(&selected, &no_reply) });
     Ok(())
 }
 
-fn find<'r>(rows: &'r [Row], name: &str) -> Result<&'r Row, CallError> {
+/// The node's reply, without the settings that are not in `rows`.
+fn json(answer: &str, rows: &[&Row]) -> Result<String, CallError> {
+    let mut reply: Value = read(answer)?;
+    let is_selected = |name: Option<&str>| rows.iter().any(|row| Some(row.name.as_str()) == name);
+    if let Some(Value::Object(settings)) = reply.get_mut("settings") {
+        settings.retain(|name, _| is_selected(Some(name)));
+    }
+    if let Some(Value::Array(sources)) = reply.get_mut("sources") {
+        sources.retain(|row| is_selected(row["name"].as_str()));
+    }
+    Ok(format!("{reply}\n"))
+}
+
+/// The rows that a name or a pattern selects.
+fn find<'r>(rows: &'r [Row], name: &str) -> Result<Vec<&'r Row>, CallError> {
     let key = shared::find(name).map(|key| key.name);
     let names = [Some(name), name.strip_prefix("cluster."), key];
-    rows.iter().find(|row| names.contains(&Some(row.name.as_str()))).ok_or_else(|| {
+    let matches = |row: &&Row| {
+        names.iter().flatten().any(|name| glob_match(name.as_bytes(), row.name.as_bytes()))
+    };
+    Some(Vec::from_iter(rows.iter().filter(matches))).filter(|it| !it.is_empty()).ok_or_else(|| {
         let known: Vec<&str> = rows.iter().map(|row| row.name.as_str()).collect();
         CallError::Other(match key {
             Some(key) => format!("{key} is a setting of each node: read it with CONFIG GET"),
