@@ -83,8 +83,8 @@ fn check_bind(address: IpAddr, has_tokens: bool, protected: bool) -> Result<(), 
     }
     Err(format!(
         "refusing to listen on {address} without tokens: anybody who reaches that address could \
-         read and change everything. Set server.tokens, or listen on 127.0.0.1, or set \
-         server.protected = false if the network is trusted"
+         read and change everything. Set server.tokens or pass --requirepass, or listen on \
+         127.0.0.1, or set server.protected = false if the network is trusted"
     ))
 }
 
