@@ -83,7 +83,7 @@ fn user_operates_the_cluster_and_its_password_stays_out_of_files() {
             ["ACL", "SETUSER", "ops"].into_iter().chain(rules.split(' ')).collect();
         eventually(rules, || answered(&mut demo.client(1), &words) == "+OK");
     };
-    set_user("on >hunter2 +@observe +config|get +crabcache|token");
+    set_user("on >hunter2 +@observe +config|get +crabcache|token +crabcache|settings");
     let file = |name: &str| dir.path().join(name).display().to_string();
     let url = format!("rediss://ops:hunter2@localhost:{}", demo.base + 601);
     let tls = ["-a", &url, "--cacert", &file("tls/demo-ca.crt")];
@@ -91,6 +91,7 @@ fn user_operates_the_cluster_and_its_password_stays_out_of_files() {
     let told = demo.text(&[&add[..], &tls].concat());
     let settings = fs::read_to_string(file("four/crabcache.toml")).expect("settings");
     assert!(!told.contains("hunter2") && !settings.contains("hunter2"), "{told}{settings}");
+    assert!(!told.contains("may repeat shared settings"), "{told}");
     let drain = crabcache(&[&["cluster", "drain", "3"], &tls[..]].concat()).output();
     let error = String::from_utf8_lossy(&drain.expect("the binary runs").stderr).into_owned();
     assert!(error.contains("NOPERM") && error.contains("--user NAME"), "{error}");
