@@ -147,6 +147,15 @@ impl InitOptions {
                 Ok(number) => *port = number,
             }
         }
+        let mut used = BTreeMap::new();
+        for (name, port) in ports.by_setting().into_iter().filter(|(_, port)| **port != 0) {
+            let is_udp = name.starts_with("cluster.");
+            if let Some(first) = used.insert((*port, is_udp), name) {
+                return refuse(format!(
+                    "{first} and {name} are both {port}: change one with --set"
+                ));
+            }
+        }
         Ok(())
     }
 
@@ -214,7 +223,8 @@ impl Plan {
         let places = options.places(&sets)?;
         let seeds =
             Vec::from_iter(places.iter().map(|it| host_and_port(&it.host, it.ports.control)));
-        let has_own_certificate = sets.of_nodes.contains_key("tls.cert");
+        let has_own_certificate =
+            ["tls.cert", "tls.key"].iter().any(|it| sets.of_nodes.contains_key(it));
         let tls_ca = (options.tls && !has_own_certificate).then(TlsCa::new).transpose()?;
         let password = JoinToken::new().map_err(other)?;
         let admin = format!("{ADMIN} on #{} ~* &* +@all", password.hash_text());
