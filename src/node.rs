@@ -160,7 +160,7 @@ pub fn run_with(
     let identity = Identity::new(address, file);
     let server = Server::new(shared.clone(), config.clone(), identity, end).with_files(budget);
     let snapshots = storage.as_ref().map(|it| it.snapshots(&config, &shared)).transpose()?;
-    let server = Arc::new(with_snapshots(server, snapshots.clone()));
+    let server = with_snapshots(server, snapshots.clone()).into_shared();
     check_memory(&config, &shared.engine)?;
     let _preparer = Preparer::start(&shared.engine)?;
     let http = start_http(&config, &shared, &server, &ready, budget.http_connections())?;

@@ -40,7 +40,6 @@ pub use board::Dashboard;
 pub use facts::Identity;
 pub use open_files::{FileBudget, FileUse, raise_open_files};
 pub(crate) use queries::QueryQueue;
-pub use shared_settings::restore_shared_settings;
 
 use crate::audit::Kind;
 use crate::command::introspect;
@@ -103,8 +102,8 @@ pub struct Server {
     queries: queries::QueryChannel,
     balance: Mutex<balance::BalanceState>,
     noisy_clients: Mutex<NoisyClients>,
-    /// Set in a cluster, for commands that continue after other nodes have replied.
-    itself: OnceLock<Weak<Server>>,
+    /// For commands that continue after other nodes have replied.
+    itself: Weak<Server>,
     refusal_notice: primary::RefusalNotice,
     first_worker: OnceLock<libc::pid_t>,
     /// `None`: nobody has looked how many files may be open.
@@ -164,7 +163,7 @@ impl Server {
             queries: queries::QueryChannel::default(),
             balance: Mutex::default(),
             noisy_clients: Mutex::default(),
-            itself: OnceLock::new(),
+            itself: Weak::new(),
             refusal_notice: primary::RefusalNotice::default(),
             first_worker: OnceLock::new(),
             files: None,
@@ -183,6 +182,11 @@ impl Server {
     pub fn with_files(mut self, files: FileBudget) -> Server {
         self.files = Some(files);
         self
+    }
+
+    /// Completes the server, which the node's threads then share.
+    pub fn into_shared(self) -> Arc<Server> {
+        Arc::new_cyclic(|itself| Server { itself: itself.clone(), ..self })
     }
 
     /// Lets the node end: no command is taken any more, workers send what is left and stop.

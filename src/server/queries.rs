@@ -64,8 +64,7 @@ impl QueryQueue {
 
 impl Server {
     /// Sets how other nodes are queried.
-    pub fn set_neighbours(self: &Arc<Server>, neighbours: Arc<dyn Neighbours>) {
-        let _ = self.itself.set(Arc::downgrade(self));
+    pub fn set_neighbours(&self, neighbours: Arc<dyn Neighbours>) {
         self.queries.open(neighbours);
     }
 

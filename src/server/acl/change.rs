@@ -33,7 +33,7 @@ impl Server {
             client.set_changes_users(false);
             return self.has_lost_access(&client).then_some(Pause::Close);
         }
-        let Some(server) = self.itself.get().and_then(|server| server.upgrade()) else {
+        let Some(server) = self.itself.upgrade() else {
             out.error(super::cluster::NO_MEMBER);
             return None;
         };

@@ -36,7 +36,7 @@ use cluster::published::Published;
 use serde_json::{Value, json};
 use status::{Gathered, Seen};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -158,7 +158,7 @@ impl Server {
 
     /// This server, for a command that continues after other nodes have replied.
     fn owned(&self) -> Result<Arc<Server>, String> {
-        self.itself.get().and_then(Weak::upgrade).ok_or_else(|| super::cluster::STARTING.into())
+        self.itself.upgrade().ok_or_else(|| super::cluster::STARTING.into())
     }
 
     /// Makes a change unless nodes lack the memory for it or cannot obey it, and waits for a new

@@ -47,7 +47,8 @@ impl Server {
     pub(super) fn primary_of(&self, database: Database) -> Option<Primary> {
         let group = database.group()?;
         let view = self.shared.views.get().filter(|view| view.state().nodes.len() > 1)?;
-        let (node, server) = (view.topology().owner(group)?, self.itself.get()?.upgrade()?);
+        let server = self.itself.upgrade().filter(|_| self.queries.is_open())?;
+        let node = view.topology().owner(group)?;
         Some(Primary { server, node, me: view.me() })
     }
 
