@@ -26,6 +26,10 @@ pub const ADMIN_SYNC_MS_MAX: u64 = 5000;
 pub const SHARED_SETTINGS_MS_MAX: u64 = 3000;
 /// Pause before a node tries again to store or import shared settings.
 pub const SHARED_SETTINGS_RETRY_MS: u64 = 1000;
+/// How long a node of a new cluster waits for the others to offer newer shared settings.
+pub const SHARED_SETTINGS_IMPORT_MS_MAX: u64 = 30_000;
+/// How often it asks them.
+pub const SHARED_SETTINGS_POLL_MS: u64 = 50;
 /// A shorter idle or authentication timeout counts as locking the operator out.
 pub const LOCKOUT_TIMEOUT_MS_MIN: u64 = 100;
 /// So does a limit of fewer commands per second.

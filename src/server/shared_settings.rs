@@ -1,13 +1,17 @@
 //! Puts the cluster's shared settings into force on this node, and keeps its copy of them current.
 
 use super::Server;
+use super::peers::PeerQuery;
+use crate::clock;
 use crate::config::shared::{self, StoredCopy, Values};
-use crate::limits::operators::SHARED_SETTINGS_RETRY_MS;
-use cluster::control::{ControlCommand, Outcome, Rejection, SharedChange, SharedSettings};
+use crate::limits::operators::{
+    SHARED_SETTINGS_IMPORT_MS_MAX, SHARED_SETTINGS_POLL_MS, SHARED_SETTINGS_RETRY_MS,
+};
+use cluster::control::{ControlCommand, Outcome, Rejection, SharedSettings};
 use cluster::published::Published;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -19,13 +23,17 @@ pub(super) struct SharedState {
     decided: watch::Sender<Option<(String, Arc<SharedSettings>)>>,
     /// The version that is in force.
     applied: watch::Sender<Option<u64>>,
+    /// The version of the copy that the node would import, or 0; set once the node has joined.
+    offered: OnceLock<u64>,
 }
 
-/// A node's reply to [`PeerQuery::Settings`](super::peers::PeerQuery::Settings).
+/// A node's reply to [`PeerQuery::Settings`].
 #[derive(Serialize, Deserialize)]
 pub(super) struct NodeSettings {
     /// The version of the shared settings that is in force.
     pub(super) version: u64,
+    /// See [`SharedState::offered`].
+    offered: Option<u64>,
     /// The node's value of each shared setting.
     pub(super) values: BTreeMap<String, NodeValue>,
 }
@@ -75,10 +83,11 @@ impl Server {
         decided.mark_changed();
         while decided.changed().await.is_ok() {
             let Some((cluster, settings)) = decided.borrow_and_update().clone() else { continue };
-            let values = match is_to_import(copy, &cluster, &settings) {
-                true => copy.values.clone(),
-                false => settings.values(),
+            let (offered, values) = match is_to_import(copy, &cluster, &settings) {
+                true => (copy.version, copy.values.clone()),
+                false => (0, settings.values()),
             };
+            let _ = own.offered.set(offered);
             let (server, version, before) = (self.clone(), settings.version, *own.applied.borrow());
             let is_newer =
                 move |name: &str| before.is_some_and(|it| settings.is_set_since(name, it));
@@ -118,9 +127,10 @@ impl Server {
         while decided.changed().await.is_ok() {
             let Some((cluster, settings)) = decided.borrow_and_update().clone() else { continue };
             let done = match is_to_import(first, &cluster, &settings) {
-                true => self.import_shared(&first.values).await,
+                true => self.import_shared(first).await,
                 false => {
-                    let copy = StoredCopy { cluster: Some(cluster), values: settings.values() };
+                    let (version, values) = (settings.version, settings.values());
+                    let copy = StoredCopy { cluster: Some(cluster), version, values };
                     self.store_shared(copy, &mut stored).await
                 }
             };
@@ -145,24 +155,34 @@ impl Server {
         Ok(())
     }
 
-    /// Proposes the values until the cluster has shared settings, from this node or another.
-    async fn import_shared(&self, values: &Values) -> Result<(), String> {
+    /// Proposes the copy until the cluster has shared settings, from this node or another. A node
+    /// that was down has an outdated copy, so for a while it lets those with newer ones go first.
+    async fn import_shared(&self, copy: &StoredCopy) -> Result<(), String> {
         let admin = self.shared.others.admin.get().ok_or("the node is still starting")?;
-        let shared: SharedChange =
-            values.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).collect();
+        let until = clock::boot_millis() + SHARED_SETTINGS_IMPORT_MS_MAX;
         loop {
+            let others = self.peers().ask_all::<NodeSettings>(&PeerQuery::Settings).await;
             let state = admin.published().state.clone();
             if state.shared.version > 0 {
                 return Ok(());
             }
-            let (shared, at) = (shared.clone(), Some(state.revision));
-            match admin.propose(ControlCommand::Configure { shared, settings: None, at }).await? {
-                Outcome::Done => return Ok(()),
-                Outcome::Rejected(Rejection::Revision) => {
-                    tokio::time::sleep(Duration::from_millis(SHARED_SETTINGS_RETRY_MS)).await;
+            let is_not_newer = |it: &NodeSettings| it.offered.is_some_and(|v| v <= copy.version);
+            let agreeing = 1 + others.iter().filter(|(_, other)| is_not_newer(other)).count();
+            let members = state.nodes.values().filter(|node| node.is_member()).count();
+            if agreeing >= members || clock::boot_millis() >= until {
+                let entry = |(name, value): (String, String)| (name, Some(value));
+                let shared = copy.values.clone().into_iter().map(entry).collect();
+                let at = Some(state.revision);
+                match admin
+                    .propose(ControlCommand::Configure { shared, settings: None, at })
+                    .await?
+                {
+                    Outcome::Done => return Ok(()),
+                    Outcome::Rejected(Rejection::Revision) => {}
+                    outcome => return Err(format!("the cluster refused them: {outcome:?}")),
                 }
-                outcome => return Err(format!("the cluster refused them: {outcome:?}")),
             }
+            tokio::time::sleep(Duration::from_millis(SHARED_SETTINGS_POLL_MS)).await;
         }
     }
 
@@ -175,7 +195,7 @@ impl Server {
             NodeValue { value, source: source.name().into(), is_local: source.is_local() }
         };
         let values = shared::keys().map(|key| (key.name.to_owned(), entry(key))).collect();
-        NodeSettings { version, values }
+        NodeSettings { version, offered: self.shared_settings.offered.get().copied(), values }
     }
 
     /// Why this node could not obey a change. `values` are all shared settings after that change.
@@ -198,5 +218,5 @@ const MAX_CLIENTS: &str = "server.max_clients";
 /// Whether the cluster is new, and is to continue with the settings in the node's copy.
 fn is_to_import(copy: &StoredCopy, cluster: &str, settings: &SharedSettings) -> bool {
     let is_foreign = copy.cluster.as_ref().is_some_and(|id| id != cluster);
-    settings.version == 0 && !copy.values.is_empty() && !is_foreign
+    settings.version == 0 && *copy != StoredCopy::default() && !is_foreign
 }

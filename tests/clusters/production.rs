@@ -319,6 +319,8 @@ fn add_copies_every_local_setting_except_those_of_one_node() {
     assert!(told.contains("trace.headers is secret") && !told.contains("token: "), "{told}");
     let plain = site.config("plain");
     assert!(shared::keys().all(|key| !plain.given.has(key.name)));
+    let copy = StoredCopy::read(&plain.data.dir).expect("the shared settings");
+    assert_eq!(copy.values["memory.policy"], "volatile-ttl");
     assert!(plain.server.tokens.is_empty() && !plain.users().expect("users").is_default_open());
     assert_eq!(plain.audit.audit_file, site.path("plain/audit.log"));
     assert_eq!(value(&plain, "server.listeners"), format!("mc 127.0.0.1:{} memcached", base + 702));

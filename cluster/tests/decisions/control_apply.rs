@@ -3,7 +3,8 @@
 use cluster::control::{
     Change, ControlCommand, ControlState, Credential, FUNCTIONS_BYTES_MAX,
     FUNCTIONS_CHANGE_BYTES_MAX, FunctionsChange, GroupChange, GroupConfig, LoginKey, Outcome,
-    Rejection, Rules, Settings, Source, Token, USERS_BYTES_MAX, USERS_PROTOCOL, UsersChange,
+    Rejection, Rules, SHARED_BYTES_MAX, Settings, Source, Token, USERS_BYTES_MAX, USERS_PROTOCOL,
+    UsersChange,
 };
 use cluster::node::{ClusterId, Incarnation, Member, NodeId, Phase, Protocols, Registration};
 use cluster::record::Epoch;
@@ -295,6 +296,32 @@ fn libraries_are_bounded_each_time_and_together() {
     assert_eq!(add("e", 1), refused);
     assert_eq!(add("a", 1), Outcome::Done);
     assert_eq!(add("e", 1), Outcome::Done);
+}
+
+#[test]
+fn shared_and_own_settings_change_together_or_not_at_all() {
+    let mut state = formed(1);
+    let set = |bytes, lease_ms, at| {
+        let settings = Settings { lease_ms, ..formed(1).settings };
+        ControlCommand::Configure {
+            shared: [("a".into(), Some("x".repeat(bytes)))].into(),
+            settings: Some((settings.clone(), settings.extended)),
+            at,
+        }
+    };
+    assert_eq!(state.apply(&set(1, 2000, None)), Outcome::Rejected(Rejection::Protocol));
+    let protocol = cluster::features::PROTOCOLS;
+    state.apply(&ControlCommand::Register(Registration { protocol, ..registration(1, 2, true) }));
+    let before = state.clone();
+    for refused in [set(SHARED_BYTES_MAX, 2000, None), set(1, 1, None), set(1, 2000, Some(9))] {
+        assert!(matches!(state.apply(&refused), Outcome::Rejected(_)));
+        assert_eq!(state, before);
+    }
+    assert_eq!(state.apply(&set(1, 2000, Some(0))), Outcome::Done);
+    assert_eq!((state.settings.lease_ms, &*state.shared.values()["a"]), (2000, "x"));
+    assert!(state.shared.is_set_since("a", 0) && !state.shared.is_set_since("a", 1));
+    assert_eq!(state.apply(&set(1, 2000, None)), Outcome::Done);
+    assert!(state.shared.is_set_since("a", 1), "the same value counts as set again");
 }
 
 #[test]

@@ -114,7 +114,8 @@ fn find(name: &str) -> Result<Named, String> {
     if let Some(row) = SETTINGS.iter().find(|row| row.name == short) {
         return Ok(Named::Own(row));
     }
-    match shared::find(name) {
+    let of_node = || shared::of_directive(name).filter(|key| key.scope == Scope::Node);
+    match shared::find(name).or_else(of_node) {
         Some(key) if key.scope == Scope::Cluster => Ok(Named::Shared(key)),
         Some(key) if ["server.requirepass", "server.users"].contains(&key.name) => {
             Err("ERR change the users of a cluster with ACL SETUSER on any node".into())

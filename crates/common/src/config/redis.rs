@@ -17,7 +17,7 @@ mod unsupported;
 pub use convert::{Converted, convert};
 #[doc(hidden)]
 pub use directive::{Directive, Note, Severity};
-pub(super) use names::{is_directive, nearest_directive, nearest_setting};
+pub(super) use names::{is_directive, nearest_directive, nearest_setting, setting_of};
 pub(super) use persistence::DATA_DIR;
 pub(super) use translate::{Origin, Translator};
 
@@ -153,7 +153,7 @@ pub(super) fn instead_of(path: &Path, line: &str) -> Option<String> {
     if is_assignment || !is_named_so && !is_directive(&name) {
         return None;
     }
-    let own = names::setting_of(&name).and_then(|key| key.split_once('.'));
+    let own = setting_of(&name).and_then(|key| key.split_once('.'));
     let own = own.map(|(section, key)| format!("use `{key} = …` in section `[{section}]`, or "));
     Some(format!(
         "this is redis.conf syntax; {}convert the file with `crabcache config convert {}`",

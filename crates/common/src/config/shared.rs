@@ -23,9 +23,14 @@ pub fn find(name: &str) -> Option<&'static Key> {
     redis::own_name(name).and_then(Key::find).or_else(|| Key::find(&format!("cluster.{name}")))
 }
 
+/// The setting that a directive of Redis changes, even if it needs more than a new name.
+pub fn of_directive(name: &str) -> Option<&'static Key> {
+    redis::setting_of(&name.to_ascii_lowercase()).and_then(Key::find)
+}
+
 /// The name of a setting that resembles this one, if there is any.
 pub fn nearest(name: &str) -> Option<&'static str> {
-    Key::nearest(name)
+    redis::nearest_setting(name).or_else(|| Key::nearest(name))
 }
 
 /// Checks a value of `key`, and returns it in the form in which a cluster stores it. If `name` is
@@ -172,6 +177,8 @@ pub fn note_rewrite(config: &mut Config) {
 pub struct StoredCopy {
     /// The ID of the cluster that it belongs to; `None` if it is meant for a new cluster.
     pub cluster: Option<String>,
+    /// The version of the settings in that cluster; 0 if it is not known.
+    pub version: u64,
     /// The settings.
     pub values: Values,
 }
@@ -206,6 +213,7 @@ impl StoredCopy {
         let entries = settings.ok_or("the section [settings] is missing")?.iter().map(entry);
         Ok(StoredCopy {
             cluster: table.get("cluster").and_then(Value::as_str).map(str::to_owned),
+            version: table.get("version").and_then(Value::as_integer).map_or(0, i64::unsigned_abs),
             values: entries.collect::<Result<_, _>>()?,
         })
     }
@@ -217,6 +225,7 @@ impl StoredCopy {
     pub fn write(&self, directory: &Path) -> Result<(), String> {
         let mut table = Table::new();
         table.extend(self.cluster.clone().map(|id| ("cluster".to_owned(), Value::from(id))));
+        table.insert("version".into(), i64::try_from(self.version).unwrap_or(i64::MAX).into());
         table.insert("settings".into(), Value::from(self.values.clone()));
         let text = format!("# Change these with `crabcache cluster config set`.\n{table}");
         let path = directory.join(COPY);
@@ -254,7 +263,7 @@ mod tests {
         assert_eq!(stored("MAXMEMORY", "1gb").unwrap(), "1GiB");
         assert_eq!(stored("routing", "Forward").unwrap(), "forward");
         assert_eq!(stored("insight.prefixes", r#"["a:", "b:"]"#).unwrap(), "a:,b:");
-        assert_eq!(stored("insight.prefixes", r#"["a,b"]"#).unwrap(), r#"["a,b"]"#);
+        assert_eq!(stored("insight.prefixes", r#"["[a]"]"#).unwrap(), r#"["[a]"]"#);
         assert!(stored("maxmemory", "1").unwrap_err().contains("a size of at least"));
         assert!(stored("maxmemory-policy", "x").unwrap_err().contains("noeviction"));
     }
@@ -284,7 +293,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         assert_eq!(StoredCopy::read(directory.path()), Ok(StoredCopy::default()));
         let values = values(&[("insight.prefixes", "\"\n[x]\\ü"), ("later.setting", "")]);
-        let copy = StoredCopy { cluster: Some("7".into()), values };
+        let copy = StoredCopy { cluster: Some("7".into()), version: 3, values };
         copy.write(directory.path()).unwrap();
         assert_eq!(StoredCopy::read(directory.path()), Ok(copy));
         for damaged in ["", "[settings]\na = 1", "\0"] {

@@ -20,7 +20,7 @@ pub(in crate::config) fn is_directive(name: &str) -> bool {
 }
 
 /// The setting that a directive changes.
-pub(super) fn setting_of(directive: &str) -> Option<&'static str> {
+pub(in crate::config) fn setting_of(directive: &str) -> Option<&'static str> {
     let written = WRITTEN.iter().find(|(name, _)| *name == directive).map(|(_, key)| *key);
     written.or_else(|| in_table(directive).map(|(key, _)| key))
 }

@@ -36,6 +36,8 @@ pub(super) const ROWS: &[Spec] = &[
             Argument::block("data", &[Argument::string("setting"), Argument::string("value")])
                 .multiple()
                 .optional(),
+            FORCE,
+            Argument::flag("nodes", "NODES").optional(),
         ]),
     ),
     row(

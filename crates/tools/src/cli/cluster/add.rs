@@ -259,7 +259,7 @@ fn obstacle(path: &Path) -> Option<String> {
 /// Instructions for starting the new node.
 fn told(
     id: u64,
-    Config { server, cluster, .. }: &Config,
+    Config { server, cluster, http, .. }: &Config,
     path: &Path,
     out: &Path,
     notes: &[String],
@@ -270,13 +270,14 @@ fn told(
     format!(
         "node {id}: certificate, key, join token and configuration are in {}; the token can \
          be\nused once, within 10 minutes\nclients on {}, forwarding {}, control {}/udp, data \
-         {}/udp\n{notes}to run it on another host, move that directory there\n\n\
+         {}/udp, HTTP {}\n{notes}to run it on another host, move that directory there\n\n\
          start it:  crabcache server --config {}\n{}",
         out.display(),
         host_and_port(&cluster.host(), server.port),
         server.forward_port,
         cluster.port,
         cluster.data_port,
+        http.port,
         shell_word(&path.display().to_string()),
         obstacle.unwrap_or_default(),
     )

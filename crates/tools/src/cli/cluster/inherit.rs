@@ -5,7 +5,7 @@ use super::document::{Status, read};
 use super::node_file::{IDENTITY, LOGINS, NewNode, OWN_DIRECTORY, Ports, WRITTEN_PATHS};
 use super::ports::NodePorts;
 use crate::cli::client::{CallError, Client, ClientError, ClientLimits, Reply, Target};
-use crate::config::shared::Source;
+use crate::config::shared::{self, Source, StoredCopy, Values};
 use crate::config::{Config, KEYS, Key, Setting, host_and_port};
 use crate::security::JoinToken;
 use ::cluster::node::NodeId;
@@ -18,11 +18,14 @@ use std::path::Path;
 const OF_MACHINE: &[&str] = &["data.dir", "cluster.weight"];
 
 /// The existing node whose settings are copied.
+#[derive(Default)]
 struct Model {
     /// The value of each setting, whatever its source.
     values: BTreeMap<String, String>,
     /// Whether the new node shares a host with other nodes.
     is_beside: bool,
+    /// The values that its cluster shares.
+    shared: Values,
     /// What the operator has to know or do, one line each.
     notes: Vec<String>,
 }
@@ -40,6 +43,8 @@ struct Report {
 #[derive(Deserialize)]
 struct Row {
     name: String,
+    value: String,
+    source: String,
     nodes: Vec<NodeValue>,
 }
 
@@ -57,7 +62,7 @@ pub(super) fn new_node(
     id: NodeId,
     host: Option<&str>,
 ) -> Result<(NewNode, Vec<String>), CallError> {
-    let mut model = Model { values: values(target)?, is_beside: false, notes: Vec::new() };
+    let mut model = Model { values: values(target)?, ..Model::default() };
     let is_ipv6 = model.get("cluster.bind").contains(':');
     let (mut place, is_beside) = NodePorts::of(host, is_ipv6, status, id.number())?;
     model.is_beside = is_beside;
@@ -74,6 +79,7 @@ pub(super) fn new_node(
         }
     }
     model.require_login(target, &mut node)?;
+    node.shared = StoredCopy { cluster: status.cluster.clone(), version: 0, values: model.shared };
     Ok((node, model.notes))
 }
 
@@ -109,6 +115,11 @@ impl Model {
                  again, or choose another node with --address"
             )));
         }
+        let is_shared = |row: &&Row| {
+            row.source == Source::Cluster.name() && shared::keys().any(|key| key.name == row.name)
+        };
+        let rows = report.sources.iter().filter(is_shared);
+        self.shared = rows.map(|row| (row.name.clone(), row.value.clone())).collect();
         let defaults = Config::default();
         let is_local = |own: &&NodeValue| {
             Some(own.node) == number

@@ -2,14 +2,14 @@
 //! it. Contacts no host.
 
 use super::node_file::{
-    DATA, IDENTITY, LOGINS, NODE_FILE, NewNode, OWN_DIRECTORY, Ports, WRITTEN_PATHS, failed,
+    IDENTITY, LOGINS, NODE_FILE, NewNode, OWN_DIRECTORY, Ports, WRITTEN_PATHS, failed,
     write_private,
 };
 use super::ports::{NodePorts, host, is_local};
 use super::tls_ca::{TLS_CA_KEY, TlsCa};
 use super::{CallResult, print, shell_word};
 use crate::cli::client::CallError;
-use crate::config::shared::{self, StoredCopy, Values};
+use crate::config::shared::{self, Values};
 use crate::config::{Port, Scope, host_and_port};
 use crate::folder;
 use crate::security::{Authority, JoinToken};
@@ -72,7 +72,6 @@ struct Sets {
 /// A cluster that has been checked, but not written yet.
 struct Plan {
     nodes: Vec<NewNode>,
-    shared: StoredCopy,
     tls_ca: Option<TlsCa>,
     /// Random text, of which the nodes get only the SHA-256.
     password: JoinToken,
@@ -247,12 +246,12 @@ impl Plan {
                 node.issue_server_certificate(ca)?;
             }
             sets.of_nodes.iter().for_each(|(name, value)| node.set(name, value));
+            node.shared.values = sets.shared.clone();
             nodes.push(node);
         }
         let urls = nodes.iter().map(|node| check(node, count)).collect::<Result<Vec<_>, _>>()?;
         let url = urls.into_iter().next().unwrap_or_default();
-        let shared = StoredCopy { cluster: None, values: sets.shared };
-        Ok(Plan { nodes, shared, tls_ca, password, url })
+        Ok(Plan { nodes, tls_ca, password, url })
     }
 
     /// Writes all files into `dir`, which will be renamed to `out`.
@@ -263,12 +262,7 @@ impl Plan {
             write_private(&dir.join(TLS_CA_CERT), &ca.certificate()?)?;
         }
         for node in &self.nodes {
-            let own = dir.join(directory(node));
-            node.write(&authority, &own)?;
-            if !self.shared.values.is_empty() {
-                create_private(&own.join(DATA))?;
-                self.shared.write(&own.join(DATA)).map_err(other)?;
-            }
+            node.write(&authority, &dir.join(directory(node)))?;
         }
         write_private(&dir.join(ADMIN_PASSWORD), &format!("{}\n", self.password.expose()))?;
         let mut env = format!(
@@ -278,6 +272,9 @@ impl Plan {
             shell_word(&self.url),
             word(out, ADMIN_PASSWORD)
         );
+        if self.url.starts_with("rediss:") {
+            env += "export CRABCACHE_TLS=true\n";
+        }
         if self.tls_ca.is_some() {
             let _ = writeln!(env, "export CRABCACHE_CACERT={}", word(out, TLS_CA_CERT));
         }
@@ -296,6 +293,11 @@ impl Plan {
         files.extend(self.tls_ca.as_ref().map(|_| (TLS_CA_CERT, "the CA that clients must trust")));
         for (name, purpose) in files {
             let _ = writeln!(text, "  {name:<16}{purpose}");
+        }
+        if let Some(node) = self.nodes.first()
+            && let Some(port) = node.get("http.port").filter(|port| *port != "0")
+        {
+            let _ = writeln!(text, "The dashboard of node 1 is on port {port}.");
         }
         if options.hosts.iter().all(|host| is_local(host)) {
             text += "\nStart each node in a terminal of its own:\n";
@@ -324,7 +326,8 @@ impl Plan {
              crabcache cluster status",
             word(out, ADMIN_ENV)
         );
-        if options.shares_hosts() && !self.shared.values.contains_key("memory.max_memory") {
+        let has_limit = |node: &NewNode| node.shared.values.contains_key("memory.max_memory");
+        if options.shares_hosts() && !self.nodes.iter().any(has_limit) {
             text += "\nEach node may use 75 % of its host's memory, so set a lower limit:\n  \
                      crabcache cluster config set memory.max_memory=1GiB\n";
         }

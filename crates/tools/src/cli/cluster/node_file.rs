@@ -3,6 +3,7 @@
 use super::ports::NodePorts;
 use super::tls_ca::{Issued, SERVER_CERT, SERVER_KEY, TlsCa};
 use crate::cli::client::CallError;
+use crate::config::shared::StoredCopy;
 use crate::config::{Config, KEYS, Setting};
 use crate::folder;
 use crate::security::{
@@ -11,13 +12,15 @@ use crate::security::{
 use ::cluster::node::NodeId;
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
+use std::fs::DirBuilder;
 use std::io::{self, Write as _};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 /// Name of the settings file.
 pub(in crate::cli) const NODE_FILE: &str = "crabcache.toml";
 /// Name of the data directory in a node's directory.
-pub(super) const DATA: &str = "data";
+const DATA: &str = "data";
 /// Starts a path in the node's directory, wherever that is moved.
 pub(super) const OWN_DIRECTORY: &str = "${config_dir}/";
 
@@ -59,6 +62,9 @@ pub(in crate::cli) struct NewNode {
     server_certificate: Option<Issued>,
     /// One-time token to join an existing cluster.
     pub(in crate::cli) token: Option<JoinToken>,
+    /// The shared settings with which it starts. It sizes its shards and buffers by them before it
+    /// hears from its cluster.
+    pub(super) shared: StoredCopy,
 }
 
 /// Ports of a node.
@@ -156,7 +162,14 @@ impl NewNode {
     /// A node with addresses, ports and paths, and defaults for everything else.
     pub(in crate::cli) fn new(id: NodeId, place: &NodePorts, seeds: &[String]) -> NewNode {
         let (host, settings) = (place.host.clone(), BTreeMap::new());
-        let mut node = NewNode { id, host, settings, server_certificate: None, token: None };
+        let mut node = NewNode {
+            id,
+            host,
+            settings,
+            server_certificate: None,
+            token: None,
+            shared: StoredCopy::default(),
+        };
         for name in ["server.bind", "cluster.bind"] {
             node.set(name, place.bind);
         }
@@ -236,6 +249,11 @@ impl NewNode {
         {
             write_private(&dir.join(SERVER_KEY), key)?;
             write_private(&dir.join(SERVER_CERT), cert)?;
+        }
+        let data = dir.join(DATA);
+        if !self.shared.values.is_empty() && !data.exists() {
+            DirBuilder::new().mode(0o700).create(&data).map_err(|error| failed(&data, &error))?;
+            self.shared.write(&data).map_err(CallError::Other)?;
         }
         if let Some(text) = text {
             write_private(&path, &text)?;
