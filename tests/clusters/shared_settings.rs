@@ -51,7 +51,8 @@ const VALUES: &[(&str, &str)] = &[
 /// The test kit gives each node a memory limit, which would override the cluster's.
 fn start(nodes: &mut Nodes, number: u16) {
     nodes.start_program(number, &testkit::binary(), &["memory.max_memory"]);
-    let port = nodes.port(number);
+    // Of the two ports that the tests use, this one opens last.
+    let port = nodes.forward_port(number);
     eventually("a listening node", || TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok());
 }
 
@@ -130,6 +131,12 @@ fn a_cluster_that_forms_again_keeps_its_settings() {
         data.iter().all(|it| it.join("cluster-settings.toml").exists())
     });
     (1..=3).for_each(|number| nodes.kill(number));
+    // The first two nodes have outdated copies, as if they had been down during that change.
+    for copy in data[..2].iter().map(|it| it.join("cluster-settings.toml")) {
+        let text = std::fs::read_to_string(&copy).expect("the copy");
+        let text = text.replace("noeviction", "allkeys-lru").replace("version = 1", "version = 0");
+        std::fs::write(copy, text).expect("the copy");
+    }
     data.iter().for_each(|it| std::fs::remove_dir_all(it.join("control")).expect("the store"));
     // This limit is too low for the nodes' shards, as if it had been set before they joined.
     for copy in data.map(|it| it.join("cluster-settings.toml")) {
@@ -157,7 +164,8 @@ fn local_values_override_and_bad_changes_reach_no_node() {
     assert_eq!(values("slowlog.max_len"), ["2", "1", "3"]);
     let row = "slowlog.max_len 2 cluster node 2: 1 (variable or argument); node 3: 3 (CONFIG SET)";
     expect(&nodes, "", true, row);
-    expect(&nodes, "get linger guard.w*", true, "linger 9s cluster guard.wait 1s default");
+    expect(&nodes, "get linger guard.w*", true, "linger 9s guard.wait 1s default");
+    expect(&nodes, "", true, "linger 9s cluster");
     let (_, json) = config(&nodes, "get linger --json");
     assert!(json.contains(r#""settings":{"linger":"9s"}"#) && !json.contains("slowlog"), "{json}");
     expect(&nodes, "set slowlog.max_len=2", true, "changed");
@@ -191,5 +199,5 @@ fn local_values_override_and_bad_changes_reach_no_node() {
 
     expect(&nodes, "unset slowlog.max_len linger", true, "changed");
     eventually("the default", || values("slowlog.max_len") == ["128", "1", "128"]);
-    expect(&nodes, "get linger", true, "linger 30s default");
+    expect(&nodes, "", true, "linger 30s default");
 }

@@ -87,8 +87,8 @@ struct NodeValue {
 
 pub(super) fn run(options: &ConfigOptions) -> CallResult {
     match &options.command {
-        None => get(&[], &options.target),
-        Some(Command::Get { names, target }) => get(names, target),
+        None => get(None, &options.target),
+        Some(Command::Get { names, target }) => get(Some(names), target),
         Some(Command::Set { pairs, change }) => {
             let wrong = |pair| CallError::Other(format!("{pair}: expected NAME=VALUE"));
             let pairs = pairs.iter().map(|pair| pair.split_once('=').ok_or_else(|| wrong(pair)));
@@ -109,7 +109,8 @@ impl Change {
     }
 }
 
-fn get(names: &[String], target: &Target) -> CallResult {
+/// Shows the settings with these names, or all. `names` is `None` without the subcommand `get`.
+fn get(names: Option<&[String]>, target: &Target) -> CallResult {
     let answer = match target.ask(&["SETTINGS", "NODES"]) {
         Err(CallError::Refused(why)) if why.contains("pairs") => target.ask(&["SETTINGS"]),
         answer => answer,
@@ -121,7 +122,12 @@ fn get(names: &[String], target: &Target) -> CallResult {
             Row { name, value, source, nodes: Vec::new() }
         }));
     }
-    let selected: Vec<&Row> = match names {
+    if names.is_some() {
+        // Scripts take the last word of these lines as the value.
+        let is_own = |row: &&mut Row| !row.name.contains('.') && !fixed.contains(&row.name);
+        rows.iter_mut().filter(is_own).for_each(|row| row.source.clear());
+    }
+    let selected: Vec<&Row> = match names.unwrap_or_default() {
         [] => rows.iter().collect(),
         names => {
             names.iter().map(|name| find(&rows, name)).collect::<Result<Vec<_>, _>>()?.concat()
@@ -162,7 +168,8 @@ fn find<'r>(rows: &'r [Row], name: &str) -> Result<Vec<&'r Row>, CallError> {
 
 fn text(rows: &[&Row], no_reply: &[u64]) -> String {
     let cells = |row: &&Row| {
-        vec![printable(&row.name), printable(&row.value), printable(&row.source), differences(row)]
+        let source = row.source.escape_debug().to_string();
+        vec![printable(&row.name), printable(&row.value), source, differences(row)]
     };
     let has_differences = rows.iter().any(|row| !row.nodes.is_empty());
     let head = ["setting", "value", "source", if has_differences { "on some nodes" } else { "" }];
