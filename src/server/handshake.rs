@@ -36,6 +36,8 @@ enum Denied {
     TooMany,
     /// The user has too many connections; with the error.
     OverLimit(String),
+    /// The user may be one that the node has yet to learn from its cluster.
+    Starting,
 }
 
 impl Denied {
@@ -43,6 +45,10 @@ impl Denied {
         match self {
             Denied::Wrong => {
                 out.error(WRONG_PASSWORD);
+                None
+            }
+            Denied::Starting => {
+                out.error(super::cluster::STARTING);
                 None
             }
             Denied::OverLimit(text) => {
@@ -184,6 +190,9 @@ impl Server {
         session: &mut Session,
     ) -> Result<(), Denied> {
         let acl = &self.shared.acl;
+        if self.cluster_users.are_pending() && acl.users().by_name(user).is_none() {
+            return Err(Denied::Starting);
+        }
         match self.authenticate(user, password).map(|it| session.log_in(acl, it.id())) {
             Some(Ok(())) => {
                 self.audit_login(call, user, session, OK);

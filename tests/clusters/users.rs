@@ -45,6 +45,9 @@ fn users_reach_all_nodes_and_survive_restarts() {
     // Alone, it cannot learn anything from Raft.
     nodes.start_with_seeds(2, &seeds);
     assert!(ask(&mut connect(nodes.port(2)), "CONFIG GET port").starts_with("-NOAUTH"));
+    // Clients retry after LOADING, but give up after WRONGPASS.
+    assert!(ask(&mut connect(nodes.port(2)), "AUTH newer pw").starts_with("-LOADING"));
+    assert!(ask(&mut connect(nodes.port(2)), "AUTH app wrong").starts_with("-WRONGPASS"));
     [1, 3].into_iter().for_each(|number| nodes.start_with_seeds(number, &seeds));
     for number in 1..=3 {
         let mut app = as_user(connect(nodes.forward_port(number)), "app");

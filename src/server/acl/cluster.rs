@@ -60,6 +60,11 @@ impl ClusterUsers {
         }
     }
 
+    /// Whether the node belongs to a cluster, but has not received its users yet.
+    pub(in crate::server) fn are_pending(&self) -> bool {
+        self.is_on && self.applied.lock().is_none()
+    }
+
     /// The version of the users that are in force on this node.
     pub(in crate::server) fn version(&self) -> u64 {
         self.applied.lock().as_ref().map_or(0, |users| users.version)
