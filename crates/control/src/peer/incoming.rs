@@ -16,7 +16,7 @@ use bytes::Bytes;
 use cluster::topology::NodeId;
 use parking_lot::Mutex;
 use quinn::crypto::rustls::HandshakeData;
-use quinn::{Connection, Incoming, RecvStream, SendStream};
+use quinn::{Connection, ConnectionError, Incoming, RecvStream, SendStream, TransportErrorCode};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -60,7 +60,8 @@ async fn serve(core: Arc<Core>, incoming: Incoming) {
     let connection = handshake(&core, incoming).await;
     core.handshakes.fetch_sub(1, Ordering::Relaxed);
     let done = match connection {
-        Ok((connection, peer)) => {
+        Ok(None) => Ok(()),
+        Ok(Some((connection, peer))) => {
             let id = connection.stable_id();
             core.accepted.lock().insert(id, connection.clone());
             let done = greet(&core, connection, peer).await;
@@ -101,15 +102,21 @@ impl Refusals {
     }
 }
 
-async fn handshake(core: &Core, incoming: Incoming) -> Result<(Connection, Peer), String> {
+/// `None` if the other node has given up, as it may when it dials just before this one starts.
+async fn handshake(core: &Core, incoming: Incoming) -> Result<Option<(Connection, Peer)>, String> {
     let connecting = incoming.accept().map_err(|error| error.to_string())?;
     let time = Duration::from_millis(limits::PEER_DIAL_MS_MAX);
     let Ok(connection) = timeout(time, connecting).await else {
         return Err("the handshake timed out".into());
     };
+    if let Err(ConnectionError::ConnectionClosed(close)) = &connection
+        && close.error_code == TransportErrorCode::APPLICATION_ERROR
+    {
+        return Ok(None);
+    }
     let connection = connection.map_err(|error| error.to_string())?;
     match admitted(&connection, &*core.handler) {
-        Ok(peer) => Ok((connection, peer)),
+        Ok(peer) => Ok(Some((connection, peer))),
         Err(why) => {
             connection.close(Farewell::Refused.code(), why.as_bytes());
             Err(why)
