@@ -291,6 +291,16 @@ fn assert_older_nodes_are_not_counted_as_empty(nodes: &Nodes, asked: u16) {
     assert_eq!(databases[0]["partial"], true, "{databases}");
 }
 
+/// Checks that an upgraded node refuses changes which the older ones could not read.
+fn assert_nothing_unreadable_is_stored(nodes: &Nodes, asked: u16) {
+    let refused = answered(&mut nodes.client(asked), &["ACL", "SETUSER", "x", "+psync"]);
+    assert!(refused.contains("once all nodes are upgraded"), "{refused}");
+    let refused = nodes.try_operate(asked, &["config", "set", "slowlog.max_len=7"]);
+    let reason = String::from_utf8_lossy(&refused.stderr);
+    assert!(reason.contains("a node runs an older version"), "{reason}");
+    [asked, 3].into_iter().for_each(|node| nodes.operate(node, &["config", "get", "lease"]));
+}
+
 #[test]
 fn rolling_upgrade_from_the_previous_release_keeps_keys_users_and_databases() {
     let Some(previous) = release("CRABCACHE_PREVIOUS") else { return };
@@ -309,6 +319,7 @@ fn rolling_upgrade_from_the_previous_release_keeps_keys_users_and_databases() {
             write_more();
             if number < 3 {
                 assert_older_nodes_are_not_counted_as_empty(nodes, number);
+                assert_nothing_unreadable_is_stored(nodes, number);
             }
             add_user_and_keys(nodes, 2, &format!("app{number}"));
             (0..=number).for_each(|round| assert_user_and_keys(nodes, &format!("app{round}")));
@@ -317,6 +328,7 @@ fn rolling_upgrade_from_the_previous_release_keeps_keys_users_and_databases() {
         }
         wait_for_newest_protocol(nodes, 3);
         assert_databases_work(nodes);
+        nodes.operate(1, &["config", "set", "slowlog.max_len=7"]);
     });
 }
 
