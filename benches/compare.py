@@ -77,8 +77,9 @@ class Comparison:
         phase = json.loads(output)["phases"][-1]
         for error in phase["errors"]:
             print(f"{server.name} replied {error['count']} times: {error['text']}", file=sys.stderr)
-            # A full Redis refuses a few writes in spite of its eviction policy.
-            if server.name.startswith(OURS) or not error["text"].startswith("OOM"):
+            # A full Redis or memcached refuses a few writes in spite of its eviction policy.
+            is_full = error["text"].startswith(("OOM", "SERVER_ERROR out of memory"))
+            if server.name.startswith(OURS) or not is_full:
                 raise SystemExit(1)
         return phase["all"]
 
