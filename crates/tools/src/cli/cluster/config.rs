@@ -1,7 +1,7 @@
 //! `cluster config`: shows and changes the settings of a whole cluster.
 
 use super::change::wish;
-use super::document::read;
+use super::document::{NodeValue, SettingRow, read};
 use super::show::{Side, table};
 use super::{CallResult, print};
 use crate::cli::client::{CallError, Target};
@@ -65,24 +65,9 @@ struct Report {
     settings: BTreeMap<String, String>,
     fixed: Vec<String>,
     #[serde(default)]
-    sources: Vec<Row>,
+    sources: Vec<SettingRow>,
     #[serde(default)]
     no_reply: Vec<u64>,
-}
-
-#[derive(Deserialize)]
-struct Row {
-    name: String,
-    value: String,
-    source: String,
-    nodes: Vec<NodeValue>,
-}
-
-#[derive(Deserialize)]
-struct NodeValue {
-    node: u64,
-    value: String,
-    source: String,
 }
 
 pub(super) fn run(options: &ConfigOptions) -> CallResult {
@@ -119,15 +104,15 @@ fn get(names: Option<&[String]>, target: &Target) -> CallResult {
     if rows.is_empty() {
         rows.extend(settings.into_iter().map(|(name, value)| {
             let source = if fixed.contains(&name) { "fixed" } else { "cluster" }.into();
-            Row { name, value, source, nodes: Vec::new() }
+            SettingRow { name, value, source, nodes: Vec::new() }
         }));
     }
     if names.is_some() {
         // Scripts take the last word of these lines as the value.
-        let is_own = |row: &&mut Row| !row.name.contains('.') && !fixed.contains(&row.name);
+        let is_own = |row: &&mut SettingRow| !row.name.contains('.') && !fixed.contains(&row.name);
         rows.iter_mut().filter(is_own).for_each(|row| row.source.clear());
     }
-    let selected: Vec<&Row> = match names.unwrap_or_default() {
+    let selected: Vec<&SettingRow> = match names.unwrap_or_default() {
         [] => rows.iter().collect(),
         names => {
             names.iter().map(|name| find(&rows, name)).collect::<Result<Vec<_>, _>>()?.concat()
@@ -138,7 +123,7 @@ fn get(names: Option<&[String]>, target: &Target) -> CallResult {
 }
 
 /// The node's reply, without the settings that are not in `rows`.
-fn json(answer: &str, rows: &[&Row]) -> Result<String, CallError> {
+fn json(answer: &str, rows: &[&SettingRow]) -> Result<String, CallError> {
     let mut reply: Value = read(answer)?;
     let is_selected = |name: Option<&str>| rows.iter().any(|row| Some(row.name.as_str()) == name);
     if let Some(Value::Object(settings)) = reply.get_mut("settings") {
@@ -151,10 +136,10 @@ fn json(answer: &str, rows: &[&Row]) -> Result<String, CallError> {
 }
 
 /// The rows that a name or a pattern selects.
-fn find<'r>(rows: &'r [Row], name: &str) -> Result<Vec<&'r Row>, CallError> {
+fn find<'r>(rows: &'r [SettingRow], name: &str) -> Result<Vec<&'r SettingRow>, CallError> {
     let key = shared::find(name).map(|key| key.name);
     let names = [Some(name), name.strip_prefix("cluster."), key];
-    let matches = |row: &&Row| {
+    let matches = |row: &&SettingRow| {
         names.iter().flatten().any(|name| glob_match(name.as_bytes(), row.name.as_bytes()))
     };
     Some(Vec::from_iter(rows.iter().filter(matches))).filter(|it| !it.is_empty()).ok_or_else(|| {
@@ -166,8 +151,8 @@ fn find<'r>(rows: &'r [Row], name: &str) -> Result<Vec<&'r Row>, CallError> {
     })
 }
 
-fn text(rows: &[&Row], no_reply: &[u64]) -> String {
-    let cells = |row: &&Row| {
+fn text(rows: &[&SettingRow], no_reply: &[u64]) -> String {
+    let cells = |row: &&SettingRow| {
         let source = row.source.escape_debug().to_string();
         vec![printable(&row.name), printable(&row.value), source, differences(row)]
     };
@@ -182,7 +167,7 @@ fn text(rows: &[&Row], no_reply: &[u64]) -> String {
 }
 
 /// For example `nodes 1, 2: 5ms (file); node 3: 1s (CONFIG SET)`.
-fn differences(row: &Row) -> String {
+fn differences(row: &SettingRow) -> String {
     let mut groups: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for NodeValue { node, value, source } in &row.nodes {
         groups.entry((value, source)).or_default().push(node.to_string());

@@ -164,6 +164,24 @@ pub(in crate::cli) struct Settings {
     pub(in crate::cli) fixed: Vec<String>,
 }
 
+/// A setting in the reply to CRABCACHE SETTINGS NODES.
+#[derive(Deserialize)]
+pub(super) struct SettingRow {
+    pub(super) name: String,
+    pub(super) value: String,
+    pub(super) source: String,
+    /// The nodes that have a value of their own, or another one.
+    pub(super) nodes: Vec<NodeValue>,
+}
+
+/// The value of a setting on one node.
+#[derive(Deserialize)]
+pub(super) struct NodeValue {
+    pub(super) node: u64,
+    pub(super) value: String,
+    pub(super) source: String,
+}
+
 /// Reply to a requested change.
 #[derive(Clone, Debug, Deserialize)]
 pub(in crate::cli) struct Wished {

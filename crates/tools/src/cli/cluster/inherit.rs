@@ -1,7 +1,7 @@
 //! Configures a new node like an existing one. Every setting is copied unless this file or
 //! `node_file` names it, so that a new setting needs no change here.
 
-use super::document::{Status, read};
+use super::document::{NodeValue, SettingRow, Status, read};
 use super::node_file::{IDENTITY, LOGINS, NewNode, OWN_DIRECTORY, Ports, WRITTEN_PATHS};
 use super::ports::NodePorts;
 use crate::cli::client::{CallError, Client, ClientError, ClientLimits, Reply, Target};
@@ -34,25 +34,10 @@ struct Model {
 #[derive(Default, Deserialize)]
 struct Report {
     #[serde(default)]
-    sources: Vec<Row>,
+    sources: Vec<SettingRow>,
     /// The members whose own values are missing.
     #[serde(default)]
     no_reply: Vec<u64>,
-}
-
-#[derive(Deserialize)]
-struct Row {
-    name: String,
-    value: String,
-    source: String,
-    nodes: Vec<NodeValue>,
-}
-
-#[derive(Deserialize)]
-struct NodeValue {
-    node: u64,
-    value: String,
-    source: String,
 }
 
 /// A new node with the settings of `target`, and notes for the operator about them.
@@ -115,7 +100,7 @@ impl Model {
                  again, or choose another node with --address"
             )));
         }
-        let is_shared = |row: &&Row| {
+        let is_shared = |row: &&SettingRow| {
             row.source == Source::Cluster.name() && shared::keys().any(|key| key.name == row.name)
         };
         let rows = report.sources.iter().filter(is_shared);
