@@ -39,9 +39,13 @@ pub const IMPAIRMENTS_PROTOCOL: u16 = 12;
 pub const SLOWLOG_PROTOCOL: u16 = 12;
 /// Node settings that the cluster stores by name.
 pub const SHARED_SETTINGS_PROTOCOL: u16 = 13;
+/// Counts of each node's subscribers, and commands on the clients of other nodes.
+pub const SUBSCRIBERS_PROTOCOL: u16 = 14;
+/// Freshness probes and access reports of replicas, and the positions of forwarded writes.
+pub const REPLICA_READS_PROTOCOL: u16 = 14;
 
 /// The versions that this release supports.
-pub const PROTOCOLS: Protocols = Protocols { min: 1, max: SHARED_SETTINGS_PROTOCOL };
+pub const PROTOCOLS: Protocols = Protocols { min: 1, max: REPLICA_READS_PROTOCOL };
 
 #[cfg(test)]
 mod tests {
@@ -64,6 +68,8 @@ mod tests {
         assert_eq!(super::IMPAIRMENTS_PROTOCOL, 12);
         assert_eq!(super::SLOWLOG_PROTOCOL, 12);
         assert_eq!(super::SHARED_SETTINGS_PROTOCOL, 13);
-        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 13));
+        assert_eq!(super::SUBSCRIBERS_PROTOCOL, 14);
+        assert_eq!(super::REPLICA_READS_PROTOCOL, 14);
+        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 14));
     }
 }
