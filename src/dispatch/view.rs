@@ -3,7 +3,9 @@
 
 use super::primary_waits::PrimaryWaits;
 use crate::clock;
-use crate::config::{is_proxy_listener, is_tls_listener, listener_name};
+use crate::config::{
+    is_local_listener, is_proxy_listener, is_replicated_listener, is_tls_listener, listener_name,
+};
 use crate::limits::ANNOUNCED_NODES_MAX;
 use crate::resp::Version;
 use arc_swap::{ArcSwapOption, Guard};
@@ -36,6 +38,11 @@ pub struct Entrance {
     pub is_memcached: bool,
     /// Whether its clients need no token. Only a Sentinel listener can be open.
     pub is_open: bool,
+    /// Whether it has the option `local`: it serves reads from replicas in this node's zone.
+    pub is_local: bool,
+    /// Whether it has the option `replicated`: clients see it as a replica, except on the primary
+    /// of its database.
+    pub is_replicated: bool,
 }
 
 /// Address of a node for clients of one listener.
@@ -357,6 +364,8 @@ fn reached(parts: &ViewParts) -> BTreeMap<NodeId, Vec<Option<Reached>>> {
             let is_alike = |address: &&ClientAddress| {
                 address.forward == entrance.forwards
                     && !is_proxy_listener(address)
+                    && is_local_listener(&address.listener) == entrance.is_local
+                    && is_replicated_listener(&address.listener) == entrance.is_replicated
                     && is_tls_listener(&address.listener) == is_tls_listener(&entrance.name)
             };
             let found = same.or_else(|| clients.iter().find(is_alike))?;

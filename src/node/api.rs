@@ -37,6 +37,8 @@ pub(super) fn open(
         is_sentinel: false,
         is_memcached: false,
         is_open: false,
+        is_local: false,
+        is_replicated: false,
     };
     *entrances = entrances.iter().cloned().chain([own]).collect();
     Ok(Some(ApiPort { listener, entrance }))

@@ -99,6 +99,8 @@ fn entrance(config: &Config, listener: &Listener) -> Entrance {
         is_sentinel,
         is_memcached: listener.memcached,
         is_open: is_sentinel && !config.sentinel.require_auth,
+        is_local: listener.is_local(),
+        is_replicated: listener.is_replicated(),
     }
 }
 

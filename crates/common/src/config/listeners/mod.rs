@@ -1,15 +1,16 @@
 //! Listeners for clients, each with the address under which its clients reach it, since a
 //! container's inner and outer networks differ. Knows no socket.
 
-use super::cluster::{host_and_port, without_brackets};
+mod syntax;
+
+pub(super) use syntax::{Endpoint, FileMode, Listeners};
+
 use super::sentinel::pinned_database;
-use super::value::{Expected, Kind, Raw, Setting, Words};
 use super::{Config, ConfigError, LOOPBACK, Port, Server, machine};
 use crate::limits;
 use ::cluster::database::{Database, Numbering};
 use ::cluster::node::ClientAddress;
-use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 /// Address that MOVED and CLUSTER SLOTS announce for a listener. Missing parts are taken from where
@@ -41,6 +42,10 @@ pub struct Listener {
     pub tls: bool,
     /// Whether its connections come from proxies and begin with a PROXY header.
     pub proxy: bool,
+    /// Whether it has the option `local`.
+    local: bool,
+    /// Whether it has the option `replicated`.
+    replicated: bool,
     /// The setting that says where it listens.
     setting: &'static str,
     /// Present for a Unix socket.
@@ -110,8 +115,10 @@ const SERVICE_MARK: char = '@';
 const TLS_MARK: &str = "+tls";
 /// Precedes the registered name of a listener with the option `proxy`. No configured name has it.
 const PROXY_MARK: &str = "proxy:";
-/// Precedes the path of a Unix socket in `server.listeners`. An absolute path does not need it.
-const UNIX_PREFIX: &str = "unix:";
+/// Follows the name of a listener with the option `local` in its registered name.
+const LOCAL_MARK: &str = "+local";
+/// Follows the name of a listener with the option `replicated` in its registered name.
+const REPLICATED_MARK: &str = "+replicated";
 
 /// Whether a registered listener accepts connections from proxies only.
 pub fn is_proxy_listener(address: &ClientAddress) -> bool {
@@ -129,7 +136,43 @@ pub fn is_tls_listener(registered_name: &str) -> bool {
     registered_name.contains(TLS_MARK)
 }
 
+/// Whether the listener with this [registered name](Listener::registered_name) is
+/// [local](Listener::is_local).
+pub fn is_local_listener(registered_name: &str) -> bool {
+    registered_name.contains(LOCAL_MARK)
+}
+
+/// Whether the listener with this [registered name](Listener::registered_name) is
+/// [replicated](Listener::is_replicated).
+pub fn is_replicated_listener(registered_name: &str) -> bool {
+    registered_name.contains(REPLICATED_MARK)
+}
+
 impl Listener {
+    /// A TCP listener without options.
+    fn plain(name: &str, address: SocketAddr, setting: &'static str) -> Listener {
+        Listener {
+            name: name.into(),
+            address,
+            advertise: Advertised::default(),
+            forward: false,
+            service: Service::Cluster,
+            memcached: false,
+            tls: false,
+            proxy: false,
+            local: false,
+            replicated: false,
+            setting,
+            path: None,
+        }
+    }
+
+    /// A Unix socket without options, unless the path is empty.
+    fn on_path(name: &str, path: &Path, setting: &'static str) -> Option<Listener> {
+        let plain = Listener::plain(name, SocketAddr::new(LOOPBACK, 0), setting);
+        (!path.as_os_str().is_empty()).then(|| Listener { path: Some(path.into()), ..plain })
+    }
+
     /// The setting that says where it listens.
     pub fn setting(&self) -> &'static str {
         self.setting
@@ -140,10 +183,23 @@ impl Listener {
         self.path.as_deref()
     }
 
-    /// The name by which nodes match their listeners. It includes TLS and the service, so that a
-    /// listener never matches one with the same name that offers something else.
+    /// Whether it serves reads from the replicas in this node's zone.
+    pub fn is_local(&self) -> bool {
+        self.local
+    }
+
+    /// Whether it is presented to clients as a replica, except on the primary of its database.
+    pub fn is_replicated(&self) -> bool {
+        self.replicated
+    }
+
+    /// The name by which nodes match their listeners. It includes TLS, `local`, `replicated` and
+    /// the service, so that a listener never matches one that offers something else.
     pub fn registered_name(&self) -> String {
-        let name = format!("{}{}", self.name, if self.tls { TLS_MARK } else { "" });
+        let mut name = self.name.clone();
+        let marks =
+            [(self.tls, TLS_MARK), (self.local, LOCAL_MARK), (self.replicated, REPLICATED_MARK)];
+        name.extend(marks.into_iter().filter_map(|(is_set, mark)| is_set.then_some(mark)));
         match self.service {
             Service::Cluster => name,
             Service::Standalone(database) => format!("{name}{SERVICE_MARK}{database}"),
@@ -179,16 +235,11 @@ impl Config {
     pub fn listeners(&self, clustered: bool) -> Vec<Listener> {
         let server = &self.server;
         let at = |name: &str, setting, port, advertise, service| Listener {
-            name: name.into(),
-            address: SocketAddr::new(server.bind, port),
             advertise,
             forward: name != MAIN,
             service,
-            memcached: false,
             tls: self.is_tls(setting),
-            proxy: false,
-            setting,
-            path: None,
+            ..Listener::plain(name, SocketAddr::new(server.bind, port), setting)
         };
         let is_on = |port| clustered && port != 0;
         let or_main_host = |own: &Advertised| match own.host.is_empty() {
@@ -289,221 +340,10 @@ impl Config {
     }
 }
 
-/// Value type: `HOST`, `HOST:PORT` or nothing.
-pub(super) struct Endpoint;
-/// Value type: a list of listeners.
-pub(super) struct Listeners;
-/// Value type: the permission bits of a file, in octal.
-pub(super) struct FileMode;
-
-const ENDPOINT: &str = "a host, or host:port, such as \"cache1.example\" or \"127.0.0.1:7001\"";
-const FILE_MODE: &str = "a string with octal permissions up to \"777\", such as \"770\"";
-const LISTENER: &str = "strings such as \"outer 0.0.0.0:17001 advertise localhost:17001\" (name, \
-    address and port; optionally advertise and host:port; optionally one of forward, sentinel, \
-    or database and a number from 1 to 16; optionally memcached, except with sentinel; \
-    optionally tls; optionally proxy) or \"local /run/crabcache/local.sock\" (a Unix socket takes \
-    only the options forward, database and memcached)";
-
-/// Whether the text can be announced as a host name or address.
-fn is_host(text: &str) -> bool {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-._:".contains(c);
-    !text.is_empty() && text.len() <= limits::HOST_BYTES_MAX && text.chars().all(plain)
-}
-
-impl Advertised {
-    fn parse(text: &str) -> Option<Advertised> {
-        let bare = |host: &str, port| {
-            let host = without_brackets(host);
-            is_host(host).then(|| Advertised { host: host.into(), port })
-        };
-        // An IPv6 address contains colons itself.
-        let alone = without_brackets(text);
-        if text.is_empty() || alone.parse::<IpAddr>().is_ok() {
-            return Some(Advertised { host: alone.into(), port: None });
-        }
-        match text.rsplit_once(':') {
-            Some((host, port)) => bare(host, Some(port.parse().ok().filter(|port| *port > 0)?)),
-            None => bare(text, None),
-        }
-    }
-}
-
-impl fmt::Display for Advertised {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.port {
-            Some(port) => f.write_str(&host_and_port(&self.host, port)),
-            None => f.write_str(&self.host),
-        }
-    }
-}
-
-impl Listener {
-    /// A TCP listener without options.
-    fn plain(name: &str, address: SocketAddr, setting: &'static str) -> Listener {
-        Listener {
-            name: name.into(),
-            address,
-            advertise: Advertised::default(),
-            forward: false,
-            service: Service::Cluster,
-            memcached: false,
-            tls: false,
-            proxy: false,
-            setting,
-            path: None,
-        }
-    }
-
-    /// A Unix socket without options, unless the path is empty.
-    fn on_path(name: &str, path: &Path, setting: &'static str) -> Option<Listener> {
-        let plain = Listener::plain(name, SocketAddr::new(LOOPBACK, 0), setting);
-        (!path.as_os_str().is_empty()).then(|| Listener { path: Some(path.into()), ..plain })
-    }
-
-    fn parse(text: &str) -> Option<Listener> {
-        let mut words = text.split_ascii_whitespace();
-        let name = words.next().filter(|name| {
-            let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-            name.len() <= limits::LISTENER_NAME_BYTES_MAX && name.chars().all(plain)
-        })?;
-        let (place, setting) = (words.next()?, "server.listeners");
-        let path = place.strip_prefix(UNIX_PREFIX).or(place.starts_with('/').then_some(place));
-        let mut listener = match path {
-            Some(path) if path.contains(char::is_control) => return None,
-            Some(path) => Listener::on_path(name, Path::new(path), setting)?,
-            None => Listener::plain(name, place.parse().ok()?, setting),
-        };
-        while let Some(word) = words.next() {
-            let is_plain = listener.service == Service::Cluster;
-            match word {
-                "sentinel" | "advertise" | "tls" | "proxy" if path.is_some() => return None,
-                "database" if is_plain => {
-                    listener.service = Service::Standalone(pinned_database(words.next()?)?);
-                }
-                "sentinel" if is_plain => listener.service = Service::Sentinel,
-                "advertise" => listener.advertise = Advertised::parse(words.next()?)?,
-                "forward" => listener.forward = true,
-                "memcached" => listener.memcached = true,
-                "tls" => listener.tls = true,
-                "proxy" => listener.proxy = true,
-                _ => return None,
-            }
-        }
-        listener.forward |= listener.service != Service::Cluster || listener.memcached;
-        (!listener.memcached || listener.service != Service::Sentinel).then_some(listener)
-    }
-}
-
-impl fmt::Display for Listener {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.path {
-            Some(path) if path.is_absolute() => write!(f, "{} {}", self.name, path.display()),
-            Some(path) => write!(f, "{} {UNIX_PREFIX}{}", self.name, path.display()),
-            None => write!(f, "{} {}", self.name, self.address),
-        }?;
-        if self.advertise != Advertised::default() {
-            write!(f, " advertise {}", self.advertise)?;
-        }
-        match self.service {
-            Service::Cluster if self.forward && !self.memcached => f.write_str(" forward"),
-            Service::Cluster => Ok(()),
-            Service::Standalone(database) => write!(f, " database {database}"),
-            Service::Sentinel => f.write_str(" sentinel"),
-        }?;
-        f.write_str(if self.memcached { " memcached" } else { "" })?;
-        f.write_str(if self.tls { " tls" } else { "" })?;
-        f.write_str(if self.proxy { " proxy" } else { "" })
-    }
-}
-
-impl Kind<Advertised> for Endpoint {
-    type Bound = ();
-
-    fn read(raw: &Raw, (): ()) -> Result<Advertised, Expected> {
-        let Raw::Text(text) = raw else { return Err(ENDPOINT.into()) };
-        Advertised::parse(text.trim()).ok_or_else(|| ENDPOINT.into())
-    }
-
-    fn show(value: &Advertised) -> Setting {
-        Setting::Text(value.to_string())
-    }
-}
-
-impl Kind<Vec<Listener>> for Listeners {
-    type Bound = ();
-
-    fn read(raw: &Raw, (): ()) -> Result<Vec<Listener>, Expected> {
-        let list = raw.list().ok_or(LISTENER)?;
-        if list.len() > limits::LISTENERS_MAX {
-            return Err(format!("at most {} {LISTENER}", limits::LISTENERS_MAX));
-        }
-        let parsed: Option<Vec<_>> = list.iter().map(|text| Listener::parse(text)).collect();
-        parsed.ok_or_else(|| LISTENER.into())
-    }
-
-    fn show(value: &Vec<Listener>) -> Setting {
-        Setting::List(value.iter().map(Listener::to_string).collect())
-    }
-}
-
-impl Kind<u32> for FileMode {
-    type Bound = ();
-
-    /// A TOML integer is refused, because 504 could have been written as 0o770.
-    fn read(raw: &Raw, (): ()) -> Result<u32, Expected> {
-        let Raw::Text(text) = raw else { return Err(FILE_MODE.into()) };
-        let mode = u32::from_str_radix(text.trim(), 8).ok();
-        mode.filter(|mode| *mode <= 0o777).ok_or_else(|| FILE_MODE.into())
-    }
-
-    fn show(value: &u32) -> Setting {
-        Setting::Text(format!("{value:o}"))
-    }
-}
-
-impl Words for Routing {
-    const WORDS: &'static [(&'static str, Routing)] =
-        &[("redirect", Routing::Redirect), ("forward", Routing::Forward)];
-}
-
 #[cfg(test)]
 mod tests {
     use super::{Advertised, Listener, Service};
     use crate::config::Config;
-
-    fn shown(text: &str) -> Option<String> {
-        Listener::parse(text).map(|listener| listener.to_string())
-    }
-
-    #[test]
-    fn listeners_are_shown_as_they_are_written() {
-        for text in [
-            "outer 0.0.0.0:17001",
-            "outer [::]:0 advertise localhost:17001",
-            "plain 127.0.0.1:7201 advertise 10.0.0.1 forward",
-            "six [::1]:7201 advertise [fe80::1]:80",
-            "billing 0.0.0.0:6380 database 3",
-            "watch 0.0.0.0:26379 advertise localhost sentinel",
-            "balanced 0.0.0.0:7601 forward tls proxy",
-            "jobs /run/crabcache/jobs.sock database 3",
-            "mc unix:mc.sock memcached",
-        ] {
-            assert_eq!(shown(text).as_deref(), Some(text));
-        }
-        assert_eq!(shown("a unix:"), None);
-        for text in ["", "outer", "outer 7001", "out;er 1.2.3.4:1", "a 1.2.3.4:1 advertise"] {
-            assert_eq!(shown(text), None, "{text}");
-        }
-        for options in ["database", "database 0", "database 17", "database 1 sentinel"] {
-            assert_eq!(shown(&format!("a 1.2.3.4:1 {options}")), None, "{options}");
-        }
-        for text in ["fd00::4", "[fd00::4]"] {
-            assert_eq!(Advertised::parse(text).unwrap().to_string(), "fd00::4");
-        }
-        for text in ["a b", "host:0", "host:x", ":7001", "a\"b"] {
-            assert_eq!(Advertised::parse(text), None, "{text}");
-        }
-    }
 
     #[test]
     fn clients_are_told_what_they_can_reach() {
@@ -528,7 +368,12 @@ mod tests {
         let mut config = Config::default();
         (config.cluster.enabled, config.server.sentinel_port) = (true, 26379);
         config.server.advertise = Advertised::parse("crab1:17001").unwrap();
-        let custom = ["standalone 10.0.0.1:1", "billing 10.0.0.1:2 database 3"];
+        let custom = [
+            "standalone 10.0.0.1:1",
+            "billing 10.0.0.1:2 database 3",
+            "near 10.0.0.1:3 local tls",
+            "copies 10.0.0.1:4 database 3 replicated",
+        ];
         config.server.listeners = custom.map(|text| Listener::parse(text).unwrap()).into();
         assert!(config.check_listeners().is_ok());
         let shown = |listener: &Listener| {
@@ -539,6 +384,8 @@ mod tests {
         assert!(config.listeners(true)[2..].iter().map(shown).eq([
             "standalone 10.0.0.1:1",
             "billing@3 10.0.0.1:2",
+            "near+tls+local 10.0.0.1:3",
+            "copies+replicated@3 10.0.0.1:4",
             "sentinel@sentinel crab1:26379",
             "standalone@16 crab1:7401",
         ]));
