@@ -35,6 +35,7 @@ mod primary_waits;
 mod queue;
 mod remote;
 mod remote_waiters;
+mod replica_reads;
 mod reply_budget;
 mod route;
 mod script;

@@ -1,6 +1,7 @@
 //! Decides where a command runs in a cluster: here, on another node to which the client is
 //! redirected or the command forwarded, or nowhere for now.
 
+use super::replica_reads::{ReplicaRead, SlotUse};
 use super::{ClusterView, Dispatch, ExecutedAt, NOT_UPGRADED, Origin, Plan, Queue};
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NO_REPLICAS, NOT_SERVED};
 use crate::command::session::SessionOp;
@@ -65,11 +66,11 @@ impl Dispatch<'_> {
                 // A node that is still catching up has not seen the current protocol.
                 if self.is_leased { refused(MIXED) } else { Some(unleased(view)) }
             }
-            Plan::Key { key, .. } => self.route_slot(writes, key.slot),
+            Plan::Key { key, .. } => self.route_use(SlotUse::of(spec, args, key.bytes), key.slot),
             Plan::Data { command: Command::Key(key, _), .. } => {
-                self.route_slot(writes, self.caller.database.slot_of(key))
+                self.route_use(SlotUse::of(spec, args, key), self.caller.database.slot_of(key))
             }
-            Plan::Data { command: Command::Keys(op), .. } => self.route_keys(view, writes, op),
+            Plan::Data { command: Command::Keys(op), .. } => self.route_keys(view, spec, args, op),
             Plan::Data { command: Command::Space(op), .. } => self.route_all_keys(view, writes, op),
             Plan::Session { op: SessionOp::Run(_), .. } => self.route_script(view, spec, args),
             // A connection that forwards runs MIGRATE here, and fetches each key from its primary.
@@ -88,8 +89,13 @@ impl Dispatch<'_> {
         if self.caller.forwards { CROSS_SLOT_FORWARDING } else { CROSS_SLOT }
     }
 
-    /// What happens to a command on one slot; `None` if it runs here.
+    /// What happens to a command that may use any key of one slot; `None` if it runs here.
     pub(crate) fn route_slot(&self, writes: bool, slot: Slot) -> Option<Elsewhere> {
+        self.route_use(if writes { SlotUse::Write } else { SlotUse::ReadAny }, slot)
+    }
+
+    /// What happens to a command on one slot; `None` if it runs here.
+    fn route_use(&self, usage: SlotUse<'_>, slot: Slot) -> Option<Elsewhere> {
         let (view, group) = (self.view?, slot.group());
         if !self.is_leased {
             return Some(unleased(view));
@@ -97,7 +103,8 @@ impl Dispatch<'_> {
         if view.primary_of().contains(group) {
             return self.route_led(view, group);
         }
-        if self.caller.readonly && !writes && view.keeps().contains(group) {
+        let replica_read = self.replica_read(view, slot, usage);
+        if replica_read == ReplicaRead::Serve {
             return None;
         }
         if group.is_pinned() && !view.has_databases() {
@@ -109,7 +116,7 @@ impl Dispatch<'_> {
         let Some(owner) = view.topology().owner(group) else {
             return Some(Elsewhere::NoPrimary(NOT_SERVED));
         };
-        if self.caller.forwards {
+        if self.caller.forwards || replica_read == ReplicaRead::Forward {
             return Some(Elsewhere::Forward(Scope::Group(group)));
         }
         match view.reached(owner, self.caller.entrance) {
@@ -135,6 +142,8 @@ impl Dispatch<'_> {
     pub(crate) fn route_queue(&self, queue: &Queue, watched: Option<Slot>) -> Option<Elsewhere> {
         let view = self.view?;
         let database = self.caller.database;
+        // Only the primary knows whether a watched key has changed.
+        let needs_primary = queue.writes || queue.is_on_all || watched.is_some();
         // Watches in other databases count as changed unless the same node has them.
         let follows_watch = queue.slot.is_none() && self.caller.forwards;
         let watched = watched.filter(|slot| follows_watch || slot.group().database() == database);
@@ -149,27 +158,38 @@ impl Dispatch<'_> {
             return refused(self.cross_slot_error());
         }
         let flush_all = SpaceOp::FlushAll { with_spread: true };
-        match self.route_slot(queue.writes || queue.is_on_all, slot) {
+        match self.route_slot(needs_primary, slot) {
             None if queue.flushes_all && !self.leads_all(&flush_all) => refused(NOT_IN_CLUSTER),
             elsewhere => elsewhere,
         }
     }
 
-    fn route_keys(&self, view: &ClusterView, writes: bool, op: &KeysOp<'_>) -> Option<Elsewhere> {
-        let mut slots = op.keys().map(|key| self.caller.database.slot_of(key));
-        let first = slots.next()?;
-        let mut here = self.route_slot(writes, first).is_none();
+    fn route_keys(
+        &self,
+        view: &ClusterView,
+        spec: &Spec,
+        args: Args<'_>,
+        op: &KeysOp<'_>,
+    ) -> Option<Elsewhere> {
+        let mut keys = op.keys().map(|key| (key, self.caller.database.slot_of(key)));
+        let (key, first) = keys.next()?;
+        let usage = SlotUse::of(spec, args, key);
+        let mut elsewhere = self.route_use(usage, first);
         let mut many = false;
-        for slot in slots.filter(|slot| *slot != first) {
-            many = true;
-            here = here && self.route_slot(writes, slot).is_none();
+        for (key, slot) in keys {
+            many |= slot != first;
+            // A replica may be up to date for only some keys of a slot.
+            if elsewhere.is_none() && (slot != first || self.caller.readonly) {
+                elsewhere = self.route_use(usage.with_key(key), slot);
+            }
         }
+        let here = elsewhere.is_none();
         match (many, self.caller.forwards && spans_slots(op)) {
             (false, _) if here && let KeysOp::Transfer(op) = op => {
                 let group = op.database.group_of(op.to);
                 view.primary_of().contains(group).then(|| self.route_led(view, group))?
             }
-            (false, _) => self.route_slot(writes, first),
+            (false, _) => elsewhere,
             (true, false) => refused(self.cross_slot_error()),
             (true, true) if !self.is_leased => Some(unleased(view)),
             (true, true) => (!here).then_some(Elsewhere::Forward(Scope::Keys)),

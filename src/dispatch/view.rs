@@ -300,6 +300,11 @@ impl ClusterView {
         self.parts.announce_replicas
     }
 
+    /// Whether the listener with this index has the option `local`.
+    pub(super) fn is_local_entrance(&self, entrance: u8) -> bool {
+        self.parts.entrances.get(usize::from(entrance)).is_some_and(|it| it.is_local)
+    }
+
     /// Groups that this node leads.
     #[inline]
     pub fn primary_of(&self) -> &GroupSet {

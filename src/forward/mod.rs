@@ -130,7 +130,7 @@ impl Request {
     /// The caller as the executing node sees it, if it is this node.
     fn loopback_caller(&self) -> Caller {
         let Caller { user, no_touch, database, numbering, .. } = self.caller;
-        let caller = Caller::remote(Origin::Loopback, self.version, self.readonly, no_touch);
+        let caller = Caller::remote(Origin::Loopback, self.version, false, no_touch);
         let reports = self.caller.reports;
         let id = if reports == Reports::NONE { 0 } else { self.caller.id };
         Caller { id, user, reports, database, numbering, ..caller }

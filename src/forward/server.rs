@@ -315,7 +315,8 @@ fn request<'a>(forward: &'a Forward<'a>, user: UserId) -> Option<RemoteRequest<'
         user,
         database: Database::new(forward.caller.database)?,
         numbering: Numbering { zero: Database::new(forward.caller.shown_as_zero)? },
-        ..Caller::remote(Origin::Peer, version, forward.readonly, forward.caller.no_touch)
+        // Only the client's own node knows whether a replica has the client's writes.
+        ..Caller::remote(Origin::Peer, version, false, forward.caller.no_touch)
     };
     Some(RemoteRequest {
         caller,

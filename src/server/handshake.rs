@@ -293,7 +293,7 @@ impl Server {
         session.tracked = None;
         drop(client.subscriber.lock().take());
         client.set_subscriber(false);
-        session.readonly = false;
+        session.set_readonly(false, &self.shared);
         session.select(session.numbering.zero);
         session
             .prefer_forwarding(client.always_forwards() || self.shared.status.settings().forwards);

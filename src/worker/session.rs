@@ -53,7 +53,7 @@ pub struct Session {
     pub database: Database,
     /// The numbers under which its listener shows the databases.
     pub numbering: Numbering,
-    /// Whether replicas may answer reads.
+    /// Whether replicas may answer reads, because of READONLY or the listener.
     pub readonly: bool,
 }
 
@@ -151,6 +151,7 @@ impl Session {
             readonly: false,
         };
         session.select(numbering.zero);
+        session.set_readonly(false, shared);
         session.reset_login(&shared.acl);
         if listener.is_some_and(|listener| listener.is_open) {
             // The session keeps the small limits of a client without a token.
@@ -164,6 +165,13 @@ impl Session {
         self.database = database;
         self.forwards = self.client.prefers_forwarding() || database.is_pinned();
         self.client.set_database(self.numbering.shown(database).unwrap_or(0));
+    }
+
+    /// Applies READONLY or READWRITE. On a `local` or `replicated` listener, replicas answer reads
+    /// in either case.
+    pub(crate) fn set_readonly(&mut self, is_requested: bool, shared: &Shared) {
+        let listener = shared.entrances.get(usize::from(self.entrance));
+        self.readonly = is_requested || listener.is_some_and(|it| it.is_local || it.is_replicated);
     }
 
     /// Sets whether commands for other nodes are forwarded in database 0.

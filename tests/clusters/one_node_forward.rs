@@ -77,7 +77,7 @@ fn who_forwards_sees_one_cache() {
     let enabled = |is: &str| format!("*2\r\n$15\r\ncluster-enabled\r\n${}\r\n{is}\r\n", is.len());
     client.check(&["CONFIG", "GET", "cluster-enabled"], &enabled("no"));
     let disabled = "-ERR This instance has cluster support disabled\r\n";
-    for words in [&["CLUSTER", "SLOTS"][..], &["CLUSTER", "INFO"], &["READONLY"], &["ASKING"]] {
+    for words in [&["CLUSTER", "SLOTS"][..], &["CLUSTER", "INFO"], &["ASKING"]] {
         client.check(words, disabled);
     }
     client.check(&["CLUSTER", "FAILOVER"], "-ERR use `crabcache cluster failover`\r\n");

@@ -105,7 +105,7 @@ fn the_standalone_port_looks_like_a_single_redis() {
     assert_has(&ask(client, "HELLO"), &["mode standalone role master"]);
     assert_eq!(ask(client, "ROLE"), "*[master :0 *[]]");
     assert_eq!(ask(client, "CONFIG GET cluster-enabled"), "*[cluster-enabled no]");
-    for command in ["CLUSTER INFO", "CLUSTER SLOTS", "READONLY"] {
+    for command in ["CLUSTER INFO", "CLUSTER SLOTS", "ASKING"] {
         assert_eq!(ask(client, command), "-ERR This instance has cluster support disabled");
     }
     assert_has(&ask(client, "CLIENT ROUTING REDIRECT"), &["-ERR"]);

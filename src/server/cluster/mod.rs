@@ -43,6 +43,14 @@ impl Server {
         self.shared.views.get().map_or_else(Vec::new, |view| nodes::figures(&view))
     }
 
+    /// Executes READONLY or READWRITE.
+    fn choose_replica_reads(&self, op: ClusterOp, session: &mut Session, out: &mut Answer<'_>) {
+        // A script may call READONLY, which must not affect later HTTP requests.
+        let is_requested = op == ClusterOp::ReadOnly && !session.client.is_stateless();
+        session.set_readonly(is_requested, &self.shared);
+        out.simple("OK");
+    }
+
     /// Executes CLUSTER, READONLY, READWRITE or ASKING.
     pub(super) fn clustered(
         &self,
@@ -56,6 +64,9 @@ impl Server {
         let Some(view) = view.as_deref() else {
             match op {
                 ClusterOp::KeySlot => key_slot(args, out),
+                ClusterOp::ReadOnly | ClusterOp::ReadWrite if self.is_cluster_node() => {
+                    self.choose_replica_reads(op, session, out);
+                }
                 // No client sends these to detect a cluster; operators do, on any port.
                 ClusterOp::Change(change) if self.is_cluster_node() => {
                     out.error(refused::instead(change));
@@ -67,9 +78,7 @@ impl Server {
         };
         match op {
             ClusterOp::ReadOnly | ClusterOp::ReadWrite => {
-                // A script may call READONLY, which must not affect later HTTP requests.
-                session.readonly = op == ClusterOp::ReadOnly && !session.client.is_stateless();
-                out.simple("OK");
+                self.choose_replica_reads(op, session, out);
             }
             // Groups move as a whole between two commands, so ASKING has no effect.
             ClusterOp::Asking => out.simple("OK"),

@@ -1,0 +1,82 @@
+//! Decides whether a connection may read a group from this node's replica.
+
+use super::{ClusterView, Dispatch};
+use crate::command::Args;
+use crate::command::spec::{self, CommandId, Flag, Spec};
+use cluster::slot::Slot;
+
+const SORT_RO: CommandId = spec::id_of("sort_ro");
+
+/// What a command does with a slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SlotUse<'k> {
+    /// It may write, or it watches keys.
+    Write,
+    /// It reads, and may block until a key changes.
+    Wait,
+    /// It reads this key.
+    ReadKey(&'k [u8]),
+    /// It may read any key.
+    ReadAny,
+}
+
+impl<'k> SlotUse<'k> {
+    /// What a command on data does with the slot of one of its keys.
+    pub(super) fn of(spec: &Spec, args: Args<'_>, key: &'k [u8]) -> SlotUse<'k> {
+        if spec.is_write() {
+            SlotUse::Write
+        } else if spec.flags.contains(Flag::Blocking) && has_block_option(args) {
+            SlotUse::Wait
+        } else if spec.id == SORT_RO {
+            SlotUse::ReadAny
+        } else {
+            SlotUse::ReadKey(key)
+        }
+    }
+
+    /// The same use of another key.
+    pub(super) fn with_key(self, key: &'k [u8]) -> SlotUse<'k> {
+        if let SlotUse::ReadKey(_) = self { SlotUse::ReadKey(key) } else { self }
+    }
+}
+
+/// Whether an XREAD may block.
+fn has_block_option(args: Args<'_>) -> bool {
+    let mut options = args.iter().take_while(|arg| !arg.eq_ignore_ascii_case(b"streams"));
+    options.any(|arg| arg.eq_ignore_ascii_case(b"block"))
+}
+
+/// Whether this node's replica serves a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReplicaRead {
+    /// Yes.
+    Serve,
+    /// No, but the client was right to send it here. It is forwarded on any connection, because a
+    /// redirection would make the client reload its slot map.
+    Forward,
+    /// No. It is forwarded or redirected like any other command.
+    Decline,
+}
+
+impl Dispatch<'_> {
+    /// Decides on a command for a group that this node does not lead.
+    #[inline]
+    pub(super) fn replica_read(
+        &self,
+        view: &ClusterView,
+        slot: Slot,
+        usage: SlotUse<'_>,
+    ) -> ReplicaRead {
+        let group = slot.group();
+        if !self.caller.readonly || usage == SlotUse::Write || !view.keeps().contains(group) {
+            return ReplicaRead::Decline;
+        }
+        // Clients of a local listener have not asked for replicas, so they keep the guarantees of
+        // a synchronous database.
+        let needs_commit = self.is_sync(group) && view.is_local_entrance(self.caller.entrance);
+        if needs_commit || usage == SlotUse::Wait {
+            return ReplicaRead::Forward;
+        }
+        ReplicaRead::Serve
+    }
+}
