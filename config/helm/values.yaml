@@ -67,6 +67,7 @@ tls:
   # A Secret with tls.crt, tls.key and ca.crt, as cert-manager writes. Default: a generated one.
   # The certificate needs the names NAME.NAMESPACE.svc.cluster.local for the Service and
   # *.NAME-nodes.NAMESPACE.svc.cluster.local for the pods, where NAME is that of the StatefulSet.
+  # With replicaReads.local it also needs NAME-local.NAMESPACE.svc.cluster.local.
   existingSecret: ""
 
 # The authority of the certificates between nodes. It identifies the cluster and must not change.
@@ -89,6 +90,15 @@ service:
   loadBalancerSourceRanges: []
   # SingleStack, or with `ipv6` PreferDualStack or RequireDualStack.
   ipFamilyPolicy: SingleStack
+# Reads from replicas; see docs/use/replica-reads.md. A change restarts the pods.
+replicaReads:
+  # A Service NAME-local that prefers pods in the client's zone, which read from their own replicas:
+  # port 6390 for cluster clients, and 6391 for clients without cluster support.
+  local: false
+  # Replica addresses on port 6392, which cluster clients discover through port 7001.
+  cluster: false
+  # Port 6393, on which the pods present the standalone port's database as one primary with replicas.
+  standalone: false
 # The TCP ports of config.server.listeners by name, such as {memcached: 11211}. They are added to
 # the pods, the Service and the network policy.
 extraPorts: {}

@@ -55,6 +55,7 @@ class Templates(Case):
             "autoscaling.enabled=true,autoscaling.cpuPercent=null": "--reset-then-reuse-values",
             "extraPorts.memcached=7001": "already in use",
             "extraPorts.http=11211": "already in use",
+            "extraPorts.mine=6390,replicaReads.local=true": "already in use",
             "extraVolumes[0].name=data": "already in use",
             "extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/a": "has no volume a",
             "service.ipFamilyPolicy=RequireDualStack": "needs ipv6",
@@ -76,6 +77,25 @@ class Templates(Case):
         template = ("helm", "template", CHART, "--set", "api.enabled=true")
         self.assertEqual(run(*template).count('bind = "0.0.0.0"'), 4)
         self.assertEqual(run(*template, "--set", "ipv6=true").count('bind = "::"'), 4)
+
+    def test_replica_reads_add_listeners_and_a_local_service(self):
+        require("helm")
+        template = ("helm", "template", "a", CHART, "--set")
+        for off in ("replicaReads.local=false", "replicaReads=null"):
+            self.assertNotRegex(run(*template, off), r"\b639\d\b|listeners")
+        values = ("replicaReads.local=true,replicaReads.cluster=true,replicaReads.standalone=true,tls.enabled=true,"
+                  "config.server.listeners={mc 0.0.0.0:11211 memcached}")
+        text = run(*template, values, "--kube-version", "1.35.0")
+        self.assertIn('listeners = ["mc 0.0.0.0:11211 memcached","local 0.0.0.0:6390 local tls",'
+                      '"local-forward 0.0.0.0:6391 forward local tls","replica 0.0.0.0:6392 replicated tls",'
+                      '"replicated 0.0.0.0:6393 database 16 replicated tls"]', text)
+        for port in range(6390, 6394):
+            self.assertIn(f"containerPort: {port}", text)
+            self.assertIn(f"- port: {port}", text)
+        self.assertIn("trafficDistribution: PreferSameZone", text)
+        self.assertIn("trafficDistribution: PreferClose", run(*template, values, "--kube-version", "1.31.2"))
+        self.assertIn("topology-mode: Auto", run(*template, values, "--kube-version", "1.29.0"))
+        self.assertIn("local [::]:6390 local", run(*template, "replicaReads.local=true,ipv6=true"))
 
     def test_cluster_settings_become_arguments(self):
         require("helm")

@@ -35,7 +35,12 @@
 {{- if $v.tls.enabled -}}
   {{- $_ := set $config "tls" (dict "enable_on" $encrypted "cert" "/tls/tls.crt" "key" "/tls/tls.key") -}}
 {{- end -}}
-{{- range $section, $settings := mergeOverwrite $config $v.config -}}
+{{- $config = mergeOverwrite $config (deepCopy $v.config) -}}
+{{- range $listener, $it := include "crabcache.readListeners" . | fromYaml -}}
+  {{- $line := printf "%s %s:%d %s%s" $listener (ternary "0.0.0.0" "[::]" (not $v.ipv6)) (int $it.port) $it.options (ternary " tls" "" $v.tls.enabled) -}}
+  {{- $_ := set $config.server "listeners" (append ($config.server.listeners | default list) $line) -}}
+{{- end -}}
+{{- range $section, $settings := $config -}}
 [{{ $section }}]
 {{ range $key, $value := $settings -}}
 {{ $key }} = {{ toRawJson $value }}

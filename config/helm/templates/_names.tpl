@@ -46,6 +46,29 @@ sentinel: 26379
 {{- end }}{{ end }}
 {{- end -}}
 
+{{/* The listeners of replicaReads by name. The main Service has none of them. */}}
+{{- define "crabcache.readListeners" -}}
+{{- $reads := .Values.replicaReads | default dict -}}
+{{- if $reads.local }}
+local: {port: 6390, options: local}
+local-forward: {port: 6391, options: forward local}
+{{- end }}
+{{- if $reads.cluster }}
+replica: {port: 6392, options: replicated}
+{{- end }}
+{{- if $reads.standalone }}
+replicated: {port: 6393, options: database 16 replicated}
+{{- end }}
+{{- end -}}
+
+{{/* All ports on which a pod serves clients. */}}
+{{- define "crabcache.podPorts" -}}
+{{ include "crabcache.clientPorts" . }}
+{{- range $name, $listener := include "crabcache.readListeners" . | fromYaml }}
+{{ $name }}: {{ $listener.port }}
+{{- end }}
+{{- end -}}
+
 {{/* Converts a Kubernetes quantity, rounding down. */}}
 {{- define "crabcache.mebibytes" -}}
 {{- $number := regexFind "^[0-9.]+(e[0-9]+)?" . -}}

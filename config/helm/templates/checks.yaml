@@ -44,6 +44,7 @@
   {{- end -}}
 {{- end }}{{ end -}}
 {{- $ports := dict "cluster" 7001 "forward" 7201 "standalone" 7401 "sentinel" 26379 "api" 8000 "http" 9090 "raft" 7101 "replication" 7301 -}}
+{{- range $name, $listener := include "crabcache.readListeners" . | fromYaml }}{{ $_ := set $ports $name (int $listener.port) }}{{ end -}}
 {{- range $name, $number := $v.extraPorts }}{{ if $number -}}
   {{- if or (hasKey $ports $name) (has (int $number) (values $ports)) -}}
     {{- fail (printf "extraPorts.%s: the name or the number is already in use" $name) -}}

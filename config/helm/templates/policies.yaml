@@ -38,7 +38,7 @@ spec:
     {{- end }}
     - from: {{ toJson .Values.networkPolicy.clients }}
       ports:
-        {{- range include "crabcache.clientPorts" . | fromYaml }}
+        {{- range include "crabcache.podPorts" . | fromYaml }}
         - port: {{ . }}
         {{- end }}
     - from: {{ toJson .Values.networkPolicy.monitoring }}

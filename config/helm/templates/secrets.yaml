@@ -16,8 +16,12 @@
   {{- $data = dict "ca.crt" (b64enc $ca.Cert) "ca.key" (b64enc $ca.Key) -}}
 {{- else if not $data -}}
   {{- $ca := genCAWithKey (printf "%s CA" $name) 3650 (genPrivateKey "ecdsa") -}}
-  {{- $service := printf "%s.%s" $name $.Release.Namespace -}}
-  {{- $names := list $name $service (printf "%s.svc" $service) (printf "%s.svc.%s" $service $.Values.clusterDomain) (printf "*.%s" (include "crabcache.domain" $)) "localhost" -}}
+  {{- $names := list -}}
+  {{- range $short := list $name (printf "%s-local" $name) -}}
+    {{- $service := printf "%s.%s" $short $.Release.Namespace -}}
+    {{- $names = concat $names (list $short $service (printf "%s.svc" $service) (printf "%s.svc.%s" $service $.Values.clusterDomain)) -}}
+  {{- end -}}
+  {{- $names = concat $names (list (printf "*.%s" (include "crabcache.domain" $)) "localhost") -}}
   {{- $cert := genSignedCertWithKey $name (list "127.0.0.1") $names 3650 $ca (genPrivateKey "ecdsa") -}}
   {{- $data = dict "ca.crt" (b64enc $ca.Cert) "tls.crt" (b64enc $cert.Cert) "tls.key" (b64enc $cert.Key) -}}
 {{- end }}

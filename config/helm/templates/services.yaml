@@ -23,6 +23,30 @@ spec:
     {{- range $port, $number := include "crabcache.clientPorts" . | fromYaml }}
     - {name: {{ quote $port }}, port: {{ $number }}, targetPort: {{ quote $port }}}
     {{- end }}
+{{- if (.Values.replicaReads).local }}
+{{- $hasField := semverCompare ">=1.31.0-0" .Capabilities.KubeVersion.Version }}
+---
+# Sends a client to a pod in its own zone, or to any pod if none is ready there.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-local
+  labels: {{- include "crabcache.labels" . | nindent 4 }}
+  {{- if not $hasField }}
+  annotations: {service.kubernetes.io/topology-mode: Auto}
+  {{- end }}
+spec:
+  {{- if $hasField }}
+  trafficDistribution: {{ ternary "PreferSameZone" "PreferClose" (semverCompare ">=1.35.0-0" .Capabilities.KubeVersion.Version) }}
+  {{- end }}
+  {{- if ne ($service.ipFamilyPolicy | default "SingleStack") "SingleStack" }}
+  ipFamilyPolicy: {{ $service.ipFamilyPolicy }}
+  {{- end }}
+  selector: {{- include "crabcache.selector" . | nindent 4 }}
+  ports:
+    - {name: local, port: 6390, targetPort: local}
+    - {name: local-forward, port: 6391, targetPort: local-forward}
+{{- end }}
 ---
 # Gives each pod its DNS name. Nodes must find each other before they are ready.
 apiVersion: v1

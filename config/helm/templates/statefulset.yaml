@@ -115,7 +115,7 @@ spec:
             {{- end }}
             {{- with $v.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
-            {{- range $port, $number := include "crabcache.clientPorts" . | fromYaml }}
+            {{- range $port, $number := include "crabcache.podPorts" . | fromYaml }}
             - {name: {{ quote $port }}, containerPort: {{ $number }}}
             {{- end }}
             - {name: http, containerPort: 9090}
