@@ -252,7 +252,13 @@ impl Config {
             let (port, advertise) = (server.forward_port, server.forward_advertise.clone());
             all.push(at(FORWARD, "server.forward_port", port, advertise, Service::Cluster));
         }
-        all.extend(server.listeners.iter().filter(|it| it.path.is_none()).cloned());
+        all.extend(server.listeners.iter().filter(|it| it.path.is_none()).map(|it| {
+            // These serve the main listener's network unless they name another.
+            let follows_main = (it.local || it.replicated) && it.address.ip().is_unspecified();
+            let advertise =
+                if follows_main { or_main_host(&it.advertise) } else { it.advertise.clone() };
+            Listener { advertise, ..it.clone() }
+        }));
         if self.tls.port != 0 {
             let advertise = or_main_host(&self.tls.advertise);
             all.push(at(MAIN, "tls.port", self.tls.port, advertise, Service::Cluster));
@@ -361,6 +367,8 @@ mod tests {
             vec![Listener::parse("outer 0.0.0.0:0 advertise localhost:17001").unwrap()];
         assert_eq!(told(&config, 0, 7001), " crab1 7001 false");
         assert_eq!(told(&config, 2, 4711), "outer localhost 17001 false");
+        config.server.listeners = vec![Listener::parse("near 0.0.0.0:6390 local").unwrap()];
+        assert_eq!(told(&config, 2, 6390), "near crab1 6390 false");
     }
 
     #[test]
