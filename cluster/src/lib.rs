@@ -19,6 +19,7 @@ pub mod record;
 pub mod replication;
 pub mod ring;
 pub mod slot;
+pub mod slot_map;
 #[cfg(test)]
 mod sync_simulation;
 pub mod time;

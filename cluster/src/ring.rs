@@ -102,7 +102,7 @@ impl Hasher for Placed {
 }
 
 /// The finalizer of SplitMix64 (Steele, Lea, Flood 2014): every bit of `x` moves every bit.
-fn mixed(x: u64) -> u64 {
+pub(crate) fn mixed(x: u64) -> u64 {
     let x = x.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let x = (x ^ (x >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     let x = (x ^ (x >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);

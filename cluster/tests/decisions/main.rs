@@ -19,4 +19,5 @@ mod record_properties;
 mod replication;
 mod resigning;
 mod scale;
+mod slot_map;
 mod withdrawal;
