@@ -39,6 +39,7 @@ mod replica_reads;
 mod reply_budget;
 mod route;
 mod script;
+mod slot_maps;
 mod stats;
 mod transaction;
 mod view;
@@ -71,6 +72,7 @@ pub(crate) use remote::{RemoteRequest, needs_worker};
 pub(crate) use remote_waiters::RemoteWaiters;
 pub use remote_waiters::{Notice, Registration, RemoteWait};
 pub(crate) use route::{Elsewhere, NOT_IN_CLUSTER};
+pub use slot_maps::ListenerMap;
 pub(crate) use stats::{Tally, command_index, uses_database};
 pub(crate) use transaction::{EXEC, NotExecuted, WOULD_WAIT, exec_aborted};
 pub use view::{ClusterView, Entrance, Lease, Reached, TopologyAnswer, ViewParts, Views};
@@ -117,6 +119,9 @@ pub(crate) struct Dispatch<'a> {
     pub(crate) view: Option<&'a ClusterView>,
     /// Whether the node had its lease when the batch began. Always true without a cluster.
     is_leased: bool,
+    /// Whether commands on the groups that this node leads need no routing: it has its lease, and
+    /// the caller's address is not announced as a replica.
+    serves_led_groups: bool,
     /// The groups that commands on all keys cover; `None`: all that this node leads.
     scope: Option<&'a GroupSet>,
     /// The log, if replies wait for it.
@@ -151,6 +156,7 @@ impl<'a> Dispatch<'a> {
         began: u64,
     ) -> Dispatch<'a> {
         let is_restricted = rules.flags.restricts_commands() || caller.is_restricted();
+        let is_leased = view.is_none_or(|view| view.is_leased_at(began));
         Dispatch {
             node,
             engine: node.engine.database(caller.database),
@@ -162,7 +168,9 @@ impl<'a> Dispatch<'a> {
             has_further_checks: is_restricted || user.is_some() || view.is_some(),
             has_audit_entries: Cell::new(false),
             view,
-            is_leased: view.is_none_or(|view| view.is_leased_at(began)),
+            is_leased,
+            serves_led_groups: is_leased
+                && !(caller.readonly && route::is_on_replica(view, &caller)),
             scope: None,
             log: node.log.as_deref().filter(|log| log.is_gating()),
             synchronous: view.map(ClusterView::synchronous).unwrap_or_default(),

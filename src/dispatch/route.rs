@@ -2,7 +2,10 @@
 //! redirected or the command forwarded, or nowhere for now.
 
 use super::replica_reads::{ReplicaRead, SlotUse};
-use super::{ClusterView, Dispatch, ExecutedAt, NOT_UPGRADED, Origin, Plan, Queue};
+use super::slot_maps::Assignment;
+use super::{
+    Caller, ClusterView, Dispatch, ExecutedAt, ListenerMap, NOT_UPGRADED, Origin, Plan, Queue,
+};
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NO_REPLICAS, NOT_SERVED};
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
@@ -19,6 +22,7 @@ pub(crate) const NOT_IN_CLUSTER: &str =
     "ERR Commands on the whole keyspace are not allowed inside a transaction in cluster mode";
 const MIXED: &str = "ERR a node of this cluster runs an older version that does not support \
     collections: upgrade it first";
+const REPLICA_ADDRESS: &str = "READONLY You can't write against a read only replica.";
 const REMOVED: &str = "CLUSTERDOWN This node was removed from its cluster";
 
 /// What happens to a command that does not run here and now.
@@ -51,7 +55,7 @@ impl Dispatch<'_> {
     #[inline]
     pub(super) fn route<'c>(&self, view: &ClusterView, plan: &mut Plan<'c>, args: Args<'c>) {
         let is_here = matches!(plan, Plan::Key { key, .. }
-            if self.is_leased && view.async_primary_of.contains(key.group()));
+            if self.serves_led_groups && view.async_primary_of.contains(key.group()));
         if !is_here || view.protocol() < COLLECTIONS_PROTOCOL {
             self.route_slowly(view, plan, args);
         }
@@ -66,6 +70,11 @@ impl Dispatch<'_> {
                 // A node that is still catching up has not seen the current protocol.
                 if self.is_leased { refused(MIXED) } else { Some(unleased(view)) }
             }
+            Plan::Key { .. } | Plan::Data { .. } | Plan::Session { op: SessionOp::Migrate, .. }
+                if writes && self.caller.readonly && is_on_replica(self.view, &self.caller) =>
+            {
+                Some(self.send_to_master(view, spec, args))
+            }
             Plan::Key { key, .. } => self.route_use(SlotUse::of(spec, args, key.bytes), key.slot),
             Plan::Data { command: Command::Key(key, _), .. } => {
                 self.route_use(SlotUse::of(spec, args, key), self.caller.database.slot_of(key))
@@ -75,7 +84,8 @@ impl Dispatch<'_> {
             Plan::Session { op: SessionOp::Run(_), .. } => self.route_script(view, spec, args),
             // A connection that forwards runs MIGRATE here, and fetches each key from its primary.
             Plan::Session { op: SessionOp::Migrate, .. } if !self.caller.forwards => {
-                self.route_script(view, spec, args)
+                let elsewhere = self.route_script(view, spec, args);
+                elsewhere.filter(|it| !matches!(it, Elsewhere::Forward(_)))
             }
             Plan::Session { .. } | Plan::Refused(_) | Plan::Elsewhere { .. } => None,
         };
@@ -100,10 +110,17 @@ impl Dispatch<'_> {
         if !self.is_leased {
             return Some(unleased(view));
         }
+        let assignment = view.own_slots(&self.caller).map(|map| map.assignment(group, self.began));
+        if assignment == Some(Assignment::Foreign) {
+            return Some(self.redirect(view, slot));
+        }
         if view.primary_of().contains(group) {
             return self.route_led(view, group);
         }
-        let replica_read = self.replica_read(view, slot, usage);
+        let replica_read = match assignment {
+            Some(Assignment::Changing) => ReplicaRead::Forward,
+            _ => self.replica_read(view, slot, usage),
+        };
         if replica_read == ReplicaRead::Serve {
             return None;
         }
@@ -113,18 +130,43 @@ impl Dispatch<'_> {
         if view.handovers().contains(group) {
             return Some(Elsewhere::NoPrimary(HANDED_OVER));
         }
-        let Some(owner) = view.topology().owner(group) else {
+        if view.topology().owner(group).is_none() {
             return Some(Elsewhere::NoPrimary(NOT_SERVED));
-        };
-        if self.caller.forwards || replica_read == ReplicaRead::Forward {
+        }
+        if self.caller.forwards || assignment.is_some() || replica_read == ReplicaRead::Forward {
             return Some(Elsewhere::Forward(Scope::Group(group)));
         }
-        match view.reached(owner, self.caller.entrance) {
+        Some(self.redirect(view, slot))
+    }
+
+    /// Redirects the client to the master of a slot in its listener's slot map.
+    fn redirect(&self, view: &ClusterView, slot: Slot) -> Elsewhere {
+        let group = slot.group();
+        match view.listener_map(self.caller.entrance).master_address(group) {
             Some(at) => {
-                Some(Elsewhere::Refused(format!("MOVED {} {}:{}", slot.number(), at.host, at.port)))
+                Elsewhere::Refused(format!("MOVED {} {}:{}", slot.number(), at.host, at.port))
             }
-            None => refused(NOT_SERVED),
+            None if view.topology().owner(group).is_none() => Elsewhere::NoPrimary(NOT_SERVED),
+            None => Elsewhere::Refused(NOT_SERVED.into()),
         }
+    }
+
+    /// What happens to a write on an address that is announced as a replica. Scripts are forwarded
+    /// instead, because some clients send those that only read as plain EVAL.
+    #[cold]
+    fn send_to_master(&self, view: &ClusterView, spec: &Spec, args: Args<'_>) -> Elsewhere {
+        let mut slots = spec.key_positions(args).map(|at| Slot::of(args.get(at)));
+        match slots.next() {
+            None => Elsewhere::Refused(REPLICA_ADDRESS.into()),
+            Some(first) if slots.any(|slot| slot != first) => Elsewhere::Refused(CROSS_SLOT.into()),
+            Some(_) if !self.is_leased => unleased(view),
+            Some(slot) => self.redirect(view, slot),
+        }
+    }
+
+    /// Whether the caller's commands on slots that other nodes lead may be forwarded.
+    pub(crate) fn may_forward(&self) -> bool {
+        self.caller.forwards || self.view.is_some_and(|view| view.own_slots(&self.caller).is_some())
     }
 
     /// Holds back a command on a group that this node leads, if its reply could not be sent. That
@@ -145,7 +187,7 @@ impl Dispatch<'_> {
         // Only the primary knows whether a watched key has changed.
         let needs_primary = queue.writes || queue.is_on_all || watched.is_some();
         // Watches in other databases count as changed unless the same node has them.
-        let follows_watch = queue.slot.is_none() && self.caller.forwards;
+        let follows_watch = queue.slot.is_none() && self.may_forward();
         let watched = watched.filter(|slot| follows_watch || slot.group().database() == database);
         if queue.is_on_all && !database.is_pinned() && !view.primary_of().is_full() {
             return refused(NOT_IN_CLUSTER);
@@ -227,15 +269,25 @@ impl Dispatch<'_> {
                 elsewhere => return elsewhere,
             }
         }
-        let forwards = self.caller.forwards && self.caller.origin == Origin::Client;
+        let forwards = self.may_forward() && self.caller.origin == Origin::Client;
         if !self.is_leased && (forwards || writes) {
             return Some(unleased(view));
         }
-        if forwards && !self.leads_all(op) {
+        let is_here = || match view.own_slots(&self.caller) {
+            Some(map) => map.groups() == view.primary_of() && map.recent_groups() == *map.groups(),
+            None => self.leads_all(op),
+        };
+        if forwards && !is_here() {
             return Some(Elsewhere::Forward(Scope::Everywhere));
         }
         self.local_groups(op).iter().find_map(|group| self.route_led(view, group))
     }
+}
+
+/// Whether the caller uses an address that the slot map announces as a replica.
+#[inline(never)]
+pub(super) fn is_on_replica(view: Option<&ClusterView>, caller: &Caller) -> bool {
+    view.and_then(|view| view.own_slots(caller)).is_some_and(ListenerMap::is_replica)
 }
 
 /// Without a lease, a command waits for one if the node can get it again.

@@ -2,6 +2,7 @@
 //! neither Raft nor other nodes, and no command.
 
 use super::primary_waits::PrimaryWaits;
+use super::slot_maps::ListenerMaps;
 use crate::clock;
 use crate::config::{
     is_local_listener, is_proxy_listener, is_replicated_listener, is_tls_listener, listener_name,
@@ -95,6 +96,7 @@ pub struct ClusterView {
     /// Addresses by node, then by listener of this node; `None` if its clients cannot reach the
     /// node.
     reached: BTreeMap<NodeId, Vec<Option<Reached>>>,
+    pub(super) listener_maps: ListenerMaps,
     /// Replies that were already encoded; see [`ClusterView::answer`].
     answers: Box<[OnceLock<Bytes>]>,
 }
@@ -164,6 +166,7 @@ impl Views {
     /// Replaces the view; `None` for a node without a cluster.
     pub fn publish(&self, view: Option<Arc<ClusterView>>) {
         let is_on = view.is_some();
+        view.iter().for_each(|view| view.note_reassignments(self.get().as_deref()));
         self.view.store(view);
         self.is_on.store(is_on, Ordering::Release);
         self.notify_changed();
@@ -225,6 +228,7 @@ impl ClusterView {
             primary_of: Group::with_pinned().filter(is_primary).collect(),
             keeps: Group::with_pinned().filter(|group| holds(*group)).collect(),
             reached: reached(&parts),
+            listener_maps: ListenerMaps::new(parts.entrances.len()),
             answers: (0..answers).map(|_| OnceLock::new()).collect(),
             parts,
         }
@@ -303,6 +307,12 @@ impl ClusterView {
     /// Whether the listener with this index has the option `local`.
     pub(super) fn is_local_entrance(&self, entrance: u8) -> bool {
         self.parts.entrances.get(usize::from(entrance)).is_some_and(|it| it.is_local)
+    }
+
+    /// The listener of this node with this index.
+    #[inline]
+    pub fn entrance(&self, entrance: u8) -> Option<&Entrance> {
+        self.parts.entrances.get(usize::from(entrance))
     }
 
     /// Groups that this node leads.

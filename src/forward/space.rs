@@ -1,6 +1,6 @@
 //! Commands on all keys of a database. Each group is covered once, by its primary; SCAN walks the
 //! groups in order, wherever they are. KEYS collects the names in steps, as SCAN does, because its
-//! reply begins with their number.
+//! reply begins with their number. A listener with its own slots covers only these.
 
 use super::client::{Exchange, NONSENSE, RetryDeadline, Unit, harmless};
 use super::keys::sum;
@@ -9,7 +9,7 @@ use crate::clock;
 use crate::command::reply::ReplyWriter;
 use crate::command::reply::errors::{MANY_NAMES, NOT_SERVED};
 use crate::command::spec::Spec;
-use crate::dispatch::{Caller, ClusterView, Origin};
+use crate::dispatch::{Caller, ClusterView, Origin, encoded};
 use crate::engine::Found;
 use crate::limits::{FORWARD_SCAN_COUNT_MAX, FORWARD_SCAN_RUNS_MAX, FORWARD_VALUES_BYTES};
 use crate::resp::{Encoder, Output, number, split_command, write_command};
@@ -24,7 +24,7 @@ impl Exchange {
     /// Carries out DBSIZE, SCAN, RANDOMKEY, FLUSHALL or FLUSHDB.
     pub(super) async fn on_all_keys(&self, spec: &Spec, command: &Request) -> Bytes {
         let put_together = match spec.name {
-            "scan" => return self.scan(command).await,
+            "scan" => return self.scan(command, &self.visible_groups(command, true)).await,
             "randomkey" if command.caller.database.is_pinned() => {
                 return self.on_pinned(command).await;
             }
@@ -33,18 +33,33 @@ impl Exchange {
             _ => |_: &[Bytes]| Some(Bytes::from_static(b"+OK\r\n")),
         };
         let Caller { database, numbering, .. } = command.caller;
+        let within = self.visible_groups(command, spec.is_write());
         let replies = match self.look().filter(|_| spec.name == "flushall") {
             Some(view) => {
                 // The groups say which databases are meant; a node need not have the selected one.
                 let caller = Caller::remote(Origin::Client, command.version, false, false);
                 let command = Request { caller, forwarding: command.forwarding.clone() };
-                self.everywhere(spec, &command, view.groups_seen_by(numbering)).await
+                let groups = view.groups_seen_by(numbering).intersection(&within);
+                self.everywhere(spec, &command, groups).await
             }
-            None => self.everywhere(spec, command, GroupSet::of(database)).await,
+            None => {
+                self.everywhere(spec, command, GroupSet::of(database).intersection(&within)).await
+            }
         };
         match replies {
             Ok(replies) => put_together(&replies).unwrap_or_else(|| error(NONSENSE)),
             Err(error) => error,
+        }
+    }
+
+    /// The groups, of any database, that the caller's commands on all keys cover. `may_overlap`:
+    /// the command should rather cover a group on two nodes than on none.
+    fn visible_groups(&self, command: &Request, may_overlap: bool) -> GroupSet {
+        let view = self.look();
+        match view.as_ref().and_then(|view| view.own_slots(&command.caller)) {
+            Some(map) if may_overlap => map.recent_groups(),
+            Some(map) => map.groups().clone(),
+            None => Group::with_pinned().collect(),
         }
     }
 
@@ -94,7 +109,7 @@ impl Exchange {
 
     /// Sends SCAN to the primary of the cursor's group. If that finds nothing in its run of
     /// consecutive groups, continues with the primary of the next group, and so on.
-    pub(super) async fn scan(&self, command: &Request) -> Bytes {
+    async fn scan(&self, command: &Request, within: &GroupSet) -> Bytes {
         if command.caller.database.is_pinned() {
             return self.on_pinned(command).await;
         }
@@ -102,14 +117,15 @@ impl Exchange {
         let text = words.get(1).and_then(|word| std::str::from_utf8(word).ok());
         let mut cursor: u64 = text.and_then(|text| text.parse().ok()).unwrap_or(0);
         for left in (0..FORWARD_SCAN_RUNS_MAX).rev() {
-            let Some(group) = u16::try_from(cursor >> 32).ok().and_then(Group::new) else { break };
+            let Some((group, start)) = next_position(cursor, within) else { break };
+            cursor = start;
             let number = cursor.to_string();
             let (mut these, mut request): (Vec<&[u8]>, _) = (words.clone(), Vec::new());
             if let Some(word) = these.get_mut(1) {
                 *word = number.as_bytes();
             }
             write_command(these.iter().copied(), &mut request);
-            let (reply, last) = self.scan_run(command, request, group).await;
+            let (reply, last) = self.scan_run(command, request, group, within).await;
             match empty_run(&reply, last).filter(|_| left > 0) {
                 Some(next) => cursor = next,
                 None => return reply,
@@ -120,10 +136,16 @@ impl Exchange {
 
     /// One step of SCAN on the primary of a group. Also returns the last of the following groups
     /// with the same primary.
-    async fn scan_run(&self, command: &Request, request: Vec<u8>, group: Group) -> (Bytes, Group) {
+    async fn scan_run(
+        &self,
+        command: &Request,
+        request: Vec<u8>,
+        group: Group,
+        within: &GroupSet,
+    ) -> (Bytes, Group) {
         let patience = RetryDeadline::new(command.caller.id);
         loop {
-            let groups = self.look().map(|view| run_from(&view, group)).unwrap_or_default();
+            let groups = self.look().map(|view| run_from(&view, group, within)).unwrap_or_default();
             let last = groups.iter().last().unwrap_or(group);
             let unit = Unit { request: Cow::Borrowed(&request[..]), ..unit(command, groups) };
             let Some(outcome) = self.round(&[unit]).await.pop() else { continue };
@@ -139,10 +161,12 @@ impl Exchange {
     /// Selects a node according to its number of groups, and a key of it; or of another node if it
     /// has none.
     async fn random_key(&self, command: &Request) -> Bytes {
-        let all: GroupSet = Group::all().collect();
+        let all = self.visible_groups(command, false).intersection(&Group::all().collect());
+        let Some(chosen) = all.iter().nth(clock::random_u64() as usize % all.len().max(1)) else {
+            return encoded(command.version, |out| out.null());
+        };
         let mut owned = self.look().map(|view| by_owner(&view, &all)).unwrap_or_default();
-        let chosen = Group::new((clock::random_u64() % u64::from(GROUPS)) as u16);
-        let first = |(_, groups): &(NodeId, GroupSet)| chosen.is_some_and(|g| groups.contains(g));
+        let first = |(_, groups): &(NodeId, GroupSet)| groups.contains(chosen);
         if let Some(at) = owned.iter().position(first) {
             owned.rotate_left(at);
         }
@@ -181,10 +205,22 @@ fn by_owner(view: &ClusterView, groups: &GroupSet) -> Vec<(NodeId, GroupSet)> {
     owned.into_iter().collect()
 }
 
-/// This group and the following ones, up to the last with the same primary.
-fn run_from(view: &ClusterView, first: Group) -> GroupSet {
+/// The group in which a scan of these groups continues, and its cursor there. A scan finishes a
+/// group that it has begun, even if that is no longer among them.
+fn next_position(cursor: u64, within: &GroupSet) -> Option<(Group, u64)> {
+    let current = Group::new(u16::try_from(cursor >> 32).ok()?)?;
+    if cursor as u32 != 0 {
+        return Some((current, cursor));
+    }
+    let next = (current.number()..).map_while(Group::new).find(|group| within.contains(*group))?;
+    Some((next, u64::from(next.number()) << 32))
+}
+
+/// This group and the following ones of `within`, up to the last with the same primary.
+fn run_from(view: &ClusterView, first: Group, within: &GroupSet) -> GroupSet {
     let owner = view.topology().owner(first);
     let behind = (first.number()..).map_while(Group::new);
+    let behind = behind.filter(|group| *group == first || within.contains(*group));
     behind.take_while(|group| view.topology().owner(*group) == owner).collect()
 }
 
@@ -259,11 +295,12 @@ impl Exchange {
         let count = FORWARD_SCAN_COUNT_MAX.to_string();
         let own_max = self.server.node().buffers_left().for_answers();
         let (mut found, mut cursor) = (Found::default(), b"0".to_vec());
+        let within = self.visible_groups(command, false);
         loop {
             let mut scan = command.blank();
             let words = [&b"SCAN"[..], &cursor, b"MATCH", pattern, b"COUNT", count.as_bytes()];
             write_command(words.into_iter(), &mut scan.requests);
-            let reply = self.scan(&scan).await;
+            let reply = self.scan(&scan, &within).await;
             if reply.first() == Some(&b'-') {
                 return Err(reply);
             }
@@ -297,7 +334,7 @@ fn scanned(reply: &[u8]) -> Option<(&[u8], Vec<&[u8]>)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{empty_run, moved_on, scanned};
+    use super::{empty_run, moved_on, next_position, scanned};
     use bytes::Bytes;
     use cluster::slot::{GROUPS, Group};
 
@@ -316,6 +353,16 @@ mod tests {
         assert_eq!(empty_run(&nothing(7u64 << 32), group(6)), Some(7 << 32));
         assert_eq!(empty_run(&nothing((7u64 << 32) + 1), group(6)), None);
         assert_eq!(empty_run(&of(&next), group(6)), None);
+    }
+
+    #[test]
+    fn a_scan_skips_the_groups_of_other_addresses() {
+        let group = |number| Group::new(number).unwrap();
+        let within = [group(3), group(9)].into_iter().collect();
+        assert_eq!(next_position(0, &within), Some((group(3), 3 << 32)));
+        assert_eq!(next_position(4 << 32, &within), Some((group(9), 9 << 32)));
+        assert_eq!(next_position((4 << 32) + 5, &within), Some((group(4), (4 << 32) + 5)));
+        assert_eq!(next_position(10 << 32, &within), None);
     }
 
     #[test]

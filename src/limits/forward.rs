@@ -4,6 +4,12 @@ use super::{PEER_CALLS_MAX, PEER_DATA_MESSAGE_BYTES_MAX, VALUE_BYTES_MAX_RELAXED
 
 /// Most nodes in a topology reply.
 pub const ANNOUNCED_NODES_MAX: usize = 1024;
+/// After a group has got another master on a `local` listener, all nodes of the zone forward its
+/// commands for this long instead of redirecting. Their views rarely differ for as long.
+pub const REASSIGNED_FORWARD_MS: u64 = 2000;
+/// The new master reads from the primary for this many times as long, which gives its replica time
+/// to receive what clients wrote through the previous master.
+pub const REASSIGNED_PRIMARY_READS_TIMES: u64 = 2;
 /// Longest wait of WAIT; also applies to clients that ask for no limit.
 pub const WAIT_MS_MAX: u64 = 3_600_000;
 /// Interval at which WAIT checks the replicas.

@@ -37,13 +37,16 @@ pub struct Audience<'a> {
     only_forwarding: bool,
     /// Only those that see this database under this number.
     database: Option<(Database, u8)>,
+    /// Only those that cover this key.
+    key: Option<(Database, &'a [u8])>,
     /// Of restricted users, only those that pass this test.
     users: Option<&'a dyn Fn(&User) -> bool>,
 }
 
 impl<'a> Audience<'a> {
     /// All subscribers.
-    pub const ALL: Audience<'a> = Audience { only_forwarding: false, database: None, users: None };
+    pub const ALL: Audience<'a> =
+        Audience { only_forwarding: false, database: None, key: None, users: None };
     /// Those that forward commands.
     pub const FORWARDING: Audience<'a> = Audience { only_forwarding: true, ..Audience::ALL };
 
@@ -51,6 +54,12 @@ impl<'a> Audience<'a> {
     #[must_use]
     pub fn of_users(self, test: &'a dyn Fn(&User) -> bool) -> Audience<'a> {
         Audience { users: Some(test), ..self }
+    }
+
+    /// Leaves out the subscribers whose address does not serve this key.
+    #[must_use]
+    pub fn of_key(self, database: Database, key: &'a [u8]) -> Audience<'a> {
+        Audience { key: Some((database, key)), ..self }
     }
 
     /// Divides the subscribers by the number under which they see a database.
@@ -63,6 +72,7 @@ impl<'a> Audience<'a> {
         let sees = |(database, number)| inbox.numbering().shown(database) == Some(number);
         (!self.only_forwarding || inbox.forwards())
             && self.database.is_none_or(sees)
+            && self.key.is_none_or(|(database, key)| inbox.covers(database, key))
             && self.users.is_none_or(|test| inbox.restricted_user().is_none_or(|user| test(&user)))
     }
 }

@@ -126,7 +126,7 @@ impl Events {
         let kinds = [(b'K', b"__keyspace@", key, name), (b'E', b"__keyevent@", name, key)];
         let kinds = kinds.iter().filter(|(letter, ..)| enabled & bits(*letter) != 0);
         let may_read = |user: &User| user.may_read(Some(database), key);
-        for (number, to) in to.of_users(&may_read).by_number_of(database) {
+        for (number, to) in to.of_users(&may_read).of_key(database, key).by_number_of(database) {
             let mut digits = itoa::Buffer::new();
             let number = digits.format(number).as_bytes();
             for (_, prefix, subject, value) in kinds.clone() {

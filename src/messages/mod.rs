@@ -20,7 +20,7 @@ pub use tracking::{
 };
 
 use crate::acl::User;
-use cluster::database::Numbering;
+use cluster::database::{Database, Numbering};
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -47,5 +47,11 @@ pub trait Inbox: Debug + Send + Sync {
     /// Whether its client forwards commands, and so sees the cluster as one node.
     fn forwards(&self) -> bool {
         false
+    }
+
+    /// Whether its client receives keyspace notifications about this key, wherever they arise.
+    fn covers(&self, database: Database, key: &[u8]) -> bool {
+        let _ = (database, key);
+        true
     }
 }

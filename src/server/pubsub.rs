@@ -196,7 +196,7 @@ impl Server {
             session.answer_later(requested.map(|()| confirmed));
             return Some(Pause::Reply);
         }
-        if session.forwards
+        if session.uses_other_nodes(&self.shared)
             && !session.client.is_sentinel()
             && names.iter().any(|name| Events::may_match(kind, name))
         {

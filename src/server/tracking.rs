@@ -40,7 +40,7 @@ impl Server {
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
-        let tracked = session.tracked.as_deref().filter(|_| session.forwards);
+        let tracked = session.tracked.as_deref().filter(|_| session.uses_other_nodes(&self.shared));
         let tracked = tracked.inspect(|tracked| tracked.follow_other_nodes());
         let needs_others = tracked.is_some_and(|it| it.options().broadcast.is_some());
         if needs_others && may_wait {

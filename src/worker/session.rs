@@ -174,6 +174,17 @@ impl Session {
         self.readonly = is_requested || listener.is_some_and(|it| it.is_local || it.is_replicated);
     }
 
+    /// Whether it serves the slots of its listener's own map, which other nodes may lead.
+    pub(crate) fn has_own_slots(&self, shared: &Shared) -> bool {
+        let listener = shared.entrances.get(usize::from(self.entrance));
+        !self.forwards && listener.is_some_and(|listener| listener.has_own_slots())
+    }
+
+    /// Whether its client needs to hear of changes to keys that other nodes lead.
+    pub(crate) fn uses_other_nodes(&self, shared: &Shared) -> bool {
+        self.forwards || self.has_own_slots(shared)
+    }
+
     /// Sets whether commands for other nodes are forwarded in database 0.
     pub fn prefer_forwarding(&mut self, forwards: bool) {
         self.client.set_prefers_forwarding(forwards);

@@ -15,8 +15,8 @@ use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::ClusterOp;
 use crate::dispatch::{Answer, ClusterView, TopologyAnswer, encoded};
 use crate::worker::{Call, Pause, Session};
-use cluster::node::NodeId;
 use cluster::slot::Slot;
+use cluster::slot_map::Endpoint;
 use std::sync::Arc;
 
 /// Reply of a node without a cluster.
@@ -40,7 +40,7 @@ impl Server {
 
     /// The state of the cluster in numbers; nothing of a node alone.
     pub(super) fn cluster_figures(&self) -> Vec<(&'static str, u64)> {
-        self.shared.views.get().map_or_else(Vec::new, |view| nodes::figures(&view))
+        self.shared.views.get().map_or_else(Vec::new, |view| nodes::figures(&view, 0))
     }
 
     /// Executes READONLY or READWRITE.
@@ -85,21 +85,23 @@ impl Server {
             ClusterOp::Slots => self.topology(TopologyAnswer::Slots, view, session, out),
             ClusterOp::Shards => self.topology(TopologyAnswer::Shards, view, session, out),
             ClusterOp::Nodes => self.topology(TopologyAnswer::Nodes, view, session, out),
-            ClusterOp::Info => out.verbatim(&nodes::info(view)),
-            ClusterOp::MyId => out.bulk(view.me().to_string().as_bytes()),
+            ClusterOp::Info => out.verbatim(&nodes::info(view, session.entrance)),
+            ClusterOp::MyId => {
+                out.bulk(view.listener_map(session.entrance).me().to_string().as_bytes())
+            }
             ClusterOp::Links => nodes::links(view, session.entrance, out),
             ClusterOp::KeySlot => key_slot(args, out),
             ClusterOp::CountKeysInSlot => self.count_keys(args, call, out),
             ClusterOp::GetKeysInSlot => self.list_keys(args, call, out),
             ClusterOp::SlotStats => return self.slot_stats(view, call, session, out),
             ClusterOp::Replicas => {
-                if known(view, session.entrance, args.get(0), out).is_some() {
-                    out.array(0);
+                if let Some(master) = known(view, session.entrance, args.get(0), out) {
+                    nodes::replicas(view, session.entrance, master, out);
                 }
             }
             ClusterOp::CountFailureReports => {
-                if let Some(node) = known(view, session.entrance, args.get(0), out) {
-                    out.integer(i64::from(!view.is_up(node)));
+                if let Some(endpoint) = known(view, session.entrance, args.get(0), out) {
+                    out.integer(i64::from(!view.is_up(endpoint.node())));
                 }
             }
             ClusterOp::Change(change) => out.error(refused::instead(change)),
@@ -169,9 +171,9 @@ fn slot(number: i64) -> Option<Slot> {
 }
 
 /// Finds a node by name, or writes an error.
-fn known(view: &ClusterView, entrance: u8, name: &[u8], out: &mut Answer<'_>) -> Option<NodeId> {
-    let is_it = |node: &NodeId| node.to_string().as_bytes().eq_ignore_ascii_case(name);
-    let found = view.nodes(entrance).map(|(node, _)| node).find(is_it);
+fn known(view: &ClusterView, entrance: u8, name: &[u8], out: &mut Answer<'_>) -> Option<Endpoint> {
+    let is_it = |it: &Endpoint| it.to_string().as_bytes().eq_ignore_ascii_case(name);
+    let found = view.listener_map(entrance).slots().endpoints().find(is_it);
     if found.is_none() {
         out.error(&format!("ERR Unknown node {}", String::from_utf8_lossy(name)));
     }

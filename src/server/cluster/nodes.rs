@@ -1,36 +1,59 @@
 //! CLUSTER NODES, CLUSTER INFO and CLUSTER LINKS in the formats of Redis 7. Pure.
 
-use super::slots::is_name;
+use super::slots::{bounds, is_name};
 use crate::command::reply::ReplyWriter;
-use crate::dispatch::{ClusterView, Reached};
+use crate::dispatch::{ClusterView, ListenerMap, Reached};
 use cluster::node::NodeId;
 use cluster::slot::{Group, SLOTS_PER_GROUP};
+use cluster::slot_map::Endpoint;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-/// CLUSTER NODES for clients of a listener. Each node is listed as a master of its own slots, and
-/// this one is marked. Ping times are zero, since heartbeats are not pings.
+/// CLUSTER NODES for clients of a listener.
 pub(super) fn nodes(view: &ClusterView, entrance: u8) -> String {
-    let epochs = epochs(view);
-    let mut text = String::new();
-    for (node, at) in view.nodes(entrance) {
-        let up = view.is_up(node) || node == view.me();
-        let myself = if node == view.me() { "myself," } else { "" };
+    let map = view.listener_map(entrance);
+    lines(view, map, map.endpoints()).map(|line| line + "\n").collect()
+}
+
+/// CLUSTER REPLICAS: the lines of CLUSTER NODES for the replicas of a master.
+pub(super) fn replicas(view: &ClusterView, entrance: u8, of: Endpoint, out: &mut impl ReplyWriter) {
+    let Endpoint::Master(master) = of else {
+        return out.error("ERR The specified node is not a master");
+    };
+    let map = view.listener_map(entrance);
+    let replicas = map.replicas_of(master).map(|(node, at)| (Endpoint::Replica(node), at));
+    let lines: Vec<String> = lines(view, map, replicas).collect();
+    out.array(lines.len());
+    lines.iter().for_each(|line| out.bulk(line.as_bytes()));
+}
+
+/// A line for each address. Ping times are zero, since heartbeats are not pings.
+fn lines<'a>(
+    view: &'a ClusterView,
+    map: &'a ListenerMap,
+    endpoints: impl Iterator<Item = (Endpoint, &'a Reached)>,
+) -> impl Iterator<Item = String> {
+    let (epochs, ranges) = (epochs(view, map), map.slots().ranges());
+    endpoints.map(move |(endpoint, at)| {
+        let up = view.is_up(endpoint.node());
+        let myself = if endpoint == map.me() { "myself," } else { "" };
         let (fail, link) = if up { ("", "connected") } else { (",fail", "disconnected") };
-        let epoch = epochs.get(&node).copied().unwrap_or(0);
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{node} {}", address(view, node, at));
-        let _ = write!(text, " {myself}master{fail} - 0 0 {epoch} {link}");
-        for range in view.topology().ranges_of(node) {
-            let (first, last) = (range.first.number(), range.last.number());
-            let _ = match first == last {
-                true => write!(text, " {first}"),
-                false => write!(text, " {first}-{last}"),
-            };
+        let shard = map.slots().shard_of(endpoint);
+        let epoch = shard.and_then(|master| epochs.get(&master)).unwrap_or(&0);
+        let (role, master) = match (endpoint, shard) {
+            (Endpoint::Replica(_), Some(master)) => ("slave", master.to_string()),
+            _ => ("master", "-".into()),
+        };
+        let address = address(view, endpoint.node(), at);
+        let mut line =
+            format!("{endpoint} {address} {myself}{role}{fail} {master} 0 0 {epoch} {link}");
+        let own = ranges.iter().filter(|range| Endpoint::Master(range.master) == endpoint);
+        for [first, last] in own.map(bounds) {
+            // Writing to a string cannot fail.
+            let _ = write!(line, " {first}-{last}");
         }
-        text.push('\n');
-    }
-    text
+        line
+    })
 }
 
 /// Formats `host:port@peers`. A host name is repeated at the end, where some parsers expect it.
@@ -41,32 +64,34 @@ fn address(view: &ClusterView, node: NodeId, at: &Reached) -> String {
     format!("{}:{}@{peers}{name}", at.host, at.port)
 }
 
-/// Latest epoch in which each node is a primary.
-fn epochs(view: &ClusterView) -> BTreeMap<NodeId, u64> {
+/// The latest epoch among the groups of each master.
+fn epochs(view: &ClusterView, map: &ListenerMap) -> BTreeMap<NodeId, u64> {
     let mut epochs = BTreeMap::new();
     for group in Group::all() {
-        let holders = view.topology().holders(group);
-        if let Some(primary) = holders.primary {
-            let newest = epochs.entry(primary).or_insert(0);
-            *newest = holders.epoch.0.max(*newest);
+        if let Some(master) = map.slots().master(group) {
+            let newest = epochs.entry(master).or_insert(0);
+            *newest = view.topology().holders(group).epoch.0.max(*newest);
         }
     }
     epochs
 }
 
 /// The state of the cluster in numbers, by the names of CLUSTER INFO.
-pub(super) fn figures(view: &ClusterView) -> Vec<(&'static str, u64)> {
+pub(super) fn figures(view: &ClusterView, entrance: u8) -> Vec<(&'static str, u64)> {
+    let map = view.listener_map(entrance);
     let (mut assigned, mut failed) = (0, 0);
-    let mut primaries = BTreeSet::new();
+    let mut masters = BTreeSet::new();
     for group in Group::all() {
+        // No master can serve a group without its primary.
         let Some(primary) = view.topology().owner(group) else { continue };
-        primaries.insert(primary);
+        masters.insert(map.slots().master(group).unwrap_or(primary));
         assigned += u64::from(SLOTS_PER_GROUP);
-        if !view.is_up(primary) && primary != view.me() {
+        if !view.is_up(primary) {
             failed += u64::from(SLOTS_PER_GROUP);
         }
     }
-    let epochs = epochs(view);
+    let epochs = epochs(view, map);
+    let my_epoch = map.slots().shard_of(map.me()).and_then(|master| epochs.get(&master));
     vec![
         // As in Redis without cluster-require-full-coverage: slots that nobody serves are missing,
         // and the others are there.
@@ -75,22 +100,22 @@ pub(super) fn figures(view: &ClusterView) -> Vec<(&'static str, u64)> {
         ("cluster_slots_ok", assigned - failed),
         ("cluster_slots_pfail", 0),
         ("cluster_slots_fail", failed),
-        ("cluster_known_nodes", view.nodes(0).count() as u64),
-        ("cluster_size", primaries.len() as u64),
+        ("cluster_known_nodes", map.endpoints().count() as u64),
+        ("cluster_size", masters.len() as u64),
         ("cluster_current_epoch", epochs.values().copied().max().unwrap_or(0)),
-        ("cluster_my_epoch", epochs.get(&view.me()).copied().unwrap_or(0)),
+        ("cluster_my_epoch", my_epoch.copied().unwrap_or(0)),
     ]
 }
 
 /// CLUSTER INFO.
-pub(super) fn info(view: &ClusterView) -> String {
+pub(super) fn info(view: &ClusterView, entrance: u8) -> String {
     let mut text = String::new();
     let fixed = [
         ("cluster_stats_messages_sent", 0),
         ("cluster_stats_messages_received", 0),
         ("total_cluster_links_buffer_limit_exceeded", 0),
     ];
-    for (name, value) in figures(view).into_iter().chain(fixed) {
+    for (name, value) in figures(view, entrance).into_iter().chain(fixed) {
         let _ = match (name, value) {
             ("cluster_state", 0) => write!(text, "{name}:fail\r\n"),
             ("cluster_state", _) => write!(text, "{name}:ok\r\n"),
@@ -102,8 +127,9 @@ pub(super) fn info(view: &ClusterView) -> String {
 
 /// CLUSTER LINKS: both directions of the connection with each node that is up.
 pub(super) fn links(view: &ClusterView, entrance: u8, out: &mut impl ReplyWriter) {
-    let others = view.nodes(entrance).map(|(node, _)| node);
-    let others: Vec<_> = others.filter(|node| *node != view.me() && view.is_up(*node)).collect();
+    let map = view.listener_map(entrance);
+    let others = map.slots().endpoints().filter(|it| *it != map.me() && view.is_up(it.node()));
+    let others: Vec<_> = others.collect();
     out.array(2 * others.len());
     for node in others {
         for direction in ["to", "from"] {

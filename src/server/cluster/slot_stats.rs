@@ -1,5 +1,5 @@
-//! CLUSTER SLOT-STATS: the number of keys in each slot that this node leads. No counters are kept
-//! per slot, so the keys are counted on demand.
+//! CLUSTER SLOT-STATS: the number of keys in each slot that this address serves and this node
+//! stores. No counters are kept per slot, so the keys are counted on demand.
 
 use super::super::Server;
 use super::slot;
@@ -45,7 +45,8 @@ impl Server {
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
         let query = Query::parse(call.args).map_err(|text| out.error(&text)).ok()?;
-        let (engine, led) = (self.shared.engine.clone(), view.primary_of().clone());
+        let served = view.listener_map(session.entrance).groups();
+        let (engine, led) = (self.shared.engine.clone(), served.intersection(view.keeps()));
         let (version, now) = (session.version, call.now);
         let reply = move || encoded(version, |out| write(&query.run(&engine, &led, now), out));
         if !call.may_wait {

@@ -1,49 +1,65 @@
-//! CLUSTER SLOTS and CLUSTER SHARDS in the formats of Redis 7. Pure.
+//! CLUSTER SLOTS and CLUSTER SHARDS in the formats of Redis 7, with zones as in Valkey 9.1. Pure.
 
 use crate::command::reply::ReplyWriter;
-use crate::dispatch::{ClusterView, Reached};
+use crate::dispatch::{ClusterView, ListenerMap, Reached};
 use cluster::node::NodeId;
 use cluster::slot::{Group, SLOTS_PER_GROUP};
+use cluster::slot_map::{Endpoint, GroupRange};
 use std::net::IpAddr;
 
-/// Consecutive groups on the same nodes.
+const ZONE: &str = "availability-zone";
+
+/// Consecutive groups with the same addresses, of which the master's is the first.
 struct Run<'a> {
-    first: Group,
-    last: Group,
-    nodes: Vec<(NodeId, &'a Reached)>,
+    range: GroupRange,
+    endpoints: Vec<(Endpoint, &'a Reached)>,
 }
 
-/// Ranges of slots that have a primary. The primary comes first, then replicas if they are
-/// announced.
+/// The addresses of a master and its replicas.
+fn shard(map: &ListenerMap, master: NodeId) -> Vec<(Endpoint, &Reached)> {
+    let own = map.address(Endpoint::Master(master)).map(|at| (Endpoint::Master(master), at));
+    let replicas = map.replicas_of(master).map(|(node, at)| (Endpoint::Replica(node), at));
+    own.into_iter().chain(replicas).collect()
+}
+
+/// The ranges of slots that have a master.
 fn runs(view: &ClusterView, entrance: u8) -> Vec<Run<'_>> {
+    let map = view.listener_map(entrance);
+    let ranges = map.slots().ranges().into_iter();
+    let runs = ranges.map(|range| Run { range, endpoints: shard(map, range.master) });
+    match view.announces_replicas() && !view.entrance(entrance).is_some_and(|it| it.is_local) {
+        true => runs.flat_map(|run| with_holders(view, map, &run)).collect(),
+        false => runs.collect(),
+    }
+}
+
+/// Splits a run for `cluster.announce_replicas`, which also lists the master address of each node
+/// that holds a replica.
+fn with_holders<'a>(view: &ClusterView, map: &'a ListenerMap, whole: &Run<'a>) -> Vec<Run<'a>> {
     let mut runs: Vec<Run<'_>> = Vec::new();
-    for group in Group::all() {
-        let holders = view.topology().holders(group);
-        let Some(primary) = holders.primary else { continue };
-        let replicas = if view.announces_replicas() { &holders.replicas[..] } else { &[] };
-        let mut nodes = Vec::with_capacity(1 + replicas.len());
-        for node in std::iter::once(primary).chain(replicas.iter().copied()) {
-            nodes.extend(view.reached(node, entrance).map(|at| (node, at)));
-        }
-        if nodes.first().is_none_or(|(node, _)| *node != primary) {
-            continue;
-        }
+    for group in (whole.range.first.number()..=whole.range.last.number()).filter_map(Group::new) {
+        let holders = view.topology().holders(group).replicas.iter().copied().map(Endpoint::Master);
+        let holders = holders.filter_map(|it| Some((it, map.address(it)?)));
+        let endpoints: Vec<_> = whole.endpoints.iter().copied().chain(holders).collect();
         match runs.last_mut() {
-            Some(run) if run.last.number() + 1 == group.number() && run.nodes == nodes => {
-                run.last = group;
+            Some(run) if run.endpoints == endpoints => run.range.last = group,
+            _ => {
+                let range = GroupRange { first: group, last: group, ..whole.range };
+                runs.push(Run { range, endpoints });
             }
-            _ => runs.push(Run { first: group, last: group, nodes }),
         }
     }
     runs
 }
 
-fn first_slot(group: Group) -> i64 {
-    i64::from(group.number() * SLOTS_PER_GROUP)
+/// The first and the last slot of a range.
+pub(super) fn bounds(range: &GroupRange) -> [u16; 2] {
+    [range.first.number() * SLOTS_PER_GROUP, (range.last.number() + 1) * SLOTS_PER_GROUP - 1]
 }
 
-fn last_slot(group: Group) -> i64 {
-    first_slot(group) + i64::from(SLOTS_PER_GROUP) - 1
+/// The zone of a node, if it has one.
+fn zone(view: &ClusterView, endpoint: Endpoint) -> Option<&str> {
+    Some(view.state().nodes.get(&endpoint.node())?.zone.as_str()).filter(|zone| !zone.is_empty())
 }
 
 /// CLUSTER SLOTS for the clients of a listener.
@@ -51,50 +67,49 @@ pub(super) fn slots(view: &ClusterView, entrance: u8, out: &mut impl ReplyWriter
     let runs = runs(view, entrance);
     out.array(runs.len());
     for run in &runs {
-        out.array(2 + run.nodes.len());
-        out.integer(first_slot(run.first));
-        out.integer(last_slot(run.last));
-        for (node, at) in &run.nodes {
+        out.array(2 + run.endpoints.len());
+        bounds(&run.range).into_iter().for_each(|slot| out.integer(slot.into()));
+        for (endpoint, at) in &run.endpoints {
             out.array(4);
             out.bulk(at.host.as_bytes());
             out.integer(i64::from(at.port));
-            out.bulk(node.to_string().as_bytes());
-            out.map(0);
+            out.bulk(endpoint.to_string().as_bytes());
+            let zone = zone(view, *endpoint);
+            out.map(zone.is_some().into());
+            zone.into_iter().for_each(|zone| text(ZONE, zone, out));
         }
     }
 }
 
-/// CLUSTER SHARDS for clients of a listener. Each node is a shard, with or without slots.
+/// CLUSTER SHARDS for clients of a listener. Each master is a shard, with or without slots.
 pub(super) fn shards(view: &ClusterView, entrance: u8, is_tls: bool, out: &mut impl ReplyWriter) {
-    let nodes: Vec<_> = view.nodes(entrance).collect();
-    out.array(nodes.len());
-    for (node, at) in nodes {
-        let ranges = view.topology().ranges_of(node);
+    let map = view.listener_map(entrance);
+    let (masters, ranges) = (map.slots().masters(), map.slots().ranges());
+    out.array(masters.len());
+    for master in masters {
+        let slots: Vec<u16> =
+            ranges.iter().filter(|range| range.master == *master).flat_map(bounds).collect();
         out.map(2);
         out.bulk(b"slots");
-        out.array(2 * ranges.len());
-        for range in &ranges {
-            out.integer(i64::from(range.first.number()));
-            out.integer(i64::from(range.last.number()));
-        }
+        out.array(slots.len());
+        slots.into_iter().for_each(|slot| out.integer(slot.into()));
         out.bulk(b"nodes");
-        out.array(1);
-        shard_node(view, node, at, is_tls, out);
+        let endpoints = shard(map, *master);
+        out.array(endpoints.len());
+        endpoints.into_iter().for_each(|(it, at)| shard_node(view, it, at, is_tls, out));
     }
 }
 
 fn shard_node(
     view: &ClusterView,
-    node: NodeId,
+    endpoint: Endpoint,
     at: &Reached,
     is_tls: bool,
     out: &mut impl ReplyWriter,
 ) {
-    let is_name = is_name(at);
-    let online = view.is_up(node) || node == view.me();
-    let id = node.to_string();
-    out.map(7 + usize::from(is_name) + usize::from(is_tls));
-    text("id", &id, out);
+    let (is_name, zone) = (is_name(at), zone(view, endpoint));
+    out.map(7 + usize::from(is_name) + usize::from(is_tls) + usize::from(zone.is_some()));
+    text("id", &endpoint.to_string(), out);
     out.bulk(b"port");
     out.integer(i64::from(at.port));
     // Some TLS clients read this field, others the one above.
@@ -107,10 +122,11 @@ fn shard_node(
     if is_name {
         text("hostname", &at.host, out);
     }
-    text("role", "master", out);
+    text("role", if let Endpoint::Master(_) = endpoint { "master" } else { "replica" }, out);
     out.bulk(b"replication-offset");
     out.integer(0);
-    text("health", if online { "online" } else { "fail" }, out);
+    text("health", if view.is_up(endpoint.node()) { "online" } else { "fail" }, out);
+    zone.into_iter().for_each(|zone| text(ZONE, zone, out));
 }
 
 /// Whether clients are told a host name instead of an address.

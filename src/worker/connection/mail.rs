@@ -11,7 +11,7 @@ use crate::worker::pipeline::pause::Pause;
 use crate::worker::session::Session;
 use crate::worker::{Client, Desk, Shared, Worker};
 use bytes::Bytes;
-use cluster::database::Numbering;
+use cluster::database::{Database, Numbering};
 use parking_lot::Mutex;
 use std::fmt;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -25,6 +25,8 @@ pub struct Mail {
     waiting: Mutex<Waiting>,
     /// Whether the client forwarded commands when it last subscribed.
     forwards: AtomicBool,
+    /// The index of its listener, if it had its own slots when the client last subscribed.
+    own_slots: Mutex<Option<u8>>,
     /// The numbers under which the client sees the databases; set when it subscribes.
     numbering: OnceLock<Numbering>,
 }
@@ -48,9 +50,15 @@ enum Piece {
 impl Client {
     /// What receives messages for this client.
     pub fn mail(self: &Arc<Client>, shared: &Arc<Shared>) -> Arc<Mail> {
-        let (waiting, forwards, numbering) = Default::default();
-        let new =
-            || Mail { client: self.clone(), shared: shared.clone(), waiting, forwards, numbering };
+        let (waiting, forwards, own_slots, numbering) = Default::default();
+        let new = || Mail {
+            client: self.clone(),
+            shared: shared.clone(),
+            waiting,
+            forwards,
+            own_slots,
+            numbering,
+        };
         self.mail.lock().get_or_insert_with(|| Arc::new(new())).clone()
     }
 }
@@ -95,12 +103,22 @@ impl Inbox for Mail {
     fn forwards(&self) -> bool {
         self.forwards.load(Ordering::Relaxed)
     }
+
+    /// Cluster clients subscribe at each master, and expect each event from one of them.
+    fn covers(&self, database: Database, key: &[u8]) -> bool {
+        let Some(entrance) = *self.own_slots.lock() else { return true };
+        let view = self.shared.views.get();
+        view.is_none_or(|view| {
+            view.listener_map(entrance).groups().contains(database.group_of(key))
+        })
+    }
 }
 
 impl Mail {
     /// Notes what decides which keyspace notifications and MONITOR lines the client receives.
     pub fn follow(&self, session: &Session) {
-        self.forwards.store(session.forwards, Ordering::Relaxed);
+        *self.own_slots.lock() = session.has_own_slots(&self.shared).then_some(session.entrance);
+        self.forwards.store(session.uses_other_nodes(&self.shared), Ordering::Relaxed);
         self.numbering.get_or_init(|| session.numbering);
     }
 

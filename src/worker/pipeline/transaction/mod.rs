@@ -348,7 +348,7 @@ impl Batch<'_> {
     /// What happens to a WATCH that is not executed here.
     fn watched_elsewhere(&self, session: &mut Session, names: Args<'_>) -> Option<Elsewhere> {
         self.dispatch.view?;
-        let (database, forwards) = (session.database, session.forwards);
+        let (database, forwards) = (session.database, self.dispatch.may_forward());
         let slot = database.slot_of(names.get(0));
         let is_other = |other: Slot| other != slot && other.group().database() == database;
         let watched = &mut session.transaction.get_or_insert_default().watched;
