@@ -33,6 +33,7 @@ mod shares;
 mod signals;
 mod storage;
 mod streams;
+mod subscriber_counts;
 mod unix_socket;
 mod vote;
 
@@ -144,12 +145,12 @@ pub fn run_with(
     let mut signals = Signals::new(&runtime)?;
     let membership = Membership::load(&config, protocols, &mut ports.certificates)?;
     let hash_seed = membership.as_ref().map_or_else(clock::random_u64, Membership::hash_seed);
-    let shared = Arc::new(share(&config, workers, ports, hash_seed, users(&config, clustered)?));
+    let (node, acl) = (membership.as_ref().map(Membership::node), users(&config, clustered)?);
+    let shared = Arc::new(share(&config, workers, ports, hash_seed, acl, node));
     certificates::keep_current(&runtime, &shared.certificates)?;
     shared.audit.configure(&config.audit).map_err(NodeError::Audit)?;
     let _audit = shared.audit.start()?;
-    let _traces =
-        shared.tracer.start(&config.trace, membership.as_ref().map(Membership::node), address)?;
+    let _traces = shared.tracer.start(&config.trace, node, address)?;
     let ready = Arc::new(AtomicBool::new(false));
     prepared(&shared, &addresses);
     let storage = Storage::open(&config, files)?.map(Arc::new);

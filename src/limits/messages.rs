@@ -18,6 +18,16 @@ pub const MESSAGES_RETRY_MS: u64 = 100;
 pub const NODE_DOWN_CHECK_MS: u64 = 20;
 /// Longest wait for what another node's clients have subscribed to.
 pub const SUBSCRIBERS_CALL_MS_MAX: u64 = 1000;
+/// Memory of another node's subscriber count beyond its name. All such counts together may take as
+/// much as the node's own subscriptions.
+pub const SUBSCRIBER_COUNT_BYTES: usize = 64;
+/// Interval at which a node reports the changes of subscriber counts for which no client waits.
+pub const COUNTS_REPORT_MS: u64 = 256;
+/// Longest wait until the other nodes count a subscription. A node that has been silent for so long
+/// is not waited for.
+pub const COUNTS_WAIT_MS_MAX: u64 = 3000;
+/// Wait before a node that had no memory for some counts is sent all of them again.
+pub const COUNTS_FULL_RETRY_MS: u64 = 10_000;
 /// Keys that one message to a client in BCAST mode names.
 pub const BROADCAST_KEYS_MAX: usize = 1024;
 /// Most invalidations that wait for the reply to a blocking command. Further ones are sent at once.

@@ -1,19 +1,20 @@
 //! Channels: who has subscribed to which, by name or by pattern. A channel exists while it has
 //! subscribers.
 
-use super::{Inbox, Message};
+use super::{CountLog, Inbox, Message};
 use crate::acl::User;
 use crate::command::Value;
 use crate::engine::glob_match;
 use crate::limits::SUBSCRIPTION_BYTES;
 use bytes::Bytes;
 use cluster::database::Database;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use tokio::sync::Notify;
 
 /// The kind of a subscription.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// SUBSCRIBE: a channel.
     Channel,
@@ -83,6 +84,9 @@ pub struct Channels {
     table: RwLock<Table>,
     /// Most memory for subscriptions.
     bytes_max: usize,
+    /// The counts for other nodes, once there are any. It is locked after `table`.
+    count_log: Mutex<Option<CountLog>>,
+    counts_are_due: Notify,
 }
 
 /// Receivers by client.
@@ -105,7 +109,46 @@ pub struct Full;
 impl Channels {
     /// Creates an empty table that may take this much memory.
     pub fn new(bytes_max: usize) -> Channels {
-        Channels { table: RwLock::default(), bytes_max }
+        let (table, count_log, counts_are_due) = Default::default();
+        Channels { table, bytes_max, count_log, counts_are_due }
+    }
+
+    /// Most memory for subscriptions.
+    pub fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    /// Calls `use_log` with the log of subscriber counts. If there is none yet, `starts` decides
+    /// whether it is created.
+    pub fn with_count_log<T>(
+        &self,
+        starts: bool,
+        use_log: impl FnOnce(&mut CountLog) -> T,
+    ) -> Option<T> {
+        if starts && self.count_log.lock().is_none() {
+            let (table, mut log) = (self.table.read(), CountLog::new(self.bytes_max));
+            for kind in Kind::ALL {
+                table.of(kind).iter().for_each(|(name, all)| log.set(kind, name, all.len()));
+            }
+            self.count_log.lock().get_or_insert(log);
+        }
+        self.count_log.lock().as_mut().map(use_log)
+    }
+
+    /// Has all changes of subscriber counts sent now, and returns the version of the last one.
+    pub fn flush_counts(&self) -> u64 {
+        let flush = |log: &mut CountLog| {
+            if log.due() != log.flush() {
+                self.counts_are_due.notify_one();
+            }
+            log.due()
+        };
+        self.with_count_log(false, flush).unwrap_or(0)
+    }
+
+    /// Returns after [`Channels::flush_counts`] has found changes.
+    pub async fn counts_are_due(&self) {
+        self.counts_are_due.notified().await;
     }
 
     /// Sends a message to all subscribers of a channel and returns their number. `kind` is that of
@@ -234,6 +277,7 @@ impl Subscriber {
         let name = known.unwrap_or_else(|| Bytes::copy_from_slice(name));
         let inboxes = table.names[kind as usize].entry(name.clone()).or_default();
         inboxes.insert(self.id, self.inbox.clone());
+        self.channels.with_count_log(false, |log| log.set(kind, &name, inboxes.len()));
         self.names[kind as usize].insert(name);
         table.clients += usize::from(!has_channels && self.has_channels());
         Ok(())
@@ -248,14 +292,13 @@ impl Subscriber {
     /// Ends a subscription, if there is one.
     pub fn remove(&mut self, kind: Kind, name: &[u8]) {
         let has_channels = self.has_channels();
-        if !self.names[kind as usize].remove(name) {
-            return;
-        }
+        let Some(name) = &self.names[kind as usize].take(name) else { return };
         let mut table = self.channels.table.write();
         table.clients -= usize::from(has_channels && !self.has_channels());
         table.bytes -= cost(name);
         if let Some(inboxes) = table.names[kind as usize].get_mut(name) {
             inboxes.remove(&self.id);
+            self.channels.with_count_log(false, |log| log.set(kind, name, inboxes.len()));
             if inboxes.is_empty() {
                 table.names[kind as usize].remove(name);
             }
@@ -277,6 +320,9 @@ impl Drop for Subscriber {
     fn drop(&mut self) {
         for kind in Kind::ALL {
             self.names(kind).iter().for_each(|name| self.remove(kind, name));
+        }
+        if self.inbox.forwards() {
+            self.channels.flush_counts();
         }
     }
 }

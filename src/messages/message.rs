@@ -7,6 +7,10 @@ use bytes::Bytes;
 
 /// The channel by which clients with RESP2 receive invalidations.
 const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
+/// The start of an invalidation in RESP3, without its first byte.
+const INVALIDATE: &[u8] = b"2\r\n$10\r\ninvalidate\r\n";
+/// What replaces its list of keys if all may have changed.
+const ALL_KEYS: &[u8] = b"_\r\n";
 
 /// An encoded message, which all of its receivers share.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,19 +63,23 @@ impl Message {
 
     /// Tells a client that these keys have changed, or perhaps all.
     pub fn invalidation(keys: Option<&[&[u8]]>) -> Message {
-        let mut head = encode(&[b"invalidate"], 2);
-        let mut older = encode(&[b"message", INVALIDATIONS], 3);
         match keys {
-            Some(keys) => {
-                let keys = [&b"*"[..], &encode(keys, keys.len())].concat();
-                [&mut head, &mut older].into_iter().for_each(|out| out.extend_from_slice(&keys));
-            }
-            None => {
-                head.extend_from_slice(b"_\r\n");
-                older.extend_from_slice(b"$-1\r\n");
-            }
+            Some(keys) => Message::invalidation_of(&[b"*", &encode(keys, keys.len())[..]].concat()),
+            None => Message::invalidation_of(ALL_KEYS),
         }
-        Message { head: head.into(), value: None, form: Form::Invalidation(older.into()) }
+    }
+
+    /// The invalidation whose [`Message::invalidated_keys`] are these.
+    pub fn invalidation_of(keys: &[u8]) -> Message {
+        let mut older = encode(&[b"message", INVALIDATIONS], 3);
+        older.extend_from_slice(if keys == ALL_KEYS { b"$-1\r\n" } else { keys });
+        let head = [INVALIDATE, keys].concat().into();
+        Message { head, value: None, form: Form::Invalidation(older.into()) }
+    }
+
+    /// The keys of an invalidation in RESP3, in which they travel to a client of another node.
+    pub fn invalidated_keys(&self) -> Option<&[u8]> {
+        self.head.strip_prefix(INVALIDATE)
     }
 
     /// Tells a client that nobody receives its invalidations, since this client has disconnected.
@@ -189,6 +197,9 @@ mod tests {
             (resp2, resp3)
         );
         let all = Message::invalidation(None);
+        for message in [&one, &all] {
+            assert_eq!(&Message::invalidation_of(message.invalidated_keys().unwrap()), message);
+        }
         assert!(text(&all, Version::Resp2).ends_with("invalidate\r\n$-1\r\n"));
         assert!(text(&all, Version::Resp3).ends_with("invalidate\r\n_\r\n"));
     }

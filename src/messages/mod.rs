@@ -3,8 +3,10 @@
 
 mod cause;
 mod channels;
+mod counts;
 mod events;
 mod message;
+mod receivers;
 pub mod streams;
 mod survey;
 mod together;
@@ -12,8 +14,10 @@ mod tracking;
 
 pub use cause::{Cause, InForce};
 pub use channels::{Audience, Channels, Full, Kind, Subscriber};
+pub use counts::{Count, CountLog, Cursor, RemoteCounts, Report};
 pub use events::{Events, Relay, Relayed};
 pub use message::{Message, Parts};
+pub use receivers::Receivers;
 pub use survey::{Selection, Subscribers, Survey, put, take};
 pub use tracking::{
     Hold, REMOTE_CLIENT, Remote, Target, Tracked, Tracker, Tracking, TrackingOptions, Who,

@@ -318,7 +318,7 @@ fn calls(
         }
         Some(CallKind::Messages) => post.receive(from, body),
         Some(CallKind::Shards) => post.add_shards(from, body),
-        Some(CallKind::Subscribers) => post.answer(body),
+        Some(CallKind::Subscribers) => post.answer(from, body),
         Some(CallKind::Feed) => post.feeds.answer(from, body),
         Some(CallKind::Track) => post.track(from, body),
         Some(CallKind::Relay) => post.relay(from, body),

@@ -13,7 +13,7 @@
 //!   BCAST, any key   19 u8                                        asked for them; see `relay`
 //!   event            20 u8 | class u8 | name as word | key as word
 //!   in a database    21 u8 | database u8 | key changed, or event  only for pinned databases
-//! Subscribers call   see `crate::messages::Survey`
+//! Subscribers call   see `crate::messages::Survey`, and `subscriber_counts`
 //! Track call         keys as words, with an empty answer once they are registered
 //!                    those of a pinned database follow 0xFFFFFFFF u32 | database u8
 //! ```
@@ -22,6 +22,7 @@ use super::feed::{self, Feed, NodeFeeds};
 use super::relay::{self, Relays};
 use super::shard_filters::{GivenFilters, ReceivedFilter};
 use super::streams;
+use super::subscriber_counts::{self, SubscriberCounts};
 use crate::clock;
 use crate::command::Value;
 use crate::dispatch::NodeContext;
@@ -32,7 +33,8 @@ use crate::limits::{
 };
 use crate::messages::streams::Streams;
 use crate::messages::{
-    Kind, Relay, Remote, Subscribers, Survey, Target, Tracked, TrackingOptions, Who, put, take,
+    Kind, Relay, Remote, Report, Subscribers, Survey, Target, Tracked, TrackingOptions, Who, put,
+    take,
 };
 use crate::peer::{Answer, Endpoint, PeerError};
 use crate::worker::{Messenger, Shared};
@@ -77,6 +79,7 @@ pub(super) struct Post {
     pub(super) relays: Relays,
     pub(super) given_filters: GivenFilters,
     pub(super) feeds: Arc<NodeFeeds>,
+    pub(super) counts: SubscriberCounts,
 }
 
 /// The post as the workers know it.
@@ -128,15 +131,17 @@ impl Post {
             relays,
             given_filters,
             feeds,
+            counts: SubscriberCounts::new(shared),
         })
     }
 
     /// Lets the workers publish over `endpoint`. Call it within the endpoint's runtime.
     pub(super) fn open(self: &Arc<Post>, endpoint: Endpoint) {
-        let _ = self.line.set((endpoint, Handle::current()));
+        let _ = self.line.set((endpoint.clone(), Handle::current()));
         let _ = self.shared.others.messenger.set(Box::new(Outgoing(self.clone())));
         streams::connect(&self.shared, self.endpoint().cloned());
         tokio::spawn(relay::renew(Arc::downgrade(self)));
+        tokio::spawn(subscriber_counts::report(self.clone(), endpoint));
     }
 
     /// The endpoint, once the data plane is there.
@@ -229,9 +234,12 @@ impl Post {
         Some(())
     }
 
-    /// Answers the question of another node about subscriptions.
-    pub(super) fn answer(&self, body: Bytes) -> Answer {
-        let found = Survey::decode(body).map(|survey| self.shared.channels.find(&survey).encode());
+    /// Stores the subscriber counts of another node, or answers its question about subscriptions.
+    pub(super) fn answer(&self, from: NodeId, body: Bytes) -> Answer {
+        let found = match Report::is_report(&body) {
+            true => self.counts.receive(from, body),
+            false => Survey::decode(body).map(|survey| self.shared.channels.find(&survey).encode()),
+        };
         Box::pin(async { found })
     }
 
@@ -316,6 +324,20 @@ impl Messenger for Outgoing {
             })
         };
         queues.filter(wants).for_each(|queue| queue.add(message.clone()));
+    }
+
+    fn subscribers(&self, kind: Kind, channel: &[u8]) -> usize {
+        self.0.counts.count(kind, channel)
+    }
+
+    fn report_subscribers(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+        self.0.counts.flush()
+    }
+
+    fn redirect(&self, node: NodeId, client: u64, keys: &[u8]) {
+        if let Some(feed) = self.0.feed(node) {
+            feed.add(feed::Kind::Redirected, Database::SPREAD, client, &[keys]);
+        }
     }
 
     fn request_shards(

@@ -12,7 +12,7 @@ use crate::engine::{self, Engine, EngineOptions};
 use crate::guard::Guard;
 use crate::insight::Insight;
 use crate::limits;
-use crate::messages::{Channels, Events, Tracking};
+use crate::messages::{Channels, Events, Receivers, Tracking};
 use crate::metrics::{CommandIndex, Commands, Metrics};
 use crate::script::Scripting;
 use crate::trace::Tracer;
@@ -20,6 +20,7 @@ use crate::wal::log::Log;
 use crate::worker::{
     Clients, Handshakes, HotKeys, Inboxes, Latency, Load, Others, Shared, Slowlog,
 };
+use cluster::node::NodeId;
 use std::sync::Arc;
 
 /// Creates the state shared by all workers.
@@ -29,6 +30,7 @@ pub(super) fn share(
     ports: Ports,
     hash_seed: u64,
     acl: Acl,
+    id: Option<NodeId>,
 ) -> Shared {
     let commands = Commands {
         count: spec::COMMAND_IDS,
@@ -74,7 +76,8 @@ pub(super) fn share(
     };
     Shared {
         node,
-        clients: Arc::new(Clients::new(workers)),
+        clients: Arc::new(Clients::new(workers, id)),
+        receivers: Receivers::default(),
         insight: Insight::new(config.insight.enabled, &config.insight.prefixes),
         slowlog: Slowlog::new(config.slowlog.max_len),
         latency: Latency::new(config.slowlog.latency),

@@ -12,7 +12,7 @@ use crate::command::session::{
 use crate::command::spec::{self, Flag};
 use crate::config::Config;
 use crate::dispatch::{Answer, WOULD_WAIT, audited_name, outcome_of};
-use crate::worker::{Audited, Call, Denied, Pause, Session};
+use crate::worker::{Audited, Call, Denied, Pause, Session, delays_exec};
 use std::net::SocketAddr;
 
 /// Stands for a name that is no user's, since it may be a password in the wrong field.
@@ -112,7 +112,7 @@ impl Server {
         let mut pause = None;
         let reply = out.capture(|out| pause = self.execute(call, session, out));
         match pause {
-            Some(Pause::Reply) if call.may_wait || call.op.may_delay_exec() => {
+            Some(Pause::Reply) if call.may_wait || delays_exec(call.op) => {
                 audited.end_later(session)
             }
             Some(Pause::Reply) => audited.end(WOULD_WAIT),

@@ -3,6 +3,7 @@
 use super::Server;
 use super::client_filter::Filter;
 use super::handshake::{CLIENT_NAMES, name_error};
+use super::remote_clients::{ClientQuery, OtherNodes};
 use super::tracking;
 use crate::acl::DEFAULT_USER;
 use crate::clock;
@@ -11,12 +12,13 @@ use crate::command::introspect;
 use crate::command::parse::{self, number};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::ClientOp;
-use crate::dispatch::{Answer, PausedCommands};
+use crate::dispatch::{Answer, PausedCommands, encoded};
+use crate::limits::clients::CLIENT_FILTER_BYTES_MAX;
 use crate::messages::{Kind, Tracker, Tracking, Who};
 use crate::trace::TraceContext;
 use crate::worker::{Call, Client, Pause, Replies, Session};
+use futures_util::FutureExt;
 use std::fmt::Write;
-use std::sync::Arc;
 
 impl Server {
     /// Executes a subcommand of CLIENT.
@@ -35,7 +37,7 @@ impl Server {
             ClientOp::Info => {
                 out.verbatim(&line(&session.client, &self.shared.tracking, call.nanos()));
             }
-            ClientOp::List => self.client_list(call.args, session, out),
+            ClientOp::List => return self.client_list(args, session, out),
             ClientOp::GetName => match session.client.names.lock().name.as_slice() {
                 [] => out.null(),
                 name => out.bulk(name),
@@ -62,7 +64,7 @@ impl Server {
                 None => out.error("ERR invalid traceparent: expected 00-TRACE_ID-SPAN_ID-FLAGS"),
             },
             ClientOp::Reply => reply(args.get(0), session, out),
-            ClientOp::Unblock => self.unblock(call.args, out),
+            ClientOp::Unblock => return self.unblock(call.args, session, out),
             ClientOp::Tracking => return self.tracking(args, call.may_wait, session, out),
             ClientOp::TrackingInfo => self.tracking_info(session, out),
             ClientOp::Caching => tracking::caching(args.get(0), session, out),
@@ -71,48 +73,120 @@ impl Server {
         None
     }
 
-    fn client_list(&self, words: Args<'_>, session: &Session, out: &mut Answer<'_>) {
-        let filter = match Filter::for_list(words.from(2), session.client.id, &self.shared.acl) {
-            Ok(filter) => filter,
-            Err(text) => return out.error(&text),
+    /// Adds the other nodes whose clients a filter may select, if the connection sees them.
+    fn with_other_nodes(
+        &self,
+        filter: Filter,
+        args: Args<'_>,
+        session: &Session,
+    ) -> Result<(Filter, Option<OtherNodes>), String> {
+        let others = self.other_nodes(session, |node| filter.may_select_on(node));
+        let bytes: usize = args.iter().map(<[u8]>::len).sum();
+        if others.is_some() && bytes > CLIENT_FILTER_BYTES_MAX {
+            return Err("ERR the filter is too long to be sent to other nodes".into());
+        }
+        Ok((filter, others))
+    }
+
+    fn client_list(
+        &self,
+        args: Args<'_>,
+        session: &mut Session,
+        out: &mut Answer<'_>,
+    ) -> Option<Pause> {
+        let parsed = Filter::for_list(args, session.client.id, &self.shared.acl)
+            .and_then(|filter| self.with_other_nodes(filter, args, session));
+        let (filter, others) = parsed.map_err(|text| out.error(&text)).ok()?;
+        let own = self.list_clients(&filter, usize::MAX).unwrap_or_default();
+        let Some(others) = others else {
+            out.verbatim(&own);
+            return None;
         };
-        let now = clock::monotonic_nanos();
+        let version = session.version;
+        session.answer_later(others.list(filter, self.client_lists.clone()).map(move |theirs| {
+            encoded(version, |out| match theirs {
+                Ok(theirs) => out.verbatim(&(own + &theirs)),
+                Err(text) => out.error(text),
+            })
+        }));
+        Some(Pause::Reply)
+    }
+
+    /// The lines of this node's selected clients; `None` if they are longer than `bytes_max`.
+    pub(super) fn list_clients(&self, filter: &Filter, bytes_max: usize) -> Option<String> {
+        let (tracking, now) = (&self.shared.tracking, clock::monotonic_nanos());
         let clients = self.shared.clients.all();
-        let shown =
-            clients.iter().filter(|client| filter.selects(client, &self.shared.tracking, now));
-        let line = |client: &Arc<Client>| line(client, &self.shared.tracking, now);
-        out.verbatim(&shown.map(line).collect::<String>());
+        let mut shown = clients.iter().filter(|client| filter.selects(client, tracking, now));
+        shown.try_fold(String::new(), |lines, client| {
+            Some(lines + &line(client, tracking, now)).filter(|lines| lines.len() <= bytes_max)
+        })
     }
 
     fn client_kill(
         &self,
         args: Args<'_>,
-        session: &Session,
+        session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
-        let own = &session.client;
-        let filter = match Filter::for_kill(args, own.id, &self.shared.acl) {
-            Ok(filter) => filter,
-            Err(text) => {
-                out.error(&text);
-                return None;
-            }
-        };
-        let now = clock::monotonic_nanos();
-        let clients = self.shared.clients.all();
-        let doomed: Vec<&Arc<Client>> = clients
-            .iter()
-            .filter(|client| filter.selects(client, &self.shared.tracking, now))
-            .collect();
-        doomed.iter().filter(|client| client.id != own.id).for_each(|client| client.abort());
-        match (args.len(), doomed.is_empty()) {
-            (1, true) => out.error("ERR No such client"),
-            (1, false) => out.simple("OK"),
-            _ => out.integer(i64::try_from(doomed.len()).unwrap_or(i64::MAX)),
-        }
+        let (own, version, is_address) = (session.client.clone(), session.version, args.len() == 1);
+        let parsed = Filter::for_kill(args, own.id, &self.shared.acl)
+            .and_then(|filter| self.with_other_nodes(filter, args, session));
+        let (filter, others) = parsed.map_err(|text| out.error(&text)).ok()?;
         // A client that kills its own connection gets a reply first.
-        let suicide = doomed.iter().any(|client| client.id == own.id);
-        if suicide { Some(Pause::Close) } else { None }
+        let (here, includes_own) = self.kill_clients(&filter, Some(own.id));
+        let write = move |killed: usize, out: &mut dyn ReplyWriter| match (is_address, killed) {
+            (true, 0) => out.error("ERR No such client"),
+            (true, _) => out.simple("OK"),
+            (false, _) => out.integer(i64::try_from(killed).unwrap_or(i64::MAX)),
+        };
+        let Some(others) = others else {
+            write(here, out);
+            return includes_own.then_some(Pause::Close);
+        };
+        let reply = others.change(ClientQuery::Kill(filter)).map(move |elsewhere| {
+            encoded(version, |out| match elsewhere {
+                Ok(elsewhere) => write(here + elsewhere, out),
+                Err(text) => out.error(&text),
+            })
+        });
+        session.answer_then(reply, move || {
+            if includes_own {
+                own.abort();
+            }
+        });
+        Some(Pause::Reply)
+    }
+
+    /// Closes the selected connections of this node, except for `spared`. Returns how many were
+    /// selected, and whether `spared` was.
+    pub(super) fn kill_clients(&self, filter: &Filter, spared: Option<u64>) -> (usize, bool) {
+        let (now, mut clients) = (clock::monotonic_nanos(), self.shared.clients.all());
+        clients.retain(|client| filter.selects(client, &self.shared.tracking, now));
+        clients.iter().filter(|client| Some(client.id) != spared).for_each(|client| client.abort());
+        (clients.len(), clients.iter().any(|client| Some(client.id) == spared))
+    }
+
+    fn unblock(
+        &self,
+        words: Args<'_>,
+        session: &mut Session,
+        out: &mut Answer<'_>,
+    ) -> Option<Pause> {
+        let (id, with_error) = parse_unblock(words).map_err(|text| out.error(&text)).ok()?;
+        let was_here = self.shared.waiters.unblock(id, with_error);
+        let Some(others) = self.nodes_of_client(id, session).filter(|_| !was_here) else {
+            out.integer(was_here.into());
+            return None;
+        };
+        let version = session.version;
+        let unblocked = others.change(ClientQuery::Unblock { id, with_error });
+        session.answer_later(unblocked.map(move |unblocked| {
+            encoded(version, |out| match unblocked {
+                Ok(count) => out.integer((count > 0).into()),
+                Err(text) => out.error(&text),
+            })
+        }));
+        Some(Pause::Reply)
     }
 
     fn pause(&self, args: Args<'_>, out: &mut Answer<'_>) {
@@ -166,26 +240,17 @@ fn set_info(args: Args<'_>, session: &Session, out: &mut Answer<'_>) {
     out.simple("OK");
 }
 
-/// Only a pause can block a client here, and UNPAUSE ends that, so there is never anyone to
-/// unblock.
-impl Server {
-    fn unblock(&self, words: Args<'_>, out: &mut Answer<'_>) {
-        let (id, reason) = (words.get(2), words.get(3));
-        let is = |name: &str| reason.eq_ignore_ascii_case(name.as_bytes());
-        match words.len() {
-            3 => {}
-            4 if is("timeout") || is("error") => {}
-            4 => return out.error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"),
-            _ => return out.error(&parse::wrong_subcommand(words)),
-        }
-        match number::integer(id) {
-            Some(id) => {
-                let client = u64::try_from(id).unwrap_or(u64::MAX);
-                out.integer(self.shared.waiters.unblock(client, is("error")).into());
-            }
-            None => out.error(errors::NOT_AN_INTEGER),
-        }
+/// Parses CLIENT UNBLOCK: the ID, and whether the client gets an error.
+fn parse_unblock(words: Args<'_>) -> Result<(u64, bool), String> {
+    let is = |name: &str| words.get(3).eq_ignore_ascii_case(name.as_bytes());
+    match words.len() {
+        3 => {}
+        4 if is("timeout") || is("error") => {}
+        4 => return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into()),
+        _ => return Err(parse::wrong_subcommand(words)),
     }
+    let id = number::integer(words.get(2)).ok_or(errors::NOT_AN_INTEGER)?;
+    Ok((u64::try_from(id).unwrap_or(u64::MAX), is("error")))
 }
 
 fn switch(word: &[u8], out: &mut Answer<'_>, set: impl FnOnce(bool)) {

@@ -1,19 +1,21 @@
 //! Selects clients for CLIENT LIST and CLIENT KILL, with the filters of Redis and Valkey.
 
 use super::client::flags;
-use crate::acl::{Acl, UserId};
+use crate::acl::{Acl, DEFAULT_USER};
 use crate::command::Args;
 use crate::command::parse::number;
 use crate::command::reply::errors;
 use crate::messages::Tracking;
-use crate::worker::Client;
+use crate::worker::{Client, ClientIds};
+use cluster::node::NodeId;
+use serde::{Deserialize, Serialize};
 use std::mem::discriminant;
 
 /// The flags that CLIENT LIST can show in Redis or Valkey.
 const KNOWN_FLAGS: &[u8] = b"AbBcdeEiIMNOPrRStTuUx";
 
-/// Selects the clients that meet all of its conditions.
-#[derive(Debug, Default)]
+/// Selects the clients that meet all of its conditions. It is also sent to other nodes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Filter {
     /// Each condition, and whether a client must meet it or must not.
     conditions: Vec<(Condition, bool)>,
@@ -21,11 +23,11 @@ pub(super) struct Filter {
     skipped_id: Option<u64>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 enum Condition {
     Ids(Vec<u64>),
     Type(Type),
-    User(UserId),
+    User(String),
     Address(Vec<u8>),
     LocalAddress(Vec<u8>),
     Ip(Vec<u8>),
@@ -42,7 +44,7 @@ enum Condition {
 }
 
 /// A type of clients.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 enum Type {
     /// Without subscriptions.
     Normal,
@@ -124,6 +126,14 @@ impl Filter {
         self.conditions.push((condition, is_required));
     }
 
+    /// Whether a client of this node of the cluster may be selected.
+    pub(super) fn may_select_on(&self, node: NodeId) -> bool {
+        self.conditions.iter().all(|condition| match condition {
+            (Condition::Ids(ids), true) => ids.iter().any(|id| ClientIds::may_be_on(*id, node)),
+            _ => true,
+        })
+    }
+
     /// Whether the client is selected.
     pub(super) fn selects(&self, client: &Client, tracking: &Tracking, now_nanos: u64) -> bool {
         let is_met = |(condition, is_required): &(Condition, bool)| {
@@ -150,7 +160,7 @@ impl Condition {
         Ok(match option {
             b"type" => Condition::Type(Type::parse(value)?),
             b"user" => match acl.users().by_name(value) {
-                Some(user) => Condition::User(user.id()),
+                Some(user) => Condition::User(user.name().into()),
                 None => return Err(format!("ERR No such user '{}'", text())),
             },
             b"addr" => Condition::Address(value.to_vec()),
@@ -179,7 +189,9 @@ impl Condition {
             Condition::Type(Type::Normal) => !client.is_subscriber(),
             Condition::Type(Type::Subscriber) => client.is_subscriber(),
             Condition::Type(Type::Node) | Condition::Capability => false,
-            Condition::User(id) => client.user().map_or(UserId::DEFAULT, |user| user.id()) == *id,
+            Condition::User(name) => {
+                client.user().as_ref().map_or(DEFAULT_USER, |user| user.name()) == name
+            }
             Condition::Address(wanted) => wanted == client.shown_peer().as_bytes(),
             Condition::LocalAddress(wanted) => wanted == client.shown_local().as_bytes(),
             Condition::Ip(wanted) => wanted == client.peer.ip().to_string().as_bytes(),

@@ -27,6 +27,8 @@ mod peers;
 mod primary;
 mod pubsub;
 mod queries;
+mod redirects;
+mod remote_clients;
 mod reports;
 mod saving;
 mod sentinel;
@@ -49,6 +51,7 @@ use crate::command::spec::Spec;
 use crate::config::Config;
 use crate::dispatch::Answer;
 use crate::engine::{StatsReader, glob_match};
+use crate::limits::clients::CLIENT_LISTS_MAX;
 use crate::limits::commands::INSIGHT_REQUESTS_MAX;
 use crate::limits::migrate::MIGRATE_CONNECTIONS_MAX;
 use crate::metrics::RecoveryFacts;
@@ -95,6 +98,9 @@ pub struct Server {
     migrate_connections: Arc<Semaphore>,
     /// Limits the queries of CRABCACHE INSIGHT, which share a queue with the dashboard's.
     insight_requests: Arc<Semaphore>,
+    /// Limits the CLIENT LIST commands that collect the clients of other nodes.
+    client_lists: Arc<Semaphore>,
+    remote_receivers: Arc<Mutex<redirects::RemoteReceivers>>,
     recovery: Mutex<Option<RecoveryFacts>>,
     board: board::Notes,
     /// The lock also serialises the subcommands of HOTKEYS.
@@ -157,6 +163,8 @@ impl Server {
             config_turn: Arc::default(),
             migrate_connections: Arc::new(Semaphore::new(MIGRATE_CONNECTIONS_MAX)),
             insight_requests: Arc::new(Semaphore::new(INSIGHT_REQUESTS_MAX)),
+            client_lists: Arc::new(Semaphore::new(CLIENT_LISTS_MAX)),
+            remote_receivers: Arc::default(),
             recovery: Mutex::new(None),
             board: board::Notes::default(),
             hotkeys_run: Arc::default(),

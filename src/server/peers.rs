@@ -8,6 +8,7 @@ use super::admin_cluster::synchronous::NodeCommits;
 use super::cluster::wait_aof::{self, LastRecord};
 use super::primary::PeerCommand;
 use super::queries::QueryChannel;
+use super::remote_clients::ClientQuery;
 use super::{Server, insight, keyspace};
 use crate::config::shared::Values;
 use crate::worker::{Shared, Source};
@@ -71,6 +72,8 @@ pub(super) enum PeerQuery {
     ScriptDenials { reset: bool },
     /// Its prefixes, largest keys and miss-ratio curves.
     Insight(insight::Request),
+    /// Its clients, for a CLIENT command.
+    Clients(ClientQuery),
 }
 
 /// Sends queries to the other nodes.
@@ -121,6 +124,7 @@ impl Server {
                 serde_json::to_vec(&self.shared.acl.log.of_scripts(*reset))
             }
             PeerQuery::Insight(request) => serde_json::to_vec(&request.report(&self.shared)),
+            PeerQuery::Clients(query) => self.answer_client_query(query),
             PeerQuery::Refusing => {
                 self.refusal_notice.renew();
                 serde_json::to_vec(&())

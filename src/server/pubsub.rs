@@ -12,6 +12,7 @@ use crate::worker::{Call, Pause, Session};
 use bytes::Bytes;
 use cluster::database::Database;
 use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
 use parking_lot::{MappedMutexGuard, MutexGuard};
 
 const FULL: &str = "ERR Too many subscriptions: not enough memory for another one";
@@ -36,9 +37,15 @@ impl Server {
             MessageOp::SSubscribe => {
                 return self.subscribe(Kind::Shard, call, session, out);
             }
-            MessageOp::Unsubscribe => unsubscribe(Kind::Channel, args.from(1), session, out),
-            MessageOp::PUnsubscribe => unsubscribe(Kind::Pattern, args.from(1), session, out),
-            MessageOp::SUnsubscribe => unsubscribe(Kind::Shard, args.from(1), session, out),
+            MessageOp::Unsubscribe => {
+                return self.unsubscribe(Kind::Channel, args.from(1), session, out);
+            }
+            MessageOp::PUnsubscribe => {
+                return self.unsubscribe(Kind::Pattern, args.from(1), session, out);
+            }
+            MessageOp::SUnsubscribe => {
+                return self.unsubscribe(Kind::Shard, args.from(1), session, out);
+            }
             MessageOp::Monitor => {
                 session.client.mail(&self.shared).follow(session);
                 let added = self.subscriber(session).add(Kind::Monitor, b"");
@@ -48,8 +55,8 @@ impl Server {
                     Err(_) => out.error(FULL),
                 }
             }
-            MessageOp::Publish => self.publish(Kind::Channel, args, out),
-            MessageOp::SPublish => self.publish(Kind::Shard, args, out),
+            MessageOp::Publish => self.publish(Kind::Channel, args, session, out),
+            MessageOp::SPublish => self.publish(Kind::Shard, args, session, out),
             MessageOp::Channels => return self.list(Kind::Channel, call, session, out),
             MessageOp::ShardChannels => return self.list(Kind::Shard, call, session, out),
             MessageOp::NumPat => {
@@ -65,9 +72,11 @@ impl Server {
         None
     }
 
-    /// Publishes a message. As in Redis, the reply counts the subscribers of this node.
-    fn publish(&self, kind: Kind, args: Args<'_>, out: &mut Answer<'_>) {
-        out.integer(int(self.shared.publish(kind, args.get(1), args.value(2))));
+    /// Publishes a message. As in Redis Cluster, the reply counts the subscribers of this node. For
+    /// a forwarding connection, and a script that it has sent here, it counts those of all nodes.
+    fn publish(&self, kind: Kind, args: Args<'_>, session: &Session, out: &mut Answer<'_>) {
+        let counts_all = session.forwards || session.client.is_of_other_node();
+        out.integer(int(self.shared.publish(kind, args.get(1), args.value(2), counts_all)));
     }
 
     fn list(
@@ -188,22 +197,36 @@ impl Server {
             session.client.abort();
             return Some(Pause::Close);
         }
-        let groups = || names.iter().map(|name| Database::SPREAD.group_of(name)).collect();
-        let messenger = self.shared.others.messenger.get().filter(|_| kind == Kind::Shard);
-        if let Some(requested) = messenger.and_then(|it| it.request_shards(&groups()))
-            && call.may_wait
-        {
-            session.answer_later(requested.map(|()| confirmed));
-            return Some(Pause::Reply);
+        let mut waits = Vec::from_iter(self.report_subscribers(session));
+        let messenger = self.shared.others.messenger.get();
+        if let Some(messenger) = messenger.filter(|_| !session.client.is_sentinel()) {
+            if kind == Kind::Shard {
+                let groups = names.iter().map(|name| Database::SPREAD.group_of(name)).collect();
+                waits.extend(messenger.request_shards(&groups));
+            }
+            if session.forwards && names.iter().any(|name| Events::may_match(kind, name)) {
+                waits.extend(messenger.relay());
+            }
         }
-        if session.uses_other_nodes(&self.shared)
-            && !session.client.is_sentinel()
-            && names.iter().any(|name| Events::may_match(kind, name))
-        {
-            return self.answer_when_relayed(confirmed, session, out);
-        }
-        out.raw(&confirmed);
-        None
+        confirm_after(waits, confirmed, session, out)
+    }
+
+    fn unsubscribe(
+        &self,
+        kind: Kind,
+        names: Args<'_>,
+        session: &mut Session,
+        out: &mut Answer<'_>,
+    ) -> Option<Pause> {
+        let confirmed = out.capture(|out| end_subscriptions(kind, names, session, out));
+        confirm_after(Vec::from_iter(self.report_subscribers(session)), confirmed, session, out)
+    }
+
+    /// What a forwarding connection waits for after it has changed its subscriptions, so that
+    /// PUBLISH counts them on every node. The changes of other connections are reported later.
+    fn report_subscribers(&self, session: &Session) -> Option<BoxFuture<'static, ()>> {
+        let waits = session.forwards && !session.client.is_sentinel();
+        self.shared.others.messenger.get().filter(|_| waits)?.report_subscribers()
     }
 
     fn add_subscriptions(
@@ -232,8 +255,24 @@ fn may_list(user: &User, kind: Kind, name: &[u8]) -> bool {
     may_keep(user, kind, name) && key.is_none_or(|key| user.may_read(None, key))
 }
 
+/// Sends the confirmations of a command after these waits for other nodes. Messages that arrive
+/// meanwhile follow them.
+fn confirm_after(
+    waits: Vec<BoxFuture<'static, ()>>,
+    confirmed: Bytes,
+    session: &mut Session,
+    out: &mut Answer<'_>,
+) -> Option<Pause> {
+    if waits.is_empty() {
+        out.raw(&confirmed);
+        return None;
+    }
+    session.answer_later(join_all(waits).map(|_| confirmed));
+    Some(Pause::Reply)
+}
+
 /// Ends these subscriptions, or all of this kind if there are no names.
-fn unsubscribe(kind: Kind, names: Args<'_>, session: &mut Session, out: &mut Answer<'_>) {
+fn end_subscriptions(kind: Kind, names: Args<'_>, session: &Session, out: &mut Answer<'_>) {
     let mut subscriber = session.client.subscriber.lock();
     let verb = verb(kind, false);
     let end = |subscriber: &mut Option<Box<Subscriber>>, name: &[u8], out: &mut Answer<'_>| {

@@ -2,6 +2,7 @@
 //! change. Knows no key.
 
 use super::Server;
+use super::redirects::Lookup;
 use crate::command::Args;
 use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
@@ -25,11 +26,8 @@ impl Server {
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
-        if let Err(text) = self.set_tracking(args, session) {
-            out.error(&text);
-            return None;
-        }
-        self.confirm_tracking_scope(may_wait, session, out)
+        let pause = self.set_tracking(args, may_wait, session).map_err(|it| out.error(&it)).ok()?;
+        pause.or_else(|| self.confirm_tracking_scope(may_wait, session, out))
     }
 
     /// Replies OK to a command that changes tracking or routing. A forwarding client in BCAST mode
@@ -58,26 +56,36 @@ impl Server {
         None
     }
 
-    fn set_tracking(&self, args: Args<'_>, session: &mut Session) -> Result<(), String> {
+    /// Returns a pause if the command has to be repeated after another node has replied.
+    fn set_tracking(
+        &self,
+        args: Args<'_>,
+        may_wait: bool,
+        session: &mut Session,
+    ) -> Result<Option<Pause>, String> {
         let is = |word: &[u8]| args.get(0).eq_ignore_ascii_case(word);
-        let options = self.options(args.from(1))?;
+        let options = self.options(args.from(1), session)?;
         if is(b"off") {
             session.tracked = None;
-            return Ok(());
+            return Ok(None);
         }
         if !is(b"on") {
             return Err(errors::SYNTAX.into());
         }
         let options = changed(session.tracked.as_deref(), options)?;
-        let receiver = match options.redirect {
-            None => Some(session.client.clone()),
-            Some(id) => self.shared.clients.all().into_iter().find(|client| client.id == id),
-        };
-        let receiver = receiver.filter(|client| !client.is_event_stream()).ok_or(NO_RECEIVER)?;
-        let (who, to) = (Who::Client(session.client.id), receiver.mail(&self.shared));
-        let target = match options.redirect {
-            None => Target::Client(to),
-            Some(id) => Target::Redirected { to, id, from: session.client.mail(&self.shared) },
+        let (who, from) = (Who::Client(session.client.id), session.client.mail(&self.shared));
+        let target = match options.redirect.map(|id| (id, self.find_receiver(id, session))) {
+            None => Target::Client(from),
+            Some((_, Lookup::Missing)) => return Err(NO_RECEIVER.into()),
+            Some((id, Lookup::Found(to))) => Target::Redirected { to, id, from },
+            Some((_, Lookup::Unconfirmed(_, confirmed))) if may_wait => {
+                session.repeat_after(confirmed);
+                return Ok(Some(Pause::Answer));
+            }
+            Some((id, Lookup::Unconfirmed(to, confirmed))) => {
+                tokio::spawn(confirmed);
+                Target::Redirected { to, id, from }
+            }
         };
         let has_read_others = session.tracked.as_deref().is_some_and(Tracked::reads_other_nodes);
         let has_read_replicas = session.tracked.take().is_some_and(|old| old.reads_replicas());
@@ -89,10 +97,10 @@ impl Server {
             tracked.follow_other_nodes();
         }
         session.tracked = Some(Box::new(tracked));
-        Ok(())
+        Ok(None)
     }
 
-    fn options(&self, args: Args<'_>) -> Result<TrackingOptions, String> {
+    fn options(&self, args: Args<'_>, session: &Session) -> Result<TrackingOptions, String> {
         let (mut options, mut prefixes) = (TrackingOptions::default(), Vec::new());
         let mut is_broadcast = false;
         let mut i = 0;
@@ -106,7 +114,9 @@ impl Server {
                 }
                 let id = number::integer(args.get(i)).ok_or(errors::NOT_AN_INTEGER)?;
                 let id = u64::try_from(id).unwrap_or(u64::MAX);
-                if !self.shared.clients.all().iter().any(|client| client.id == id) {
+                if self.shared.clients.find(id).is_none()
+                    && self.nodes_of_client(id, session).is_none()
+                {
                     return Err(NO_RECEIVER.into());
                 }
                 options.redirect = Some(id);

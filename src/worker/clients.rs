@@ -2,6 +2,7 @@
 //! changes when a connection opens or closes, and administrators use it. Commands only update a few
 //! numbers in their own connection's entry. Knows no command and no socket.
 
+use super::client_ids::ClientIds;
 use super::connection::local::HttpRequest;
 use super::connection::mail::Mail;
 use super::login::Login;
@@ -18,6 +19,7 @@ use crate::limits;
 use crate::messages::{Kind, Subscriber};
 use crate::trace::TraceContext;
 use cluster::group_set::GroupSet;
+use cluster::node::NodeId;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -30,7 +32,7 @@ use std::sync::{Arc, OnceLock};
 /// A connection as seen by others. Only its own worker writes, and anyone can read.
 #[derive(Debug)]
 pub struct Client {
-    /// Its ID, which is never reused.
+    /// Its ID, which is unique in the cluster, and not reused until its node restarts.
     pub id: u64,
     /// The client's address, as its proxy has reported it if there is one.
     pub peer: SocketAddr,
@@ -239,7 +241,7 @@ impl Client {
     }
 
     /// Whether it stands for a client of another node.
-    pub(super) fn is_of_other_node(&self) -> bool {
+    pub(crate) fn is_of_other_node(&self) -> bool {
         self.id == 0
     }
 
@@ -469,7 +471,7 @@ impl Drop for Entry {
 /// All connections, by worker.
 #[derive(Debug)]
 pub struct Clients {
-    last_id: AtomicU64,
+    ids: ClientIds,
     count: AtomicUsize,
     by_worker: Box<[Mutex<ById>]>,
     /// Event streams have no worker, and their own limit instead of `server.max_clients`.
@@ -477,10 +479,10 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// Creates empty lists for this number of workers.
-    pub fn new(workers: usize) -> Clients {
+    /// Creates empty lists for this number of workers. `node` is `None` without a cluster.
+    pub fn new(workers: usize, node: Option<NodeId>) -> Clients {
         Clients {
-            last_id: AtomicU64::new(0),
+            ids: ClientIds::new(node),
             count: AtomicUsize::new(0),
             by_worker: (0..workers).map(|_| Mutex::default()).collect(),
             streams: Mutex::default(),
@@ -502,9 +504,9 @@ impl Clients {
         all
     }
 
-    /// The connection with this ID. One that is moving to another worker may be missed.
-    pub(super) fn find(&self, id: u64) -> Option<Arc<Client>> {
-        self.by_worker.iter().find_map(|clients| clients.lock().get(&id).cloned())
+    /// The connection with this ID, unless it is an event stream.
+    pub(crate) fn find(&self, id: u64) -> Option<Arc<Client>> {
+        self.lock_all().iter().find_map(|clients| clients.get(&id).cloned())
     }
 
     /// Number of clients that watch keys.
@@ -551,8 +553,7 @@ impl Clients {
     }
 
     fn new_entry(self: &Arc<Self>, opening: Opening) -> Entry {
-        let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
-        let client = Arc::new(Client::new(id, opening));
+        let client = Arc::new(Client::new(self.ids.next(), opening));
         client.heard_nanos.set(opening.nanos);
         client.protocol.set(2);
         Entry { clients: self.clone(), client }
@@ -607,7 +608,7 @@ mod tests {
 
     #[test]
     fn clients_come_and_go_and_are_bounded() {
-        let clients = Arc::new(Clients::new(2));
+        let clients = Arc::new(Clients::new(2, None));
         let a = clients.open(opening(1), 2).expect("room");
         let _b = clients.open(opening(0), 2).expect("room");
         assert!(clients.open(opening(0), 2).is_none());
@@ -620,7 +621,7 @@ mod tests {
 
     #[test]
     fn who_moves_is_seen_once() {
-        let clients = Arc::new(Clients::new(3));
+        let clients = Arc::new(Clients::new(3, None));
         let entry = clients.open(opening(0), 9).expect("room");
         let done = AtomicBool::new(false);
         std::thread::scope(|scope| {

@@ -4,6 +4,7 @@
 
 mod admin;
 mod audited;
+mod client_ids;
 mod clients;
 mod connection;
 mod hot;
@@ -21,6 +22,7 @@ mod traced;
 
 pub use admin::{ClusterAdmin, Librarian, LibraryChange, Ordered, Recovery};
 pub(crate) use audited::Audited;
+pub use client_ids::ClientIds;
 pub use clients::{Client, Clients, Meter, Names, Pulse};
 pub use connection::accept::{check_free, listen};
 pub use connection::arrival::Transport;
@@ -34,6 +36,7 @@ pub use latency::{Latency, Source, Spikes};
 pub use login::LoginError;
 pub use pipeline::pause::Pause;
 pub use pipeline::transaction::Transaction;
+pub(crate) use pipeline::transaction::delays_exec;
 pub use scheduler::demand::DemandMeter;
 pub use scheduler::handover::Inboxes;
 pub use scheduler::load::{Elastic, Load};
@@ -48,8 +51,8 @@ use crate::dispatch::{Entrance, NodeContext, WorkerParts};
 use crate::guard::{Guard, LogLimiter};
 use crate::insight::Insight;
 use crate::limits;
-use crate::messages::Kind;
 use crate::messages::streams::Streams;
+use crate::messages::{Kind, Receivers};
 use crate::metrics::WorkerMetrics;
 use crate::resp::Output;
 use crate::script::{Lateness, Runner};
@@ -82,6 +85,8 @@ pub struct Shared {
     pub node: NodeContext,
     /// The connected clients.
     pub clients: Arc<Clients>,
+    /// Those to which clients of other nodes redirect their invalidations.
+    pub receivers: Receivers,
     /// Slow commands.
     pub slowlog: Slowlog,
     /// Statistics by key prefix, and the miss-ratio curves.
@@ -118,12 +123,16 @@ impl Deref for Shared {
 }
 
 impl Shared {
-    /// Publishes a message in the whole cluster, and returns how many clients of this node get it.
-    pub fn publish(&self, kind: Kind, channel: &[u8], value: Value<'_>) -> usize {
-        if let Some(messenger) = self.others.messenger.get() {
+    /// Publishes a message in the whole cluster, and returns the number of subscribers: those of
+    /// all nodes with `counts_all`, and otherwise those of this one.
+    pub fn publish(&self, kind: Kind, channel: &[u8], value: Value<'_>, counts_all: bool) -> usize {
+        let elsewhere = self.others.messenger.get().map_or(0, |messenger| {
+            // Count first, so that nobody is counted who has subscribed after the message arrived.
+            let count = if counts_all { messenger.subscribers(kind, channel) } else { 0 };
             messenger.publish(kind, channel, value.bytes());
-        }
-        self.deliver(kind, channel, value)
+            count
+        });
+        elsewhere + self.deliver(kind, channel, value)
     }
 
     /// Passes a message of any node to the streams and subscribers of this one, and returns the

@@ -61,6 +61,17 @@ pub trait Messenger: Send + Sync {
     /// reached.
     fn publish(&self, kind: Kind, channel: &[u8], value: &[u8]);
 
+    /// The number of subscriptions on other nodes that match a channel, as these have reported it.
+    fn subscribers(&self, kind: Kind, channel: &[u8]) -> usize;
+
+    /// Has the other nodes count the current subscribers of this one, within a limited time. `None`
+    /// if they do so already.
+    fn report_subscribers(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>>;
+
+    /// Sends an invalidation to a client of another node. `keys` are those of
+    /// [`Message::invalidated_keys`](crate::messages::Message::invalidated_keys).
+    fn redirect(&self, node: NodeId, client: u64, keys: &[u8]);
+
     /// Has the other nodes send the shard messages of these groups. `None` if they do so already.
     fn request_shards(&self, groups: &GroupSet)
     -> Option<Pin<Box<dyn Future<Output = ()> + Send>>>;

@@ -305,6 +305,13 @@ impl Session {
         self.answer_in_parts(Vec::new(), Box::pin(stream::once(answer).chain(after)));
     }
 
+    /// Sets what the current command waits for before it is executed again. The command must return
+    /// [`Pause::Answer`].
+    pub fn repeat_after(&mut self, wait: impl Future<Output = ()> + Send + 'static) {
+        let no_reply = stream::once(wait).filter_map(|()| async { None });
+        self.answer_in_parts(Vec::new(), Box::pin(no_reply));
+    }
+
     /// Like [`Session::answer_later`], for a command that only waits. It ends soon after the client
     /// has hung up.
     pub fn answer_while_there(&mut self, answer: impl Future<Output = Bytes> + Send + 'static) {

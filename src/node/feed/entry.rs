@@ -19,6 +19,9 @@ pub(in crate::node) enum Kind {
     Read = 4,
     /// A script calls the command with these words.
     Call = 5,
+    /// An invalidation for a client of the receiver, to which a client of the sender redirects. Its
+    /// only word is the list of keys in RESP3. From protocol 14 on.
+    Redirected = 6,
 }
 
 /// A decoded entry.
@@ -42,9 +45,9 @@ pub(super) fn encode(kind: Kind, database: Database, client: u64, words: &[&[u8]
 impl Entry {
     /// Takes an entry from the front; `None` if it is invalid.
     pub(super) fn take(bytes: &mut Bytes) -> Option<Entry> {
-        use Kind::{AllBroadcast, AllChanged, Broadcast, Call, Changed, Read};
-        let (number, kinds) =
-            (bytes.try_get_u8().ok()?, [Changed, AllChanged, Broadcast, AllBroadcast, Read, Call]);
+        use Kind::{AllBroadcast, AllChanged, Broadcast, Call, Changed, Read, Redirected};
+        let number = bytes.try_get_u8().ok()?;
+        let kinds = [Changed, AllChanged, Broadcast, AllBroadcast, Read, Call, Redirected];
         let kind = kinds.into_iter().find(|kind| *kind as u8 == number)?;
         let database = Database::new(bytes.try_get_u8().ok()?)?;
         let (client, count) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u32_le().ok()?);

@@ -23,7 +23,7 @@ use crate::limits::{
     BROADCAST_KEYS_MAX, FEED_MONITOR_BYTES_MAX, MESSAGES_CALL_BYTES_MAX, MESSAGES_CALL_MS_MAX,
     MESSAGES_RETRY_MS,
 };
-use crate::messages::{REMOTE_CLIENT, Who};
+use crate::messages::{Message, REMOTE_CLIENT, Who};
 use crate::peer::{Answer, Endpoint, PeerError};
 use crate::worker::Shared;
 use backlog::Backlog;
@@ -106,6 +106,7 @@ impl NodeFeeds {
         }
         if start > *position {
             self.shared.tracking.all_changed_elsewhere();
+            self.shared.receivers.invalidate_all();
             *position = start;
         }
         segment.advance(usize::try_from(*position - start).ok()?.min(segment.len()));
@@ -117,9 +118,9 @@ impl NodeFeeds {
         Some(())
     }
 
-    fn apply(&self, from: NodeId, Entry { kind, database, client, words }: Entry) {
+    fn apply(&self, from: NodeId, Entry { kind, database, client: id, words }: Entry) {
         // The ID of another node's client becomes a random number that no client here has.
-        let client = if client & REMOTE_CLIENT == 0 { 0 } else { client ^ self.id };
+        let client = if id & REMOTE_CLIENT == 0 { 0 } else { id ^ self.id };
         let tracking = &self.shared.tracking;
         match kind {
             Kind::Changed => {
@@ -137,6 +138,11 @@ impl NodeFeeds {
                     {
                         tracking.changed_elsewhere(database, key, 0);
                     }
+                }
+            }
+            Kind::Redirected => {
+                if let Some((inbox, keys)) = self.shared.receivers.get(id).zip(words.first()) {
+                    inbox.push(&Message::invalidation_of(keys));
                 }
             }
             Kind::Call => {

@@ -99,7 +99,7 @@ mod tests {
         let addr = "127.0.0.1:1".parse().expect("an address");
         let opening =
             Opening { peer: addr, local: addr, fd: 3, worker: 0, nanos: 0, authenticated: false };
-        let entry = Arc::new(Clients::new(1)).open(opening, 1).expect("room");
+        let entry = Arc::new(Clients::new(1, None)).open(opening, 1).expect("room");
         let client = entry.client();
         let late = |seconds: u64| overdue(client, &settings, seconds * SECOND).is_some();
         assert!(!late(10) && late(11), "authentication");

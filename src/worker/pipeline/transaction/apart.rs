@@ -137,7 +137,7 @@ impl Batch<'_> {
                     None => Bytes::new(),
                 },
                 Part::Published(kind, channel, value) => {
-                    let receivers = shared.publish(kind, &channel, Value::Slice(&value));
+                    let receivers = shared.publish(kind, &channel, Value::Slice(&value), true);
                     encoded(version, |out| out.integer(receivers as i64))
                 }
                 Part::Known(reply) => reply,

@@ -1,10 +1,21 @@
-//! The rest of an EXEC's reply, from the first command that the cluster has to decide on.
+//! The rest of an EXEC's reply, from the first command that waits for other nodes.
 
+use crate::command::session::{ClientOp, SessionOp};
 use crate::resp::Output;
 use crate::worker::Later;
 use crate::worker::session::Session;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+
+/// Whether EXEC waits for the reply to this command. Such a command may therefore reply later even
+/// without [`Call::may_wait`](crate::worker::Call::may_wait).
+pub(crate) fn delays_exec(op: SessionOp) -> bool {
+    match op {
+        SessionOp::Client(op) => matches!(op, ClientOp::List | ClientOp::Kill | ClientOp::Unblock),
+        SessionOp::Message(op) => op.changes_subscriptions(),
+        _ => op.may_delay_exec(),
+    }
+}
 
 /// Replies that are not available yet. Those between them collect in a temporary output.
 pub(super) struct DelayedReplies {

@@ -2,7 +2,7 @@
 //! its locks, and replies in the order in which the commands were queued.
 
 use super::Transaction;
-use super::delayed::DelayedReplies;
+use super::delayed::{DelayedReplies, delays_exec};
 use crate::acl::Context;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::SessionOp;
@@ -191,9 +191,12 @@ impl Batch<'_> {
             let excess = budget.excess(&self.worker.shared.engine, || false, &mut self.answer);
             match self.execute_one(session, &plan) {
                 Some(Pause::Reply) => {
-                    // A function of this transaction would have run its old code.
-                    let may_delay = !queue.has_scripts
-                        && matches!(plan, Plan::Session { op, .. } if op.may_delay_exec());
+                    let may_delay = match plan {
+                        // A function of this transaction would have run its old code.
+                        Plan::Session { op: SessionOp::Function(_), .. } => !queue.has_scripts,
+                        Plan::Session { op, .. } => delays_exec(op),
+                        _ => false,
+                    };
                     if let Some(pending) = session.take_later().filter(|_| may_delay) {
                         let out = self.answer.output();
                         delayed

@@ -10,6 +10,8 @@ mod whole;
 
 pub(crate) use whole::Piece;
 
+pub(crate) use delayed::delays_exec;
+
 use super::execute::Batch;
 use super::pause::Pause;
 use crate::command::parse::{self, number};
