@@ -68,6 +68,7 @@ impl<'a> Attempt<'a> {
             caller: ForwardedCaller {
                 // Older nodes refuse a message that describes its caller.
                 no_touch: caller.no_touch && protocol >= CALLER_PROTOCOL,
+                is_replica: false,
                 database: caller.database.number(),
                 shown_as_zero: caller.numbering.zero.number(),
                 user: self.user.as_ref().map_or(&[], |user| user.name().as_bytes()),

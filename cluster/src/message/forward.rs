@@ -29,6 +29,9 @@ pub struct Forward<'a> {
 pub struct ForwardedCaller<'a> {
     /// Whether it has sent CLIENT NO-TOUCH ON.
     pub no_touch: bool,
+    /// Whether its listener acts as a Redis replica, so that its scripts may not write; only for
+    /// nodes that speak protocol 14.
+    pub is_replica: bool,
     /// Its database.
     pub database: u8,
     /// The database that its listener shows as 0; only 0 for nodes that do not speak protocol 6.
@@ -68,6 +71,8 @@ const TRANSACTION: u8 = 8;
 const CALLER: u8 = 16;
 const PINNED_GROUPS: u8 = 32;
 const NUMBERING: u8 = 64;
+const NO_TOUCH: u8 = 1;
+const REPLICA: u8 = 2;
 const REPLY: u8 = 0;
 const ELSEWHERE: u8 = 1;
 const REFUSED: u8 = 2;
@@ -97,7 +102,8 @@ impl<'a> Forward<'a> {
             to.u64(pinned);
         }
         if has_caller {
-            to.flag(self.caller.no_touch);
+            let ForwardedCaller { no_touch, is_replica, .. } = self.caller;
+            to.u8(u8::from(no_touch) * NO_TOUCH + u8::from(is_replica) * REPLICA);
             to.u8(self.caller.database);
             to.bytes(self.caller.user);
         }
@@ -130,10 +136,11 @@ impl<'a> Forward<'a> {
         };
         let mut caller = ForwardedCaller::default();
         if flags & CALLER != 0 {
-            let (no_touch, database, user) = (from.flag()?, from.u8()?, from.bytes()?);
-            caller = ForwardedCaller { no_touch, database, shown_as_zero: 0, user };
+            let (modes, database, user) = (from.u8()?, from.u8()?, from.bytes()?);
+            let (no_touch, is_replica) = (modes & NO_TOUCH != 0, modes & REPLICA != 0);
+            caller = ForwardedCaller { no_touch, is_replica, database, shown_as_zero: 0, user };
             // A message has exactly one encoding.
-            if caller == ForwardedCaller::default() {
+            if caller == ForwardedCaller::default() || modes & !(NO_TOUCH | REPLICA) != 0 {
                 return Err(MessageError::Field);
             }
         }

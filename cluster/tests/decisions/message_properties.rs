@@ -99,6 +99,7 @@ impl<'a> Deal<'a> {
             caller: match self.flag() {
                 true => ForwardedCaller {
                     no_touch: self.flag(),
+                    is_replica: self.flag(),
                     database: self.number() as u8,
                     shown_as_zero: self.number() as u8,
                     user: self.bytes,

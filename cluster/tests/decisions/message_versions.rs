@@ -27,7 +27,8 @@ fn messages_of_replication_channels_keep_their_encoding() {
 
 #[test]
 fn forwarded_requests_keep_their_encoding() {
-    let caller = ForwardedCaller { no_touch: true, database: 2, shown_as_zero: 0, user: b"bob" };
+    let caller =
+        ForwardedCaller { no_touch: true, database: 2, user: b"bob", ..Default::default() };
     let standalone = ForwardedCaller { database: 16, shown_as_zero: 16, ..Default::default() };
     let pinned = Some(Database::STANDALONE.groups().collect());
     let versions: [(&[u8], _, _); 3] = [

@@ -38,7 +38,8 @@ pub enum Usage {
     Common,
     /// Nodes send it, and export its counter after the first error.
     Other,
-    /// Only Redis sends it, to the migration tools or the Rust client.
+    /// Its class applies only if Redis sends it, to the migration tools or the Rust client. From a
+    /// node it reports a client's mistake, such as a write to a replica's address.
     RedisOnly,
 }
 
