@@ -5,7 +5,8 @@ use super::primary_waits::PrimaryWaits;
 use super::slot_maps::ListenerMaps;
 use crate::clock;
 use crate::config::{
-    is_local_listener, is_proxy_listener, is_replicated_listener, is_tls_listener, listener_name,
+    is_local_listener, is_memcached_listener, is_proxy_listener, is_replicated_listener,
+    is_tls_listener, listener_name,
 };
 use crate::limits::ANNOUNCED_NODES_MAX;
 use crate::resp::Version;
@@ -379,6 +380,7 @@ fn reached(parts: &ViewParts) -> BTreeMap<NodeId, Vec<Option<Reached>>> {
             let is_alike = |address: &&ClientAddress| {
                 address.forward == entrance.forwards
                     && !is_proxy_listener(address)
+                    && !is_memcached_listener(address)
                     && is_local_listener(&address.listener) == entrance.is_local
                     && is_replicated_listener(&address.listener) == entrance.is_replicated
                     && is_tls_listener(&address.listener) == is_tls_listener(&entrance.name)

@@ -38,8 +38,8 @@ pub use insight::Insight;
 pub use keys::{Effective, KEYS, Key, Scope};
 pub use layers::Given;
 pub use listeners::{
-    Advertised, Clients, Listener, Routing, Service, is_local_listener, is_proxy_listener,
-    is_replicated_listener, is_tls_listener, listener_name,
+    Advertised, Clients, Listener, Routing, Service, is_local_listener, is_memcached_listener,
+    is_proxy_listener, is_replicated_listener, is_tls_listener, listener_name,
 };
 pub use passwords::password_in_variable;
 pub use rates::Rates;

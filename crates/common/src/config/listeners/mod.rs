@@ -115,6 +115,8 @@ const SERVICE_MARK: char = '@';
 const TLS_MARK: &str = "+tls";
 /// Precedes the registered name of a listener with the option `proxy`. No configured name has it.
 const PROXY_MARK: &str = "proxy:";
+/// Precedes the registered name of a memcached listener, after any [`PROXY_MARK`].
+const MEMCACHED_MARK: &str = "memcached:";
 /// Follows the name of a listener with the option `local` in its registered name.
 const LOCAL_MARK: &str = "+local";
 /// Follows the name of a listener with the option `replicated` in its registered name.
@@ -125,10 +127,15 @@ pub fn is_proxy_listener(address: &ClientAddress) -> bool {
     address.listener.starts_with(PROXY_MARK)
 }
 
+/// Whether a registered listener speaks memcached's protocols, so that Redis clients cannot use it.
+pub fn is_memcached_listener(address: &ClientAddress) -> bool {
+    address.listener.trim_start_matches(PROXY_MARK).starts_with(MEMCACHED_MARK)
+}
+
 /// The [registered name](Listener::registered_name) of a registered listener. The option `proxy`
 /// is not part of it, so that nodes can get that option one by one.
 pub fn listener_name(address: &ClientAddress) -> &str {
-    address.listener.strip_prefix(PROXY_MARK).unwrap_or(&address.listener)
+    address.listener.trim_start_matches(PROXY_MARK).trim_start_matches(MEMCACHED_MARK)
 }
 
 /// Whether the listener with this [registered name](Listener::registered_name) speaks TLS.
@@ -213,8 +220,10 @@ impl Listener {
         // A node that finds no listener of the same name takes the first one with the same flag.
         // Without the flag that is never this one, since the listener of `server.port` comes first.
         let forward = self.forward && self.service == Service::Cluster;
-        let mark = if self.proxy { PROXY_MARK } else { "" };
-        ClientAddress { listener: format!("{mark}{}", self.registered_name()), host, port, forward }
+        let proxy = if self.proxy { PROXY_MARK } else { "" };
+        let memcached = if self.memcached { MEMCACHED_MARK } else { "" };
+        let listener = format!("{proxy}{memcached}{}", self.registered_name());
+        ClientAddress { listener, host, port, forward }
     }
 
     /// The address advertised to clients when the listener is bound to `port`.
