@@ -120,3 +120,20 @@ fn crabcache_serves_replica_reads_only_on_its_cluster_port() {
         Ok(())
     });
 }
+
+#[test]
+fn crabcache_serves_caches_through_replicated_and_local_listeners() {
+    let (listeners, local) = ("server.listeners=copies 127.0.0.1:0 replicated", free_port());
+    let first = format!("{listeners},near 127.0.0.1:{local} local");
+    let nodes = Nodes::start_with(3, &[listeners], (1, &first));
+    run(async {
+        change_replicated_values(&url(nodes.port(1)), || ()).await?;
+        let cache =
+            prefer_replica(&url(local)).await?.cache::<u8, u8>("near").ttl(hours(1)).build();
+        for key in KEYS {
+            cache.set(&key, key).await;
+        }
+        assert_eq!((cache.get_many(&KEYS).await, cache.stats().errors), (KEYS.map(Some).into(), 0));
+        Ok(())
+    });
+}
