@@ -44,6 +44,7 @@ mod server_sent_events;
 mod shared_settings;
 mod shell;
 mod standalone;
+mod standalone_clients;
 mod standalone_reports;
 mod tls;
 #[cfg(feature = "scripts")]

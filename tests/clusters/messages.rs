@@ -35,14 +35,14 @@ fn messages_reach_subscribers_of_every_node_in_order() {
     // Cluster clients add up the nodes themselves.
     nodes.client(2).check(&["PUBSUB", "NUMSUB", "a"], "*2\r\n$1\r\na\r\n:1\r\n");
     writer.send((0..COUNT).map(|i| format!("PUBLISH a {i:04}\r\n")).collect::<String>());
-    writer.expect(":1\r\n".repeat(COUNT));
+    writer.expect(":3\r\n".repeat(COUNT));
     let message = |i| format!(">3\r\n$7\r\nmessage\r\n$1\r\na\r\n$4\r\n{i:04}\r\n");
     let all: String = (0..COUNT).map(message).collect();
     readers.iter_mut().for_each(|reader| reader.expect(&all));
 
     // A node that is gone stops nobody.
     nodes.kill(3);
-    writer.check(&["PUBLISH", "a", "last"], ":1\r\n");
+    assert!(writer.number(&["PUBLISH", "a", "last"]) >= 2);
     let last = ">3\r\n$7\r\nmessage\r\n$1\r\na\r\n$4\r\nlast\r\n";
     readers[..2].iter_mut().for_each(|reader| reader.expect(last));
 }

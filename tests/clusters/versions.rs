@@ -139,6 +139,27 @@ fn two_versions_are_one_cluster_until_the_last_node_has_the_newer() {
 }
 
 #[test]
+fn subscribers_and_clients_of_other_nodes_count_after_the_last_upgrade() {
+    let nodes = Nodes::prepare(3, &[], (0, ""));
+    let mut world = World { nodes, running: BTreeMap::new() };
+    for (number, max) in [(1, 14), (2, 14), (3, 13)] {
+        world.start(number, 1, max);
+    }
+    world.until_well(13);
+    let (mut subscriber, mut publisher) = (world.nodes.plain(1), world.nodes.plain(2));
+    subscriber.check(&["SUBSCRIBE", "a"], "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n");
+    let mut seen = || {
+        let listed = publisher.text(&["CLIENT", "LIST", "TYPE", "pubsub"]).lines().count();
+        (publisher.number(&["PUBLISH", "a", "x"]), listed)
+    };
+    assert_eq!(seen(), (0, 0));
+    world.stop(3);
+    world.start(3, 1, 14);
+    eventually("the subscriber from before the upgrade", || seen() == (1, 1));
+    (1..=3).for_each(|number| world.nodes.client(number).send_command(&["SHUTDOWN", "NOSAVE"]));
+}
+
+#[test]
 fn event_streams_are_refused_while_a_node_is_older() {
     let port = ports::free_port();
     let nodes = Nodes::prepare(3, &[], (1, &format!("api.port={port}")));

@@ -129,7 +129,7 @@ mod quiet {
             client.check(&["SPUBLISH", "unheard", "x"], ":0\r\n");
             subscriber.send_command(&["SSUBSCRIBE", &name]);
             subscriber.skip(6);
-            client.check(&["SPUBLISH", &name, "x"], ":0\r\n");
+            client.check(&["SPUBLISH", &name, "x"], ":1\r\n");
             subscriber.expect(format!("*3\r\n$8\r\nsmessage\r\n$2\r\n{name}\r\n$1\r\nx\r\n"));
             client.check(&["SET", &name, "1"], "+OK\r\n");
         }
