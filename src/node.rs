@@ -221,6 +221,7 @@ fn spawn_tasks(
     streams::start(runtime, shared, is_clustered);
     if is_clustered {
         runtime.spawn(removal::shed_when_empty(shared.clone()));
+        runtime.spawn(crate::worker::follow_roles(shared.clone()));
     }
     runtime.spawn(note_numbers(server.clone()));
     runtime.spawn(server.clone().announce_masters());

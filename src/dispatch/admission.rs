@@ -3,9 +3,12 @@
 
 use super::{Caller, Origin, PausedCommands};
 use crate::command::reply::errors;
-use crate::command::session::{ClientOp, ConnectionOp, MessageOp, NodeOp, SessionOp};
+use crate::command::session::{AclOp, ClientOp, ConnectionOp, MessageOp, NodeOp, SessionOp};
 use crate::command::spec::{Flag, Spec};
 use std::borrow::Cow;
+
+/// The error for a write to an address that acts as a replica.
+pub(super) const REPLICA_ADDRESS: &str = "READONLY You can't write against a read only replica.";
 
 /// Whether a command may be executed now.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,6 +101,11 @@ pub(super) fn admission(
         // The node's state does not matter, since these commands use no data.
         return admission_on_sentinel_port(spec);
     }
+    // As in Redis, a script runs until it tries to write.
+    let is_script = matches!(spec.session_op(), Some(SessionOp::Run(_)));
+    if caller.is_replica && spec.is_write() && !is_script {
+        return Admission::Refuse(REPLICA_ADDRESS.into());
+    }
     let waits = match place {
         ExecutedAt::Nowhere => false,
         ExecutedAt::Forwarded => is_paused(node.paused, spec),
@@ -113,16 +121,22 @@ pub(super) fn admission(
 }
 
 /// The Sentinel port may be open to clients without a token, so its commands neither use data nor
-/// show or affect other clients.
+/// affect other clients. `server::sentinel` limits what they show.
 fn admission_on_sentinel_port(spec: &Spec) -> Admission {
-    use ClientOp::{GetName, Id, Info, SetInfo, SetName};
-    use ConnectionOp::{Auth, Hello, Ping, Quit};
+    use ClientOp::{
+        Caching, GetName, GetRedir, Help, Id, Info, List, NoEvict, NoTouch, Reply, SetInfo,
+        SetName, Tracking, TrackingInfo,
+    };
+    use ConnectionOp::{Auth, Echo, Hello, Ping, Quit};
     use MessageOp::{PSubscribe, PUnsubscribe, Subscribe, Unsubscribe};
     match spec.session_op() {
         Some(
             SessionOp::Sentinel
-            | SessionOp::Connection(Auth | Hello | Ping | Quit)
-            | SessionOp::Client(GetName | Id | Info | SetInfo | SetName)
+            | SessionOp::Connection(Auth | Echo | Hello | Ping | Quit)
+            | SessionOp::Client(GetName | Help | Id | Info | List | Reply | SetInfo | SetName)
+            | SessionOp::Client(Caching | GetRedir | NoEvict | NoTouch | Tracking | TrackingInfo)
+            | SessionOp::Acl(AclOp::WhoAmI)
+            | SessionOp::Command(_)
             | SessionOp::Message(PSubscribe | PUnsubscribe | Subscribe | Unsubscribe)
             | SessionOp::Node(NodeOp::Info | NodeOp::Role),
         ) => Admission::Run,
@@ -187,6 +201,20 @@ mod tests {
         let asker = (Caller { authenticated: false, ..CLIENT.0 }, ExecutedAt::Here);
         assert_eq!(decide(&node, "get", asker), "NOAUTH");
         assert_eq!(decide(&node, "hello", asker), "run");
+    }
+
+    #[test]
+    fn a_replica_address_refuses_writes_wherever_they_would_run() {
+        let node = NodeState::default();
+        for place in [ExecutedAt::Here, ExecutedAt::Forwarded, ExecutedAt::Nowhere] {
+            let asker = (Caller { is_replica: true, ..CLIENT.0 }, place);
+            for command in ["set", "blpop", "getex", "flushall", "function|load"] {
+                assert_eq!(decide(&node, command, asker), "READONLY");
+            }
+            for command in ["get", "xread", "eval", "exec", "publish", "script|load"] {
+                assert_eq!(decide(&node, command, asker), "run");
+            }
+        }
     }
 
     #[test]

@@ -67,6 +67,9 @@ pub struct Caller {
     pub only_subscribes: bool,
     /// Whether it uses the Sentinel port, which has only a few commands.
     pub is_sentinel: bool,
+    /// Whether it uses a `replicated` database listener that acts as a replica, and so may not
+    /// write.
+    pub is_replica: bool,
     /// Whether it uses the REST API, which holds whole replies in memory.
     pub is_http: bool,
     /// What other nodes report about its commands.
@@ -101,6 +104,7 @@ impl Caller {
             no_touch,
             only_subscribes: false,
             is_sentinel: false,
+            is_replica: false,
             is_http: false,
             reports: Reports::NONE,
             in_transaction: false,
@@ -114,7 +118,7 @@ impl Caller {
     /// Whether it may run only some commands.
     #[inline]
     pub(super) fn is_restricted(&self) -> bool {
-        !self.authenticated || self.only_subscribes || self.is_sentinel
+        !self.authenticated || self.only_subscribes || self.is_sentinel || self.is_replica
     }
 
     /// Whether its accesses count for eviction.

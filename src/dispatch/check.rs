@@ -1,7 +1,7 @@
 //! Decides whether a command may run. Every command passes through [`Dispatch::check_rules`],
 //! whether it comes from a pipeline, a transaction, a script or another node.
 
-use super::admission::{Admission, ExecutedAt, admission};
+use super::admission::{Admission, ExecutedAt, REPLICA_ADDRESS, admission};
 use super::{Dispatch, EXEC, Elsewhere, NodeContext, NodeFlags};
 use crate::acl::Denial;
 use crate::clock;
@@ -13,6 +13,7 @@ use crate::command::{Args, Command, KeyOp};
 use crate::config::Validation;
 use crate::engine::{Growth, Key};
 use crate::script::ScriptRun;
+use cluster::features::REPLICA_READS_PROTOCOL;
 use std::borrow::Cow;
 
 pub(super) const NOT_IN_SCRIPT: &str = "ERR This Redis command is not allowed from script";
@@ -269,6 +270,9 @@ impl Dispatch<'_> {
         if run.is_read_only && (spec.is_write() || spec.flags.contains(Flag::MayReplicate)) {
             return Some(READ_ONLY_SCRIPT);
         }
+        if self.caller.is_replica && spec.is_write() {
+            return Some(REPLICA_ADDRESS);
+        }
         // Only the first write is checked, so that a script is not stopped halfway.
         if !spec.is_write() || run.transaction.is_admitted() {
             return None;
@@ -300,6 +304,10 @@ impl Dispatch<'_> {
             // It is admitted as a read, so it must not write.
             op.drop_claim();
         }
+        if self.cannot_confine_script(spec) && !matches!(plan, Plan::Refused(_)) {
+            *plan = refused(Some(spec), REPLICA_ADDRESS);
+            return;
+        }
         let is_paused_reader =
             || self.rules.flags.is_paused() && self.is_read_only_script(spec, args);
         let (row, place) = match plan {
@@ -318,6 +326,15 @@ impl Dispatch<'_> {
             Admission::Wait => *plan = Plan::Elsewhere { spec, args, elsewhere: Elsewhere::Paused },
             Admission::Refuse(text) => *plan = refused(Some(spec), text),
         }
+    }
+
+    /// Whether a script from a replica's address might reach a primary that is too old to refuse
+    /// its writes.
+    fn cannot_confine_script(&self, spec: &Spec) -> bool {
+        self.caller.is_replica
+            && self.caller.authenticated
+            && spec.is_write()
+            && self.view.is_some_and(|view| view.protocol() < REPLICA_READS_PROTOCOL)
     }
 
     /// Whether the state of the node allows all commands of a transaction now. It may have changed

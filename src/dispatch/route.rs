@@ -1,6 +1,7 @@
 //! Decides where a command runs in a cluster: here, on another node to which the client is
 //! redirected or the command forwarded, or nowhere for now.
 
+use super::admission::REPLICA_ADDRESS;
 use super::replica_reads::{ReplicaRead, SlotUse};
 use super::slot_maps::Assignment;
 use super::{
@@ -22,7 +23,6 @@ pub(crate) const NOT_IN_CLUSTER: &str =
     "ERR Commands on the whole keyspace are not allowed inside a transaction in cluster mode";
 const MIXED: &str = "ERR a node of this cluster runs an older version that does not support \
     collections: upgrade it first";
-const REPLICA_ADDRESS: &str = "READONLY You can't write against a read only replica.";
 const REMOVED: &str = "CLUSTERDOWN This node was removed from its cluster";
 
 /// What happens to a command that does not run here and now.

@@ -92,9 +92,11 @@ pub(crate) enum Wants {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unblocked {
     /// As if it had timed out.
-    AsTimeout,
+    AsTimeout = 1,
     /// With an error.
-    WithError,
+    WithError = 2,
+    /// With an error, because its listener has become a replica.
+    Demoted = 3,
 }
 
 impl Ticket {
@@ -116,7 +118,8 @@ impl Ticket {
         match self.unblocked.load(Ordering::Acquire) {
             0 => None,
             1 => Some(Unblocked::AsTimeout),
-            _ => Some(Unblocked::WithError),
+            2 => Some(Unblocked::WithError),
+            _ => Some(Unblocked::Demoted),
         }
     }
 
@@ -259,9 +262,18 @@ impl Waiters {
 
     /// Executes CLIENT UNBLOCK, and returns whether the client was blocked.
     pub fn unblock(&self, client: u64, with_error: bool) -> bool {
+        self.end_wait(client, if with_error { Unblocked::WithError } else { Unblocked::AsTimeout })
+    }
+
+    /// Ends the wait of a client whose listener has become a replica, if it is blocked.
+    pub fn unblock_demoted(&self, client: u64) {
+        self.end_wait(client, Unblocked::Demoted);
+    }
+
+    fn end_wait(&self, client: u64, how: Unblocked) -> bool {
         let queues = self.queues.lock();
         let Some(ticket) = queues.by_client.get(&client) else { return false };
-        ticket.unblocked.store(1 + u8::from(with_error), Ordering::Release);
+        ticket.unblocked.store(how as u8, Ordering::Release);
         ticket.woken.store(true, Ordering::Release);
         ticket.wake.notify_one();
         true

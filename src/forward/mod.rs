@@ -129,11 +129,11 @@ impl Request {
 
     /// The caller as the executing node sees it, if it is this node.
     fn loopback_caller(&self) -> Caller {
-        let Caller { user, no_touch, database, numbering, .. } = self.caller;
+        let Caller { user, no_touch, is_replica, database, numbering, .. } = self.caller;
         let caller = Caller::remote(Origin::Loopback, self.version, false, no_touch);
         let reports = self.caller.reports;
         let id = if reports == Reports::NONE { 0 } else { self.caller.id };
-        Caller { id, user, reports, database, numbering, ..caller }
+        Caller { id, user, is_replica, reports, database, numbering, ..caller }
     }
 }
 

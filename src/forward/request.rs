@@ -6,7 +6,9 @@ use super::{ForwardServer, NotDone};
 use crate::acl::{Deleted, User};
 use crate::dispatch::{Caller, ClusterView, RemoteRequest, Reports};
 use crate::resp::Version;
-use cluster::features::{CALLER_PROTOCOL, LANES_PROTOCOL, TRACE_PROTOCOL, USERS_PROTOCOL};
+use cluster::features::{
+    CALLER_PROTOCOL, LANES_PROTOCOL, REPLICA_READS_PROTOCOL, TRACE_PROTOCOL, USERS_PROTOCOL,
+};
 use cluster::message::{Forward, ForwardedCaller, Message};
 use std::sync::Arc;
 
@@ -68,7 +70,7 @@ impl<'a> Attempt<'a> {
             caller: ForwardedCaller {
                 // Older nodes refuse a message that describes its caller.
                 no_touch: caller.no_touch && protocol >= CALLER_PROTOCOL,
-                is_replica: false,
+                is_replica: caller.is_replica && protocol >= REPLICA_READS_PROTOCOL,
                 database: caller.database.number(),
                 shown_as_zero: caller.numbering.zero.number(),
                 user: self.user.as_ref().map_or(&[], |user| user.name().as_bytes()),

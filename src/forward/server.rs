@@ -313,6 +313,7 @@ fn request<'a>(forward: &'a Forward<'a>, user: UserId) -> Option<RemoteRequest<'
     let version = if forward.resp3 { Version::Resp3 } else { Version::Resp2 };
     let caller = Caller {
         user,
+        is_replica: forward.caller.is_replica,
         database: Database::new(forward.caller.database)?,
         numbering: Numbering { zero: Database::new(forward.caller.shown_as_zero)? },
         // Only the client's own node knows whether a replica has the client's writes.

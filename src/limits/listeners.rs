@@ -8,6 +8,12 @@ pub const SENTINEL_CONFIRM_MS_MAX: u64 = 1500;
 /// Longest time until the Sentinel port notices a change of the cluster.
 pub const SENTINEL_LOOK_MS: u64 = 100;
 
+/// Longest time until the connections of a `replicated` listener follow a change of its role.
+pub const ROLE_CHECK_MS: u64 = 100;
+/// Time for which the connections of a former primary stay open, so that the writes under way get
+/// their replies.
+pub const DEMOTED_CLOSE_MS: u64 = 500;
+
 /// Time between the last job that a leaving node delivers and the first connection that it closes.
 pub const SHED_GRACE_MS: u64 = 250;
 /// Longest wait for the connections of one stage of shedding to close.

@@ -62,11 +62,14 @@ impl Followers {
         taken.iter().any(|(group, at)| *at >= since_nanos && groups.contains(*group))
     }
 
-    /// Records which groups were taken over between two states of the cluster.
-    pub fn note_takeovers(&self, before: &ControlState, now: &ControlState) {
+    /// Records which groups were taken over between two states of the cluster, and returns whether
+    /// there are any.
+    pub fn note_takeovers(&self, before: &ControlState, now: &ControlState) -> bool {
         let is_new = |group: &Group| now.group(*group).taken_over > before.group(*group).taken_over;
         let at = clock::monotonic_nanos();
-        self.taken.lock().extend(now.changed_since(before).filter(is_new).map(|group| (group, at)));
+        let taken: Vec<Group> = now.changed_since(before).filter(is_new).collect();
+        self.taken.lock().extend(taken.iter().map(|group| (*group, at)));
+        !taken.is_empty()
     }
 
     /// The nodes that are shutting down, and so should not be given a replica.

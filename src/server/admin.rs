@@ -1,8 +1,9 @@
 //! Commands about the node as a whole: INFO, STATS, TIME, ROLE and SHUTDOWN.
 
 use super::Server;
+use super::deployment::{Deployment, Progress};
 use super::facts::VERSION;
-use super::info;
+use super::info::{self, Report};
 use super::keyspace::{self, NodeKeys};
 use super::primary::{self, PeerCommand, Primary};
 use super::saving::Then;
@@ -36,10 +37,6 @@ impl Server {
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
         match op {
-            NodeOp::Info if session.client.is_sentinel() => {
-                out.verbatim(&self.sentinel_info(call.args.from(1), session));
-            }
-            NodeOp::Role if session.client.is_sentinel() => self.sentinels.role(out),
             NodeOp::Info => return self.info(call, session, out),
             NodeOp::Stats => {
                 let text = stats::json(&self.statistics.reading(self.facts()));
@@ -52,21 +49,35 @@ impl Server {
                 out.bulk((micros / 1_000_000).to_string().as_bytes());
                 out.bulk((micros % 1_000_000).to_string().as_bytes());
             }
-            NodeOp::Role => {
-                out.array(3);
-                out.bulk(b"master");
-                out.integer(0);
-                out.array(0);
-            }
+            NodeOp::Role => self.role(&self.deployment(session), out),
             NodeOp::Lolwut => out.verbatim(&format!("{CRAB}\nCrabCache {VERSION}\n")),
         }
         None
     }
 
-    /// The numbers for INFO in a database.
-    pub(super) fn info_reading(&self, database: Database) -> Reading {
+    /// These sections of INFO, without asking other nodes.
+    pub(super) fn own_info(&self, deployment: &Deployment, sections: Args<'_>) -> String {
+        let (reading, progress) =
+            (self.info_reading(deployment), self.info_progress(deployment, sections));
+        info::render(
+            &Report { reading: &reading, deployment, progress: &progress },
+            sections.iter(),
+        )
+    }
+
+    /// The offsets for INFO, if these sections show them. Finding them takes a shard's lock.
+    fn info_progress(&self, deployment: &Deployment, sections: Args<'_>) -> Progress {
+        match info::has_replication(sections.iter()) {
+            true => self.progress(deployment),
+            false => Progress::default(),
+        }
+    }
+
+    /// The numbers for INFO.
+    pub(super) fn info_reading(&self, deployment: &Deployment) -> Reading {
         let mut reading = self.statistics.reading(self.facts());
-        reading.facts.policy = self.config.lock().policy_of(database).name();
+        reading.facts.policy = self.config.lock().policy_of(deployment.database).name();
+        reading.facts.cluster_enabled = deployment.is_cluster();
         reading.facts.blocking_keys = self.shared.waiters.keys_anywhere(false) as u64;
         reading.facts.group_blocking_keys = self.shared.waiters.keys_anywhere(true) as u64;
         reading.facts.watching_clients = self.shared.clients.watching() as u64;
@@ -89,8 +100,9 @@ impl Server {
             });
             return Some(Pause::Reply);
         }
-        let mut reading = self.info_reading(session.database);
-        reading.facts.cluster_enabled &= !session.forwards;
+        let deployment = self.deployment(session);
+        let mut reading = self.info_reading(&deployment);
+        let mut progress = self.info_progress(&deployment, sections);
         reading.facts.numbering = session.numbering;
         if session.database.is_pinned() {
             // A single Redis would have replied to these clients.
@@ -104,10 +116,11 @@ impl Server {
         let calls = calls.filter(|_| info::has_counts(sections.iter())).map(Primary::script_calls);
         let asks =
             session.forwards && call.may_wait && (asks_all || remote.is_some() || calls.is_some());
-        if !asks || peers.up().is_empty() {
-            out.verbatim(&info::render(&reading, sections.iter()));
+        let Some(server) = self.itself.upgrade().filter(|_| asks && !peers.up().is_empty()) else {
+            let report = Report { reading: &reading, deployment: &deployment, progress: &progress };
+            out.verbatim(&info::render(&report, sections.iter()));
             return None;
-        }
+        };
         let (own, version) = (asks_all.then(|| NodeKeys::of(&self.shard_stats)), session.version);
         let sections: Vec<Vec<u8>> = sections.iter().map(<[u8]>::to_vec).collect();
         session.answer_later(async move {
@@ -120,8 +133,11 @@ impl Server {
             }
             reading.facts.cluster_keyspace = keys;
             calls.unwrap_or_default().add_to(&mut reading.counted);
-            let text = info::render(&reading, sections.iter().map(Vec::as_slice));
-            let text = info::merge(&text, bulk_text(&remote).unwrap_or_default());
+            let remote = bulk_text(&remote).unwrap_or_default();
+            server.learn_progress(&mut progress, &deployment, remote);
+            let report = Report { reading: &reading, deployment: &deployment, progress: &progress };
+            let text = info::render(&report, sections.iter().map(Vec::as_slice));
+            let text = info::merge(&text, remote);
             encoded(version, |out| out.verbatim(&text))
         });
         Some(Pause::Reply)

@@ -1,6 +1,7 @@
 //! Commands about the connection: PING, ECHO, HELLO, AUTH, QUIT, RESET, SELECT.
 
 use super::Server;
+use super::deployment::Role;
 use crate::acl::{Context, DEFAULT_USER, Password, User, UserId, quoted};
 use crate::audit::OK;
 use crate::clock;
@@ -262,7 +263,8 @@ impl Server {
             out.bulk(name.as_bytes());
             out.bulk(value.as_bytes());
         };
-        out.map(9);
+        let deployment = self.deployment(session);
+        out.map(9 + usize::from(!deployment.zone.is_empty()));
         // Some clients refuse unknown servers and versions, so ours are in additional fields.
         text(out, "server", "redis");
         text(out, "version", super::facts::REDIS_VERSION);
@@ -270,14 +272,16 @@ impl Server {
         out.integer(if session.version == Version::Resp3 { 3 } else { 2 });
         out.bulk(b"id");
         out.integer(i64::try_from(session.client.id).unwrap_or(i64::MAX));
-        let clustered = self.is_cluster_node() && !session.forwards;
-        let mode = if clustered { "cluster" } else { "standalone" };
+        let mode = if deployment.is_cluster() { "cluster" } else { "standalone" };
         text(out, "mode", if session.client.is_sentinel() { "sentinel" } else { mode });
-        text(out, "role", "master");
+        text(out, "role", if deployment.role() == Role::Primary { "master" } else { "replica" });
         out.bulk(b"modules");
         out.array(0);
         text(out, "server_name", "crabcache");
         text(out, "crabcache_version", super::facts::VERSION);
+        if !deployment.zone.is_empty() {
+            text(out, "availability_zone", &deployment.zone);
+        }
     }
 
     /// Restores the initial state of the connection.

@@ -3,12 +3,15 @@
 
 mod merge;
 mod persistence;
+mod replication;
 
 pub(super) use merge::merge;
 
+use super::deployment::{Deployment, Progress};
 use super::stats::hit_ratio;
 use crate::metrics::{KeyspaceFacts, METRICS, Metric, Number, Reading};
 use persistence::persistence;
+use replication::replication;
 use std::fmt::{Display, Write};
 
 /// A section of INFO.
@@ -19,40 +22,94 @@ struct Section {
     title: &'static str,
     /// Whether it is included by default.
     is_default: bool,
-    write: fn(&mut Text, &Reading),
+    write: Writer,
+}
+
+/// Writes the fields of a section.
+enum Writer {
+    /// They describe the node.
+    Node(fn(&mut Text, &Reading)),
+    /// They depend on the connection's listener.
+    Listener(fn(&mut Text, &Report<'_>)),
+}
+
+/// What INFO reports to a connection.
+#[derive(Clone, Copy)]
+pub(super) struct Report<'a> {
+    pub(super) reading: &'a Reading,
+    pub(super) deployment: &'a Deployment,
+    pub(super) progress: &'a Progress,
 }
 
 /// All sections in order.
 const SECTIONS: [Section; 14] = [
-    Section { name: "server", title: "Server", is_default: true, write: server },
-    Section { name: "clients", title: "Clients", is_default: true, write: clients },
-    Section { name: "memory", title: "Memory", is_default: true, write: memory },
-    Section { name: "persistence", title: "Persistence", is_default: true, write: persistence },
-    Section { name: "stats", title: "Stats", is_default: true, write: stats },
-    Section { name: "replication", title: "Replication", is_default: true, write: replication },
-    Section { name: "cpu", title: "CPU", is_default: true, write: cpu },
-    Section { name: "modules", title: "Modules", is_default: true, write: |_, _| {} },
-    Section { name: "commandstats", title: "Commandstats", is_default: false, write: commandstats },
-    Section { name: "errorstats", title: "Errorstats", is_default: true, write: errorstats },
-    Section { name: "latencystats", title: "Latencystats", is_default: false, write: latencystats },
+    Section { name: "server", title: "Server", is_default: true, write: Writer::Listener(server) },
+    Section { name: "clients", title: "Clients", is_default: true, write: Writer::Node(clients) },
+    Section { name: "memory", title: "Memory", is_default: true, write: Writer::Node(memory) },
+    Section {
+        name: "persistence",
+        title: "Persistence",
+        is_default: true,
+        write: Writer::Node(persistence),
+    },
+    Section { name: "stats", title: "Stats", is_default: true, write: Writer::Node(stats) },
+    Section {
+        name: "replication",
+        title: "Replication",
+        is_default: true,
+        write: Writer::Listener(replication),
+    },
+    Section { name: "cpu", title: "CPU", is_default: true, write: Writer::Node(cpu) },
+    Section { name: "modules", title: "Modules", is_default: true, write: Writer::Node(|_, _| {}) },
+    Section {
+        name: "commandstats",
+        title: "Commandstats",
+        is_default: false,
+        write: Writer::Node(commandstats),
+    },
+    Section {
+        name: "errorstats",
+        title: "Errorstats",
+        is_default: true,
+        write: Writer::Node(errorstats),
+    },
+    Section {
+        name: "latencystats",
+        title: "Latencystats",
+        is_default: false,
+        write: Writer::Node(latencystats),
+    },
     Section {
         name: "cluster",
         title: "Cluster",
         is_default: true,
-        write: |text, reading| text.fields(reading, "cluster_enabled"),
+        write: Writer::Node(|text, reading| text.fields(reading, "cluster_enabled")),
     },
-    Section { name: "keyspace", title: "Keyspace", is_default: true, write: keyspace },
-    Section { name: "crabcache", title: "CrabCache", is_default: false, write: crabcache },
+    Section {
+        name: "keyspace",
+        title: "Keyspace",
+        is_default: true,
+        write: Writer::Node(keyspace),
+    },
+    Section {
+        name: "crabcache",
+        title: "CrabCache",
+        is_default: false,
+        write: Writer::Node(crabcache),
+    },
 ];
 
 /// Text of the requested sections: `default`, `all`, `everything` or names in any case. Without a
 /// request, the default ones. Unknown names add nothing.
-pub fn render<'n>(reading: &Reading, names: impl Iterator<Item = &'n [u8]>) -> String {
+pub(super) fn render<'n>(report: &Report<'_>, names: impl Iterator<Item = &'n [u8]>) -> String {
     let wanted = wanted(names);
     let mut text = Text(String::with_capacity(8 * 1024));
     for (section, _) in SECTIONS.iter().zip(wanted).filter(|(_, wanted)| *wanted) {
         text.heading(section.title);
-        (section.write)(&mut text, reading);
+        match section.write {
+            Writer::Node(write) => write(&mut text, report.reading),
+            Writer::Listener(write) => write(&mut text, report),
+        }
     }
     text.0
 }
@@ -60,6 +117,11 @@ pub fn render<'n>(reading: &Reading, names: impl Iterator<Item = &'n [u8]>) -> S
 /// Whether these names select the keyspace section.
 pub(super) fn has_keyspace<'n>(names: impl Iterator<Item = &'n [u8]>) -> bool {
     SECTIONS.iter().zip(wanted(names)).any(|(section, wanted)| wanted && section.name == "keyspace")
+}
+
+/// Whether these names select the replication section.
+pub(super) fn has_replication<'n>(names: impl Iterator<Item = &'n [u8]>) -> bool {
+    of_primary(names).contains(&"replication")
 }
 
 /// Whether these names select a section that counts commands or errors.
@@ -146,7 +208,8 @@ fn ratio(a: f64, b: f64) -> f64 {
     if b > 0.0 { a / b } else { 0.0 }
 }
 
-fn server(text: &mut Text, reading: &Reading) {
+fn server(text: &mut Text, report: &Report<'_>) {
+    let Report { reading, deployment, .. } = *report;
     let facts = &reading.facts;
     text.field("redis_version", facts.redis_version);
     text.fields(reading, "redis_git_sha1:00000000 redis_git_dirty:0");
@@ -163,7 +226,7 @@ fn server(text: &mut Text, reading: &Reading) {
          process_supervised:no",
     );
     text.field("run_id", &facts.run_id);
-    text.field("tcp_port", facts.tcp_port);
+    text.field("tcp_port", deployment.port);
     text.field("server_time_usec", facts.now_ms * 1000);
     text.fields(reading, "uptime_in_seconds");
     text.field("uptime_in_days", facts.uptime_seconds() / 86_400);
@@ -172,6 +235,7 @@ fn server(text: &mut Text, reading: &Reading) {
     text.field("executable", &facts.executable);
     text.field("config_file", &facts.config_file);
     text.fields(reading, "io_threads_active:0 workers_active");
+    text.field("availability_zone", &deployment.zone);
 }
 
 fn clients(text: &mut Text, reading: &Reading) {
@@ -284,28 +348,6 @@ fn stats(text: &mut Text, reading: &Reading) {
     );
 }
 
-fn replication(text: &mut Text, reading: &Reading) {
-    let facts = &reading.facts;
-    text.fields(reading, "role:master connected_slaves");
-    for (i, of) in facts.followers.iter().enumerate() {
-        let offset = facts.records.saturating_sub(of.lag_records);
-        text.line(format_args!(
-            "slave{i}:ip={},port={},state=online,offset={offset},lag={}",
-            of.host,
-            of.port,
-            of.lag_ms / 1000
-        ));
-    }
-    text.fields(reading, "master_failover_state:no-failover");
-    text.field("master_replid", &facts.run_id);
-    text.fields(
-        reading,
-        "master_replid2:0000000000000000000000000000000000000000 master_repl_offset \
-         second_repl_offset:-1 repl_backlog_active:0 repl_backlog_size:0 \
-         repl_backlog_first_byte_offset:0 repl_backlog_histlen:0",
-    );
-}
-
 fn cpu(text: &mut Text, reading: &Reading) {
     text.field("used_cpu_sys", format_args!("{:.6}", reading.process.cpu_system_seconds));
     text.field("used_cpu_user", format_args!("{:.6}", reading.process.cpu_user_seconds));
@@ -385,13 +427,18 @@ fn crabcache(text: &mut Text, reading: &Reading) {
 
 #[cfg(test)]
 mod tests {
-    use super::{human, render};
+    use super::{Deployment, Progress, Report, human};
     use crate::metrics::{NodeFacts, Reading};
     use crate::server::stats::tests::example;
     use std::collections::BTreeSet;
 
     /// INFO everything of the example node, with LF for CR LF.
     const GOLDEN: &str = include_str!("info_golden.txt");
+
+    fn render<'n>(reading: &Reading, names: impl Iterator<Item = &'n [u8]>) -> String {
+        let deployment = &Deployment::single(reading.facts.tcp_port);
+        super::render(&Report { reading, deployment, progress: &Progress::default() }, names)
+    }
 
     fn info(names: &[&str]) -> String {
         render(&example(), names.iter().map(|n| n.as_bytes()))
@@ -444,7 +491,10 @@ mod tests {
         for line in text.split("\r\n").filter(|l| !l.is_empty() && !l.starts_with('#')) {
             let (name, value) = line.split_once(':').unwrap();
             assert!(seen.insert(name), "twice: {name}");
-            assert!(!value.is_empty() || name == "config_file", "{line}");
+            assert!(
+                !value.is_empty() || ["config_file", "availability_zone"].contains(&name),
+                "{line}"
+            );
         }
     }
 

@@ -12,12 +12,13 @@ mod client;
 mod client_filter;
 mod cluster;
 mod debug;
+mod deployment;
 mod evictions;
 mod facts;
 mod functions;
 mod handshake;
 mod hotkeys;
-pub mod info;
+mod info;
 mod insight;
 mod keyspace;
 mod migrate;
@@ -85,6 +86,7 @@ pub struct Server {
     cluster_users: acl::ClusterUsers,
     tokens: Tokens,
     sentinels: sentinel::Sentinels,
+    known_offsets: deployment::KnownOffsets,
     attempts: Attempts,
     ending: Ending,
     /// `None` if data is kept in memory only.
@@ -154,6 +156,7 @@ impl Server {
             config: Mutex::new(config),
             changing_config: Mutex::default(),
             shared_settings: shared_settings::SharedState::default(),
+            known_offsets: deployment::KnownOffsets::default(),
             attempts: Attempts::default(),
             ending: Ending { shared: shared.clone(), told: ending, save_error: Arc::default() },
             shared,
@@ -209,6 +212,9 @@ impl Server {
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
+        if session.client.is_sentinel() && self.run_on_sentinel_port(call, session, out) {
+            return None;
+        }
         if call.op == SessionOp::Config(ConfigOp::Set) && self.sets_password(call.args.from(2)) {
             return self.set_password(call.args.from(2), session, out);
         }
@@ -239,7 +245,7 @@ impl Server {
             SessionOp::Debug => return self.debug(args, session, out),
             SessionOp::Config(op) => {
                 let classes = self.shared.events.classes();
-                let caller = (session.database, session.forwards);
+                let caller = &self.deployment(session);
                 let reply = out.capture(|out| self.configure(op, args.from(2), caller, out));
                 if call.may_wait && self.shared.events.classes() != classes {
                     return self.answer_when_relayed(reply, session, out);

@@ -1,6 +1,7 @@
 //! CONFIG: shows and changes settings while the node runs.
 
 use super::Server;
+use super::deployment::{Deployment, Role, host_and_port};
 use crate::command::Args;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::ConfigOp;
@@ -13,18 +14,17 @@ use cluster::database::Database;
 const POLICY: &str = "maxmemory-policy";
 
 impl Server {
-    /// Executes a subcommand of CONFIG; `args` exclude both names. `caller` has the selected
-    /// database, and whether the connection forwards.
+    /// Executes a subcommand of CONFIG; `args` exclude both names.
     pub(super) fn configure(
         &self,
         op: ConfigOp,
         args: Args<'_>,
-        caller: (Database, bool),
+        caller: &Deployment,
         out: &mut Answer<'_>,
     ) {
         match op {
             ConfigOp::Get => write_settings(&self.find_settings(args, caller), out),
-            ConfigOp::Set => self.config_set(args, caller.0, out),
+            ConfigOp::Set => self.config_set(args, caller.database, out),
             ConfigOp::ResetStat => {
                 self.statistics.reset();
                 out.simple("OK");
@@ -33,19 +33,27 @@ impl Server {
         }
     }
 
-    /// The names and values for CONFIG GET. `maxmemory-policy` is that of the database.
+    /// The names and values for CONFIG GET. `maxmemory-policy` is that of the database, and
+    /// `port` that of the listener.
     pub(super) fn find_settings(
         &self,
         patterns: Args<'_>,
-        (database, forwards): (Database, bool),
+        caller: &Deployment,
     ) -> Vec<(String, String)> {
         let config = self.config.lock();
         let mut found = redis::get(&config, &patterns.iter().collect::<Vec<_>>());
         for (name, value) in &mut found {
             match name.to_ascii_lowercase().as_str() {
                 // Such a connection sees a single cache, not a cluster.
-                "cluster-enabled" if forwards => *value = "no".into(),
-                POLICY => *value = config.policy_of(database).name().into(),
+                "cluster-enabled" if caller.forwards => *value = "no".into(),
+                POLICY => *value = config.policy_of(caller.database).name().into(),
+                "port" => *value = caller.port.to_string(),
+                "replicaof" | "slaveof" => {
+                    if let Role::Replica(upstream) = caller.role() {
+                        let (host, port) = host_and_port(upstream.as_ref());
+                        *value = format!("{host} {port}");
+                    }
+                }
                 _ => {}
             }
         }

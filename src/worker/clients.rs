@@ -8,6 +8,7 @@ use super::connection::mail::Mail;
 use super::login::Login;
 use super::pipeline::memcached::Translation;
 use super::pipeline::transaction::Transaction;
+use super::roles::ConnectionRole;
 use super::scheduler::connections::Bell;
 use super::session::Pending;
 use super::timing::RequestTimer;
@@ -56,6 +57,7 @@ pub struct Client {
     subscribed: AtomicBool,
     no_touch: AtomicBool,
     sentinel: AtomicBool,
+    pub(super) role: ConnectionRole,
     always_forwards: AtomicBool,
     prefers_forwarding: AtomicBool,
     closes_in_outage: AtomicBool,
@@ -204,6 +206,7 @@ impl Client {
             subscribed: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
             sentinel: AtomicBool::new(false),
+            role: ConnectionRole::default(),
             always_forwards: AtomicBool::new(false),
             prefers_forwarding: AtomicBool::new(false),
             closes_in_outage: AtomicBool::new(false),
@@ -243,6 +246,13 @@ impl Client {
     /// Whether it stands for a client of another node.
     pub(crate) fn is_of_other_node(&self) -> bool {
         self.id == 0
+    }
+
+    /// The groups with writes that no WAIT has confirmed; `None` if there are none.
+    pub(super) fn written_groups(&self) -> Option<GroupSet> {
+        let words = self.wrote.get()?;
+        let word = |i: usize| words[i].load(Ordering::Relaxed);
+        Some(GroupSet::from_words(std::array::from_fn(word))).filter(|groups| !groups.is_empty())
     }
 
     /// Enough replicas have everything that the connection wrote.

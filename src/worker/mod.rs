@@ -11,12 +11,14 @@ mod hot;
 mod latency;
 mod login;
 mod pipeline;
+mod roles;
 mod scheduler;
 mod services;
 mod session;
 mod shedding;
 mod slowlog;
 mod stream_clients;
+mod survivors;
 mod timing;
 mod traced;
 
@@ -37,6 +39,7 @@ pub use login::LoginError;
 pub use pipeline::pause::Pause;
 pub use pipeline::transaction::Transaction;
 pub(crate) use pipeline::transaction::delays_exec;
+pub use roles::{acts_as_primary, follow_roles};
 pub use scheduler::demand::DemandMeter;
 pub use scheduler::handover::Inboxes;
 pub use scheduler::load::{Elastic, Load};
@@ -44,6 +47,7 @@ pub use services::{Copies, DirectForwarder, Forwarder, Later, Messenger, Others}
 pub use session::{Call, Denied, LaterRefusal, Replies, Session, Sessions};
 pub use slowlog::{SlowEntry, SlowRoute, Slowlog};
 pub(crate) use stream_clients::StreamClient;
+pub use survivors::Survivors;
 
 use crate::clock;
 use crate::command::Value;

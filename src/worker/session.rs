@@ -132,6 +132,7 @@ impl Session {
         let numbering = listener.map(|listener| listener.numbering).unwrap_or_default();
         client.set_closes_in_outage(numbering.zero.is_pinned());
         client.set_sentinel(listener.is_some_and(|listener| listener.is_sentinel));
+        client.role.assume(listener, shared);
         client.set_always_forwards(always);
         client.set_prefers_forwarding(always || shared.status.settings().forwards);
         if listener.is_some_and(|listener| listener.is_memcached) {
@@ -205,6 +206,7 @@ impl Session {
             no_touch: self.client.is_no_touch(),
             only_subscribes: self.only_subscribes(),
             is_sentinel,
+            is_replica: self.client.role.is_replica(),
             is_http: self.client.http_request.get().is_some(),
             reports: Reports::NONE,
             in_transaction: self.is_queueing(),
@@ -272,10 +274,7 @@ impl Session {
 
     /// Groups written since [`Session::forget_writes`]; `None` if there are none.
     pub fn wrote(&self) -> Option<GroupSet> {
-        let words = self.client.wrote.get()?;
-        let word = |i: usize| words[i].load(Ordering::Relaxed);
-        let groups = GroupSet::from_words(std::array::from_fn(word));
-        Some(groups).filter(|groups| !groups.is_empty())
+        self.client.written_groups()
     }
 
     /// Enough replicas have everything that the connection wrote.

@@ -140,7 +140,7 @@ impl Glue {
         let state = &published.state;
         let before = self.worlds.borrow().as_ref().map(|world| world.state.clone());
         let before = before.filter(|_| published.me.is_some());
-        let note = || before.iter().for_each(|b| self.copies.followers.note_takeovers(b, state));
+        let note = || before.iter().any(|b| self.copies.followers.note_takeovers(b, state));
         let given = self.shared.views.get().map(|view| {
             let led = |group| view.topology().holders(group).epoch;
             let was_taken = |group| state.group(group).taken_over > led(group);
@@ -150,9 +150,12 @@ impl Glue {
         let moved = self.shared.views.get().map(|view| moved(view.topology(), &published.topology));
         // Record takeovers first, so that anyone who learns of one, or wrote just before it, finds
         // it.
-        note();
+        let survivors = note().then(|| crate::worker::Survivors::find(&self.shared));
         self.publish(published);
         note();
+        if let Some(survivors) = survivors {
+            survivors.clear();
+        }
         // Copies of values that the new primary does not know of.
         self.shared.tracking.forget_groups(moved.into_iter().flatten());
         if let Some(me) = published.me {

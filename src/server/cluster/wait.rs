@@ -2,12 +2,14 @@
 //! Knows no replica itself.
 
 use super::super::Server;
+use super::super::deployment::groups_in_scope;
 use crate::clock;
 use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
-use crate::dispatch::{Answer, encoded};
+use crate::dispatch::{Answer, ClusterView, encoded};
 use crate::limits;
 use crate::worker::{Call, Pause, Session, Shared};
+use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::record::Seq;
 use cluster::slot::Group;
@@ -62,7 +64,7 @@ impl Server {
         let until_nanos = clock::monotonic_nanos().saturating_add(nanos);
         let wanted = u32::try_from(wanted.max(0)).unwrap_or(u32::MAX);
         let wrote = session.wrote().map(|groups| (groups, session.wrote_nanos()));
-        let wait = Wait::new(&self.shared, wrote, wanted, until_nanos);
+        let wait = Wait::new(&self.shared, wrote, session.database, wanted, until_nanos);
         if wait.is_taken() {
             // The error is returned once, for the writes up to now.
             session.forget_writes();
@@ -99,24 +101,33 @@ fn replicas_now(shared: &Shared, session: &Session) -> Option<u32> {
         view.primary_of().contains(group).then(|| known.copies(group, seq))
     };
     // `None` is less than any number.
-    wrote.as_ref().unwrap_or(view.primary_of()).iter().map(replicas).min()?
+    wrote.unwrap_or_else(|| unwritten_scope(&view, session.database)).iter().map(replicas).min()?
+}
+
+/// What WAIT covers on a connection without unconfirmed writes: the groups that INFO describes, and
+/// of those only the ones that this node leads, if there are any.
+fn unwritten_scope(view: &ClusterView, database: Database) -> GroupSet {
+    let scope = groups_in_scope(view, database);
+    let led = scope.intersection(view.primary_of());
+    if led.is_empty() { scope } else { led }
 }
 
 impl Wait {
-    /// Waits for writes to these groups, or, without any, for all groups that this node leads.
+    /// Waits for writes to these groups, or, without any, for the [`unwritten_scope`].
     fn new(
         shared: &Arc<Shared>,
         wrote: Option<(GroupSet, u64)>,
+        database: Database,
         wanted: u32,
         until_nanos: u64,
     ) -> Wait {
         let (mut records, mut elsewhere) = (Vec::new(), GroupSet::default());
-        let groups = wrote.as_ref().map(|(groups, _)| groups);
         if let Some(view) = shared.views.get() {
-            let led = view.primary_of().intersection(groups.unwrap_or(view.primary_of()));
+            let written = wrote.as_ref().map(|(groups, _)| groups.clone());
+            let groups = written.unwrap_or_else(|| unwritten_scope(&view, database));
+            let led = groups.intersection(view.primary_of());
             records.extend(led.iter().map(|group| (group, OnceLock::new())));
-            let others = groups.into_iter().flat_map(GroupSet::iter);
-            elsewhere = others.filter(|group| !view.primary_of().contains(*group)).collect();
+            elsewhere = groups.difference(&led);
         }
         Wait { shared: shared.clone(), records, elsewhere, wanted, until_nanos, wrote }
     }

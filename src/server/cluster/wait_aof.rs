@@ -1,10 +1,11 @@
 //! WAITAOF: waits until earlier writes are synced to the log of their primaries and replicas.
 //!
-//! It covers the writes of all clients to all groups, which include those of the connection
-//! wherever they were executed. The node first collects the last record of each group from its
+//! It covers the writes of all clients to the groups that INFO describes, and to those that the
+//! connection has written to. The node first collects the last record of each group from its
 //! primary, then polls all nodes until enough of them have these records on disk.
 
 use super::super::Server;
+use super::super::deployment::groups_in_scope;
 use super::super::peers::{PeerQuery, Peers};
 use super::wait::{TAKEN, parse_timeout};
 use crate::command::Args;
@@ -14,6 +15,7 @@ use crate::dispatch::{Answer, encoded};
 use crate::limits::{WAIT_REASK_MS, WAIT_STEP_MS, WAIT_SYNC_MS_MAX};
 use crate::wal::log::LogState;
 use crate::worker::{Call, Pause, Session, Shared};
+use cluster::group_set::GroupSet;
 use cluster::record::Seq;
 use cluster::slot::Group;
 use futures_util::future::OptionFuture;
@@ -56,8 +58,9 @@ impl Server {
             );
             return None;
         }
+        let groups = covered_groups(&self.shared, session);
         if !call.may_wait {
-            synced_now(&self.shared).write(out);
+            synced_now(&self.shared, &groups).write(out);
             return None;
         }
         let (peers, version) = (self.peers(), session.version);
@@ -66,7 +69,7 @@ impl Server {
         session.answer_while_there(async move {
             let mut synced = Synced::default();
             // After a timeout the reply has the numbers of the last round.
-            let _ = timeout(longest, wait(&peers, wanted, &mut synced)).await;
+            let _ = timeout(longest, wait(&peers, &groups, wanted, &mut synced)).await;
             let copies = peers.shared.others.copies.get();
             if copies.zip(wrote).is_some_and(|(copies, (groups, at))| copies.took(&groups, at)) {
                 forget_writes();
@@ -90,13 +93,13 @@ fn parse(args: Args<'_>) -> Result<(Synced, Duration), &'static str> {
 }
 
 /// What is known without waiting for other nodes or for locked shards, in a script or transaction.
-fn synced_now(shared: &Shared) -> Synced {
+fn synced_now(shared: &Shared, groups: &BTreeSet<u16>) -> Synced {
     let synced = synced_groups(shared, &last_records(shared));
-    Synced { primaries: u64::from(synced.is_superset(&existing_groups(shared))), replicas: 0 }
+    Synced { primaries: u64::from(synced.is_superset(groups)), replicas: 0 }
 }
 
 /// Updates `synced` until it reaches `wanted`.
-async fn wait(peers: &Peers, wanted: Synced, synced: &mut Synced) {
+async fn wait(peers: &Peers, groups: &BTreeSet<u16>, wanted: Synced, synced: &mut Synced) {
     let shared = &peers.shared;
     // A node without a cluster has no replicas, however long anyone waits.
     let replicas = if shared.views.is_on() { wanted.replicas } else { 0 };
@@ -107,7 +110,6 @@ async fn wait(peers: &Peers, wanted: Synced, synced: &mut Synced) {
         let progress = next_progress(shared);
         // A new primary may never get the last records of a failed one.
         let current = shared.views.get().map(|view| view.topology().version());
-        let groups = existing_groups(shared);
         if std::mem::replace(&mut topology, current) != current {
             records.clear();
         }
@@ -145,12 +147,13 @@ fn next_progress(shared: &Shared) -> impl Future<Output = ()> {
     }
 }
 
-/// The numbers of all groups. A cluster lacks those of pinned databases until it is upgraded.
-fn existing_groups(shared: &Shared) -> BTreeSet<u16> {
-    match shared.views.get() {
-        Some(view) => view.state().groups_with_pinned().map(|(group, _)| group.number()).collect(),
-        None => Group::with_pinned().map(Group::number).collect(),
-    }
+/// The numbers of the groups that a connection's WAITAOF covers.
+fn covered_groups(shared: &Shared, session: &Session) -> BTreeSet<u16> {
+    let Some(view) = shared.views.get() else {
+        return Group::with_pinned().map(Group::number).collect();
+    };
+    let scope = groups_in_scope(&view, session.database);
+    scope.union(&session.wrote().unwrap_or_default()).iter().map(Group::number).collect()
 }
 
 async fn count_synced(peers: &Peers, records: Vec<LastRecord>) -> Synced {
@@ -158,11 +161,12 @@ async fn count_synced(peers: &Peers, records: Vec<LastRecord>) -> Synced {
     let Some(view) = peers.shared.views.get() else {
         return Synced { primaries: u64::from(own.len() == records.len()), replicas: 0 };
     };
+    let covered: GroupSet = records.iter().filter_map(|it| Group::from_number(it.0)).collect();
     let others = peers.ask_all(&PeerQuery::SyncedGroups(records)).await;
     let by_node: BTreeMap<u64, BTreeSet<u16>> =
         others.into_iter().chain([(view.me().number(), own)]).collect();
     let mut least = Synced { primaries: 1, replicas: u64::MAX };
-    for (group, config) in view.state().groups_with_pinned() {
+    for (group, config) in view.state().groups_with_pinned().filter(|it| covered.contains(it.0)) {
         let mut count = Synced::default();
         // A replica that is not in sync may have the record, but not the data before it.
         for member in &config.in_sync {
@@ -176,7 +180,7 @@ async fn count_synced(peers: &Peers, records: Vec<LastRecord>) -> Synced {
         least.primaries = least.primaries.min(count.primaries);
         least.replicas = least.replicas.min(count.replicas);
     }
-    least
+    if covered.is_empty() { Synced::default() } else { least }
 }
 
 /// The last record of each group that this node serves. Groups that a long command has locked are

@@ -23,6 +23,8 @@ pub(in crate::server) fn merge(own: &str, primary: &str) -> String {
         let lines = match title {
             "# Stats" => own.iter().map(|line| data_stat(line, &primary).to_owned()).collect(),
             "# Commandstats" | "# Latencystats" => commands(&own, &primary),
+            // It describes the client's listener, and has the primary's offset already.
+            "# Replication" => return own.join("\r\n"),
             _ => return primary.join("\r\n"),
         };
         lines.join("\r\n")

@@ -8,7 +8,7 @@ use crate::command::{Arg, Args};
 use crate::dispatch::Answer;
 use crate::limits::primary::COMMAND_BYTES_MAX;
 use crate::resp::Version;
-use crate::server::{Server, info};
+use crate::server::Server;
 use bytes::Bytes;
 use cluster::database::Database;
 use serde::{Deserialize, Serialize};
@@ -94,11 +94,13 @@ impl Server {
             {
                 out.error(SCRIPT_RUNS);
             }
-            SessionOp::Config(op) => self.configure(op, args.from(2), (database, true), out),
+            SessionOp::Config(op) => {
+                self.configure(op, args.from(2), &self.deployment_of(database), out)
+            }
             SessionOp::Connection(ConnectionOp::Ping) if args.len() == 1 => out.simple("PONG"),
             SessionOp::Connection(ConnectionOp::Ping) => out.bulk(args.get(1)),
             SessionOp::Node(NodeOp::Info) => {
-                out.verbatim(&info::render(&self.info_reading(database), args.from(1).iter()));
+                out.verbatim(&self.own_info(&self.deployment_of(database), args.from(1)));
             }
             SessionOp::Memory(op) => self.memory(op, out),
             SessionOp::Save(op) if op != SaveOp::Save => self.save_at_once(op, args.from(1), out),

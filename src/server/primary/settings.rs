@@ -55,7 +55,7 @@ impl Primary {
     /// CONFIG GET; `None` if the primary has no say in these settings.
     pub(super) fn get(self, patterns: Args<'_>, session: &Session) -> Option<LaterReply> {
         let (database, version) = (session.database, session.version);
-        let mut found = self.server.find_settings(patterns, (database, session.forwards));
+        let mut found = self.server.find_settings(patterns, &self.server.deployment(session));
         let is_remote = |name: &&String| matches!(Scope::of(name), Scope::Holders | Scope::All);
         let mut names = found.iter().map(|(name, _)| name).filter(is_remote).peekable();
         names.peek()?;

@@ -1,11 +1,13 @@
 //! The Sentinel port: tells clients which node to connect to, from this node's view of the cluster.
 //! Decides no failover. `dispatch` keeps all other commands away from this port.
 
+mod connection;
 mod directory;
+mod events;
+mod instances;
 mod replies;
 
 use super::Server;
-use super::facts::{REDIS_VERSION, VERSION};
 use super::peers::Peers;
 use crate::command::reply::ReplyWriter;
 use crate::command::reply::errors::NO_LEASE;
@@ -18,10 +20,10 @@ use crate::worker::{Pause, Session, Shared};
 use cluster::database::Database;
 use cluster::node::NodeId;
 use directory::Directory;
+use events::Announced;
 use futures_util::future::join_all;
 use replies::Query;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -48,7 +50,7 @@ impl Sentinels {
     }
 
     /// Writes the reply to ROLE.
-    pub(super) fn role(&self, out: &mut Answer<'_>) {
+    fn role(&self, out: &mut Answer<'_>) {
         out.array(2);
         out.bulk(b"sentinel");
         out.array(self.masters.len());
@@ -86,56 +88,24 @@ impl Server {
         Some(Pause::Reply)
     }
 
-    /// The reply to INFO on the Sentinel port, which has the sections `server` and `sentinel`.
-    pub(super) fn sentinel_info(&self, sections: Args<'_>, session: &Session) -> String {
-        let is_wanted = |section: &str| {
-            let names = [section, "default", "all", "everything"].map(str::as_bytes);
-            let is_named = |word: &[u8]| names.iter().any(|name| word.eq_ignore_ascii_case(name));
-            sections.is_empty() || sections.iter().any(is_named)
-        };
-        let server = format!(
-            "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\n\
-             server_name:crabcache\r\ncrabcache_version:{VERSION}\r\ntcp_port:{}\r\n",
-            session.client.local.port()
-        );
-        let masters = &self.sentinels.masters;
-        let mut sentinel = format!("# Sentinel\r\nsentinel_masters:{}\r\n", masters.len());
-        if let Some(view) = leased_view(&self.shared) {
-            let directory = directory(&self.shared, &view, session.entrance);
-            let sentinels = 1 + directory.other_sentinels().len();
-            for (i, Master { name, database }) in masters.iter().enumerate() {
-                let Some((_, at)) = directory.master(*database) else { continue };
-                let _ = write!(
-                    sentinel,
-                    "master{i}:name={name},status=ok,address={}:{},slaves=0,\
-                     sentinels={sentinels}\r\n",
-                    at.host, at.port
-                );
-            }
-        }
-        let all = [("server", server), ("sentinel", sentinel)];
-        let wanted = all.into_iter().filter(|(name, _)| is_wanted(name));
-        wanted.map(|(_, text)| text).collect::<Vec<_>>().join("\r\n")
-    }
-
-    /// Publishes `+switch-master` whenever the address of a master changes. Never blocks.
+    /// Publishes an event whenever a master or replica changes its address or state. Never blocks.
     pub async fn announce_masters(self: Arc<Server>) {
         let Server { shared, sentinels, .. } = &*self;
-        let mut announced: BTreeMap<(u8, &str), String> = BTreeMap::new();
+        let mut announced: BTreeMap<(u8, &str), Announced> = BTreeMap::new();
         while !sentinels.channels.is_empty() {
             // A node without a lease may be out of date. It reports the difference afterwards.
             let view = leased_view(shared);
             for (view, (entrance, channels)) in view.iter().cycle().zip(&sentinels.channels) {
                 let directory = directory(shared, view, *entrance);
                 for Master { name, database } in &sentinels.masters {
-                    let Some((_, at)) = directory.master(*database) else { continue };
-                    let new = format!("{} {}", at.host, at.port);
-                    let old = announced.insert((*entrance, name), new.clone());
-                    if let Some(old) = old.filter(|old| *old != new) {
-                        let text = format!("{name} {old} {new}");
+                    let Some(new) = Announced::of(&directory, *database) else { continue };
+                    let old = announced.get(&(*entrance, name.as_str()));
+                    for (channel, text) in old.map(|old| new.events(old, name)).unwrap_or_default()
+                    {
                         let message = Value::Slice(text.as_bytes());
-                        channels.publish(Kind::Channel, b"+switch-master", message);
+                        channels.publish(Kind::Channel, channel.as_bytes(), message);
                     }
+                    announced.insert((*entrance, name), new);
                 }
             }
             view_changed(shared).await;

@@ -1,6 +1,7 @@
-//! Parses the subcommands of SENTINEL, and writes their replies with Redis's field names. Pure.
+//! Parses the subcommands of SENTINEL, and writes their replies. Pure.
 
-use super::directory::{Directory, Located};
+use super::directory::Directory;
+use super::instances::{Instance, write_info_cache};
 use crate::command::Args;
 use crate::command::reply::ReplyWriter;
 use crate::config::Master;
@@ -15,6 +16,8 @@ const HELP: &[&str] = &[
     "    Check that this node is in contact with a majority of the cluster.",
     "GET-MASTER-ADDR-BY-NAME <master-name>",
     "    Return the host and port of the master with that name.",
+    "INFO-CACHE [<master-name> ...]",
+    "    Return the roles of masters and their replicas in the form of INFO.",
     "MASTER <master-name>",
     "    Show the state of the specified master.",
     "MASTERS",
@@ -22,7 +25,7 @@ const HELP: &[&str] = &[
     "MYID",
     "    Return the ID of this node.",
     "REPLICAS <master-name>",
-    "    Return an empty list: clients read from the master.",
+    "    Show the replicas of the master, if its listener has the option replicated.",
     "SENTINELS <master-name>",
     "    Show the Sentinel ports of the other nodes.",
     "HELP",
@@ -37,7 +40,8 @@ pub(super) enum Query {
     Masters(Vec<Master>),
     Master(Master),
     Sentinels,
-    Replicas,
+    Replicas(Master),
+    InfoCache(Vec<Master>),
     Quorum,
     MyId,
     Help,
@@ -57,7 +61,14 @@ impl Query {
             "masters" => (1, Some(Query::Masters(masters.to_vec()))),
             "master" => (2, named.map(Query::Master)),
             "sentinels" => (2, named.map(|_| Query::Sentinels)),
-            "replicas" | "slaves" => (2, named.map(|_| Query::Replicas)),
+            "replicas" | "slaves" => (2, named.map(Query::Replicas)),
+            "info-cache" => {
+                let is_named = |master: &&Master| {
+                    args.len() == 1 || args.from(1).iter().any(|it| it == master.name.as_bytes())
+                };
+                let named = masters.iter().filter(is_named).cloned().collect();
+                (args.len(), Some(Query::InfoCache(named)))
+            }
             "ckquorum" => (2, named.map(|_| Query::Quorum)),
             "myid" => (1, Some(Query::MyId)),
             "help" => (1, Some(Query::Help)),
@@ -80,9 +91,9 @@ impl Query {
     pub(super) fn masters(&self) -> &[Master] {
         match self {
             Query::Address(master) => master.as_slice(),
-            Query::Masters(masters) => masters,
-            Query::Master(master) => std::slice::from_ref(master),
-            Query::Sentinels | Query::Replicas | Query::Quorum | Query::MyId | Query::Help => &[],
+            Query::Masters(masters) | Query::InfoCache(masters) => masters,
+            Query::Master(master) | Query::Replicas(master) => std::slice::from_ref(master),
+            Query::Sentinels | Query::Quorum | Query::MyId | Query::Help => &[],
         }
     }
 
@@ -100,21 +111,31 @@ impl Query {
             Query::Masters(masters) => {
                 let found: Vec<_> = masters.iter().filter_map(|m| Some((m, locate(m)?))).collect();
                 out.array(found.len());
-                found.into_iter().for_each(|(master, at)| describe(directory, master, at, out));
+                for (master, at) in found {
+                    Instance::master(directory, master, at).write(out);
+                }
             }
             Query::Master(master) => match locate(master) {
-                Some(at) => describe(directory, master, at, out),
+                Some(at) => Instance::master(directory, master, at).write(out),
                 None => out.error(NO_LISTENER),
             },
             Query::Sentinels => {
                 let others = directory.other_sentinels();
                 out.array(others.len());
-                for at @ (node, _) in others {
-                    let flags = if directory.is_up(node) { "sentinel" } else { "s_down,sentinel" };
-                    instance(&node.to_string(), at, flags, &[], out);
+                others.into_iter().for_each(|at| Instance::sentinel(directory, at).write(out));
+            }
+            Query::Replicas(master) => {
+                let Some(primary) = locate(master) else { return out.array(0) };
+                let replicas = directory.replicas(master.database);
+                out.array(replicas.len());
+                for at in replicas {
+                    Instance::replica(directory, master, primary, at).write(out);
                 }
             }
-            Query::Replicas => out.array(0),
+            Query::InfoCache(masters) => {
+                out.array(2 * masters.len());
+                masters.iter().for_each(|master| write_info_cache(directory, master, out));
+            }
             Query::Quorum => {
                 let others = directory.other_sentinels();
                 let usable = 1 + others.iter().filter(|(node, _)| directory.is_up(*node)).count();
@@ -133,43 +154,4 @@ impl Query {
 
 fn unsupported(name: &str, instead: &str) -> String {
     format!("ERR SENTINEL {} is not supported: {instead}", name.to_ascii_uppercase())
-}
-
-fn describe(
-    directory: &Directory<'_>,
-    master: &Master,
-    at: Located<'_>,
-    out: &mut dyn ReplyWriter,
-) {
-    let others = directory.other_sentinels().len();
-    let more = [
-        ("role-reported", "master".to_owned()),
-        ("config-epoch", directory.epoch(master.database).to_string()),
-        ("num-slaves", "0".to_owned()),
-        ("num-other-sentinels", others.to_string()),
-        ("quorum", (others.div_ceil(2) + 1).to_string()),
-    ];
-    instance(&master.name, at, "master", &more, out);
-}
-
-/// Writes the fields of a master or Sentinel. All values are strings, as in Redis.
-fn instance(
-    name: &str,
-    (node, address): Located<'_>,
-    flags: &str,
-    more: &[(&str, String)],
-    out: &mut dyn ReplyWriter,
-) {
-    let common = [
-        ("name", name.to_owned()),
-        ("ip", address.host.clone()),
-        ("port", address.port.to_string()),
-        ("runid", node.to_string()),
-        ("flags", flags.to_owned()),
-    ];
-    out.map(common.len() + more.len());
-    for (field, value) in common.iter().chain(more) {
-        out.bulk(field.as_bytes());
-        out.bulk(value.as_bytes());
-    }
 }

@@ -20,6 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+const DEMOTED: &str =
+    "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
 
 /// The wait of a command.
 pub(crate) struct Blocked {
@@ -72,6 +74,7 @@ impl Blocked {
 fn write_end(unblocked: Option<Unblocked>, out: &mut impl ReplyWriter) {
     match unblocked {
         Some(Unblocked::WithError) => out.error(UNBLOCKED),
+        Some(Unblocked::Demoted) => out.error(DEMOTED),
         Some(Unblocked::AsTimeout) | None => out.null_array(),
     }
 }

@@ -1,0 +1,104 @@
+//! Keeps the connections of `replicated` database listeners in step with their listener's role.
+//!
+//! Many libraries learn a role only when they connect, so a change of role closes the connections,
+//! as Redis Sentinel does. A connection may write only if its listener has been the primary since
+//! it was opened. Closing it therefore interrupts no write whose outcome the client would need.
+
+use super::Shared;
+use super::clients::Client;
+use crate::clock;
+use crate::dispatch::{ClusterView, Entrance, Shedding};
+use crate::limits::{DEMOTED_CLOSE_MS, ROLE_CHECK_MS, SWEEP_MS};
+use cluster::database::Database;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The role under which a connection is served.
+#[derive(Debug, Default)]
+pub(super) struct ConnectionRole {
+    /// The number of its listener's database, if that listener is `replicated`; otherwise 0.
+    database: AtomicU8,
+    is_replica: AtomicBool,
+}
+
+/// Whether this node's `replicated` listeners for a database act as its primary. That takes a
+/// lease, so that a node that restarts or is cut off does not appear as a second primary.
+pub fn acts_as_primary(view: &ClusterView, database: Database) -> bool {
+    database.group().is_some_and(|group| view.primary_of().contains(group)) && view.is_leased()
+}
+
+/// The database of a `replicated` database listener.
+fn replicated_database(listener: &Entrance) -> Option<Database> {
+    Some(listener.numbering.zero).filter(|database| listener.is_replicated && database.is_pinned())
+}
+
+impl ConnectionRole {
+    /// Takes the role that the listener of a new connection has now.
+    pub(super) fn assume(&self, listener: Option<&Entrance>, shared: &Shared) {
+        let Some(database) = listener.and_then(replicated_database) else { return };
+        let is_replica = shared.views.get().is_some_and(|view| !acts_as_primary(&view, database));
+        self.is_replica.store(is_replica, Ordering::Relaxed);
+        self.database.store(database.number(), Ordering::Release);
+    }
+
+    /// Whether the connection's writes are refused.
+    #[inline]
+    pub(super) fn is_replica(&self) -> bool {
+        self.is_replica.load(Ordering::Relaxed)
+    }
+
+    fn database(&self) -> Option<Database> {
+        Database::new(self.database.load(Ordering::Acquire)).filter(|it| it.is_pinned())
+    }
+}
+
+/// Closes connections whose listener has changed its role, until the node ends. Never blocks.
+pub async fn follow_roles(shared: Arc<Shared>) {
+    let databases: Vec<_> = shared.entrances.iter().filter_map(replicated_database).collect();
+    let (mut roles, mut checked_ms) = (None, 0);
+    // The connections of a former primary, and when each is closed.
+    let mut demoted: BTreeMap<u64, (Arc<Client>, u64)> = BTreeMap::new();
+    while !databases.is_empty() {
+        let now_ms = clock::monotonic_nanos() / 1_000_000;
+        // Connections survive a short lapse of the lease, and `LeaseWatch` handles a long one. A
+        // node that is leaving sends its clients away more carefully.
+        let view = shared.views.get().filter(|view| view.is_leased() && !is_leaving(&shared));
+        let current = view.as_deref().map(|view| {
+            databases.iter().map(|database| acts_as_primary(view, *database)).collect::<Vec<_>>()
+        });
+        // The periodic check finds connections that were being opened during a change.
+        let is_due = current != roles || now_ms >= checked_ms + SWEEP_MS;
+        if let Some(view) = view.filter(|_| is_due) {
+            checked_ms = now_ms;
+            for client in shared.clients.all() {
+                let Some(database) = client.role.database() else { continue };
+                match (client.role.is_replica(), acts_as_primary(&view, database)) {
+                    (true, true) if !demoted.contains_key(&client.id) => client.abort(),
+                    (false, false) if view.is_leased() => {
+                        client.role.is_replica.store(true, Ordering::Relaxed);
+                        demoted.insert(client.id, (client, now_ms + DEMOTED_CLOSE_MS));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        roles = current;
+        demoted.retain(|id, (client, until_ms)| {
+            // Repeated, since a command may have been admitted just before the change.
+            shared.waiters.unblock_demoted(*id);
+            if now_ms >= *until_ms {
+                client.abort();
+            }
+            now_ms < *until_ms
+        });
+        let _ = timeout(Duration::from_millis(ROLE_CHECK_MS), shared.views.changed()).await;
+    }
+}
+
+fn is_leaving(shared: &Shared) -> bool {
+    shared.status.flags().shedding() != Shedding::Off
+        || shared.others.copies.get().is_some_and(|copies| copies.is_leaving())
+}
