@@ -37,6 +37,7 @@ mod prerequisites;
 mod process;
 mod random;
 mod redis_server;
+pub mod replicated;
 pub mod replies;
 pub mod rest;
 mod slots;
