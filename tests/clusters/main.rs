@@ -28,6 +28,8 @@ mod health;
 mod held_shards;
 mod insight;
 mod job_queues;
+#[cfg(feature = "scripts")]
+mod libraries;
 mod memcached;
 mod messages;
 mod migrate;
