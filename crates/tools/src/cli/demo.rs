@@ -46,6 +46,10 @@ pub(super) struct DemoOptions {
     /// Also serve clients over TLS, with throw-away certificates for the nodes and for a client.
     #[arg(long)]
     tls: bool,
+    /// Also present the standalone port's database as one primary with replicas, on PORT+900+i.
+    /// Sentinel then announces these ports.
+    #[arg(long)]
+    replicas: bool,
     #[command(flatten)]
     login: Login,
 }
@@ -93,6 +97,12 @@ impl DemoSite {
         let none = || CallError::Other(format!("--port-base {} is too large", self.port_base));
         let ports = Ports::of(self.port_base, i).ok_or_else(none)?;
         Ok(if has_tls { ports } else { Ports { tls: 0, ..ports } })
+    }
+
+    /// The port of node `i`'s `replicated` listener, if the demo was started with `--replicas`.
+    fn replicated_port(&self, i: u64) -> Option<u16> {
+        let port = u16::try_from(u64::from(self.port_base) + 900 + i).ok();
+        port.filter(|_| self.dir().join(REPLICAS).exists())
     }
 
     /// A new node with all its ports, also those that another program has today.
@@ -154,13 +164,17 @@ fn demo(options: &DemoOptions) -> Result<(), CallError> {
     if has_tls {
         certificates::create(&dir)?;
     }
+    if options.replicas {
+        let mark = dir.join(REPLICAS);
+        fs::write(&mark, "").map_err(|error| failed(&mark, &error))?;
+    }
     let made = make(options, &dir, &ids, keep, has_tls)?;
     let ending = Ending::new()?;
     let mut running = Nodes::default();
     ids.extend(added.iter().map(|(number, ports, _)| (*number, *ports)));
     let paths = made.iter().map(|(_, path)| path).chain(added.iter().map(|(.., path)| path));
     for ((number, ports), path) in ids.iter().zip(paths) {
-        running.start(*number, path, *ports)?;
+        running.start(*number, path, *ports, place.replicated_port(*number))?;
     }
     let ms_max = crate::clock::timeout_ms("DEMO_START_MS_MAX", DEMO_START_MS_MAX);
     let Some(ms) = running.wait_healthy(&observer, &ids, &ending, ms_max)? else {
@@ -232,6 +246,9 @@ fn mark_removed(dir: &Path, observer: &Observer, ids: &[(u64, Ports)]) {
         }
     }
 }
+
+/// File in the folder of a demo that was started with `--replicas`.
+const REPLICAS: &str = "replicas";
 
 /// File in the folder of a removed node.
 const REMOVED: &str = "removed";
@@ -351,6 +368,7 @@ mod tests {
             factor: None,
             keep: false,
             tls: false,
+            replicas: false,
             login: Login::default(),
         }
     }

@@ -2,6 +2,7 @@
 //! terminal.
 
 use crate::cli::client::{CallError, Target};
+use crate::config::{is_local_listener, is_replicated_listener};
 use crate::vitals::{
     ClusterFacts, Finding, Groups, Member, NodeUsage, SwapReport, SyncFacts, headline,
 };
@@ -272,7 +273,10 @@ impl Node {
         let fits = |client: &&Client| {
             client.tls == is_tls && !client.proxy && !client.listener.ends_with("@sentinel")
         };
-        let best = self.clients.iter().filter(fits).min_by_key(|client| client.forward);
+        // Such listeners serve other slots than those of which the node is the primary.
+        let reads_replicas = |name: &str| is_local_listener(name) || is_replicated_listener(name);
+        let rank = |client: &&Client| (reads_replicas(&client.listener), client.forward);
+        let best = self.clients.iter().filter(fits).min_by_key(rank);
         best.map(|client| client.address.as_str())
     }
 

@@ -45,7 +45,7 @@ pub(super) fn run(place: &DemoSite, login: &Login) -> Result<(), CallError> {
     let path = node.write(&authority, &dir.join(format!("node-{number}")))?;
     let ending = Ending::new()?;
     let mut running = Nodes::default();
-    running.start(number, &path, free)?;
+    running.start(number, &path, free, place.replicated_port(number))?;
     // The node refuses the cluster's users until it has joined, so an earlier node is asked too.
     let observer = Observer::new(target.clone());
     let is_unknown = || Status::of(&target).is_ok_and(|status| status.node(number).is_none());

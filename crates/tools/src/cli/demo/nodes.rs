@@ -114,6 +114,7 @@ impl Nodes {
         number: u64,
         path: &Path,
         ports: Ports,
+        replicated_port: Option<u16>,
     ) -> Result<(), CallError> {
         let log = path.with_file_name("log");
         let file = File::options().create(true).append(true).open(&log);
@@ -130,9 +131,15 @@ impl Nodes {
         command.args(["--set", &format!("server.sentinel_port={}", ports.sentinel)]);
         // Listeners that a user has added to a kept demo take precedence.
         let has_listeners = |text: String| text.lines().any(|line| line.starts_with("listeners"));
-        if ports.memcached != 0 && !std::fs::read_to_string(path).is_ok_and(has_listeners) {
-            let listener = format!("memcached 127.0.0.1:{} memcached", ports.memcached);
-            command.args(["--set", &format!("server.listeners={listener}")]);
+        let mut listeners = Vec::new();
+        if ports.memcached != 0 {
+            listeners.push(format!("memcached 127.0.0.1:{} memcached", ports.memcached));
+        }
+        if let Some(port) = replicated_port {
+            listeners.push(format!("replicas 127.0.0.1:{port} database 16 replicated"));
+        }
+        if !listeners.is_empty() && !std::fs::read_to_string(path).is_ok_and(has_listeners) {
+            command.args(["--set", &format!("server.listeners={}", listeners.join(","))]);
         }
         let of_output = file.try_clone().map_err(|error| failed(&log, &error))?;
         command.stdout(of_output).stderr(file);

@@ -118,6 +118,15 @@ pub(super) fn ready(
     for (command, why) in rows {
         let _ = writeln!(text, "  {command:<width$}   {why}");
     }
+    let replicated = ids.iter().filter_map(|(id, _)| place.replicated_port(*id));
+    let replicated: Vec<String> = replicated.map(|port| port.to_string()).collect();
+    if let Some(port) = replicated.first() {
+        let all = replicated.join(", ");
+        let _ = writeln!(
+            text,
+            "\ntry a primary with replicas, on ports {all}\n  redis-cli -p {port} role"
+        );
+    }
     text.push_str(&tls(dir, ids));
     let end = if keep { "are kept" } else { "are removed on exit" };
     let _ = writeln!(
