@@ -2,6 +2,7 @@
 //! real clusters run at once, so tests that need one for long belong in `tests/slow`.
 
 mod add;
+mod announced_addresses;
 mod atomicity;
 mod audit;
 mod ca_rotation;

@@ -104,6 +104,8 @@ fn the_standalone_port_looks_like_a_single_redis() {
     assert_has(&info, &["redis_mode:standalone", "role:master", "cluster_enabled:0"]);
     assert_has(&ask(client, "HELLO"), &["mode standalone role master"]);
     assert_eq!(ask(client, "ROLE"), "*[master :0 *[]]");
+    let own_port = port(&world, 1, STANDALONE);
+    assert_has(&info, &[&format!("tcp_port:{own_port}\r\n")]);
     assert_eq!(ask(client, "CONFIG GET cluster-enabled"), "*[cluster-enabled no]");
     for command in ["CLUSTER INFO", "CLUSTER SLOTS", "ASKING"] {
         assert_eq!(ask(client, command), "-ERR This instance has cluster support disabled");
@@ -132,10 +134,11 @@ fn sentinel_reports_the_listener_for_the_database_and_the_network() {
     assert_eq!(reply, format!("*[127.0.0.1 {}]", port(&world, 2, STANDALONE)));
     let entry = |node, flags| {
         let (port, id) = (port(&world, node, SENTINEL), world.nodes[node].id);
-        format!("*[name {id} ip 127.0.0.1 port {port} runid {id} flags {flags}]")
+        format!("*[name {id} ip 127.0.0.1 port {port} runid {id} flags {flags} ")
     };
-    let both = format!("*[{} {}]", entry(0, "s_down,sentinel"), entry(2, "sentinel"));
-    assert_eq!(ask(client, "SENTINEL SENTINELS mymaster"), both);
+    let both = ask(client, "SENTINEL SENTINELS mymaster");
+    assert_has(&both, &[&entry(0, "s_down,sentinel"), &entry(2, "sentinel")]);
+    assert_eq!([both.matches("*[name ").count(), both.matches("s-down-time").count()], [2, 1]);
     world.nodes[1].lease.set(0, 0);
     let client = &mut world.nodes[1].connect(SENTINEL);
     client.send("SENTINEL MASTERS\r\n");
@@ -151,6 +154,7 @@ fn the_sentinel_port_answers_like_a_sentinel() {
         assert_has(&ask(client, &format!("HELLO {protocol}")), &["mode sentinel"]);
         let one = ask(client, "SENTINEL MASTER mymaster");
         assert_has(&one, &[&format!("{map}{master}"), "flags master ", "num-other-sentinels 2"]);
+        assert_eq!(one.split(' ').count(), 2 * 20, "{one}");
         assert_has(&ask(client, "SENTINEL MASTERS"), &[&one, "name billing", "name reports"]);
         assert_eq!(ask(client, "SENTINEL GET-MASTER-ADDR-BY-NAME other"), null);
     }
@@ -158,6 +162,19 @@ fn the_sentinel_port_answers_like_a_sentinel() {
         ("ROLE", "*[sentinel *[mymaster billing reports]]"),
         ("INFO", "redis_mode:sentinel"),
         ("INFO sentinel", "master0:name=mymaster,status=ok"),
+        ("INFO", "sentinel_tilt:0"),
+        ("INFO server", "uptime_in_seconds:"),
+        ("INFO clients", "connected_clients:"),
+        ("INFO cpu", "used_cpu_sys:"),
+        ("SENTINEL INFO-CACHE billing other", "*[billing *[*[:0 # Replication\r\nrole:master"),
+        ("CLIENT TRACKING ON OPTIN", "+OK"),
+        ("CLIENT TRACKING maybe", "-ERR syntax error"),
+        ("CLIENT NO-EVICT ON", "+OK"),
+        ("CLIENT NO-TOUCH ON", "+OK"),
+        ("CLIENT LIST", "cmd=client|list"),
+        ("COMMAND COUNT", ":"),
+        ("ACL WHOAMI", "default"),
+        ("ECHO text", "text"),
         ("SENTINEL REPLICAS mymaster", "*[]"),
         ("SENTINEL SLAVES mymaster", "*[]"),
         ("SENTINEL CKQUORUM mymaster", "+OK 3 usable"),
@@ -187,10 +204,19 @@ fn an_open_sentinel_port_gives_access_to_nothing_else() {
     assert_has(&ask(client, "HELLO 3 SETNAME app"), &["mode sentinel"]);
     assert_eq!(ask(client, "SENTINEL MYID"), open.nodes[0].id.to_string());
     let others = "GET a,SET a 1,BLPOP a 0,EVAL return 0,MULTI,EXEC,SELECT 1,RESET,PUBLISH a b,\
-        MONITOR,CLIENT LIST,CLIENT KILL ID 1,CLIENT PAUSE 1,CONFIG GET *,CRABCACHE STATUS,SHUTDOWN";
+        MONITOR,ACL LIST,CLIENT KILL ID 1,CLIENT PAUSE 1,CONFIG GET *,CRABCACHE STATUS,SHUTDOWN";
     for command in others.split(',') {
         assert_has(&ask(client, command), &["unknown command", "on the Sentinel port"]);
     }
+    // Tracking would send the names of changed keys before the next reply.
+    assert_eq!(ask(client, "CLIENT TRACKING ON BCAST"), "+OK");
+    let (writer, admin) = (&mut open.connect(0), &mut open.nodes[0].connect(SENTINEL));
+    assert_eq!([ask(writer, "AUTH secret"), ask(admin, "AUTH secret")], ["+OK"; 2]);
+    assert_eq!(ask(writer, "SET private 1"), "+OK");
+    assert_eq!(ask(client, "CLIENT GETREDIR"), ":-1");
+    assert_eq!(ask(client, "CLIENT LIST").lines().count(), 1);
+    assert_eq!(ask(admin, "CLIENT LIST").lines().count(), 2);
+    assert!(!ask(client, "INFO").contains("# Stats") && ask(admin, "INFO").contains("# Stats"));
 }
 
 #[test]
