@@ -87,7 +87,11 @@ impl Server {
             ClusterOp::Nodes => self.topology(TopologyAnswer::Nodes, view, session, out),
             ClusterOp::Info => out.verbatim(&nodes::info(view, session.entrance)),
             ClusterOp::MyId => {
-                out.bulk(view.listener_map(session.entrance).me().to_string().as_bytes())
+                let map = view.listener_map(session.entrance);
+                // A shard has the ID of its master.
+                let master = map.own_master().filter(|_| call.spec.name == "cluster|myshardid");
+                let id = master.map_or(map.me(), |(node, _)| Endpoint::Master(node));
+                out.bulk(id.to_string().as_bytes());
             }
             ClusterOp::Links => nodes::links(view, session.entrance, out),
             ClusterOp::KeySlot => key_slot(args, out),
