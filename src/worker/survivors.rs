@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 
 /// The connections whose unconfirmed writes no failover has touched, each with the time of the
 /// first of these writes.
+#[derive(Debug)]
 pub struct Survivors(Vec<(Arc<Client>, u64)>);
 
 impl Survivors {
