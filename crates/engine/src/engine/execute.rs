@@ -98,6 +98,14 @@ impl Target<'_> {
         self.store.get(self.key, self.now).is_some()
     }
 
+    /// Counts an access but no hit, for a write that leaves the value as it is. A key that is kept
+    /// alive by EXPIRE, or held as a lock, is in use.
+    pub(super) fn count_access(&mut self) {
+        if self.access == Access::Counted {
+            self.store.touch_key(self.key);
+        }
+    }
+
     /// Reads the item without counting anything: for writers, whose write is the access, and for
     /// EXISTS, TTL, TYPE and OBJECT, which must not count as one.
     #[inline]

@@ -30,7 +30,11 @@ fn set_looking<W: ReplyWriter>(at: &mut Target<'_>, op: &SetOp<'_>, out: &mut W)
     if !wanted {
         return match old {
             Some(item) if op.get => write_value(item.value, out),
-            _ => out.null(),
+            Some(_) => {
+                at.count_access();
+                out.null();
+            }
+            None => out.null(),
         };
     }
     let deadline = match op.expiry {
@@ -56,6 +60,7 @@ pub(super) fn get_set<W: ReplyWriter>(at: &mut Target<'_>, value: Value<'_>, out
 /// SETNX: 1 if the value was set, 0 if the key exists.
 pub(super) fn set_nx<W: ReplyWriter>(at: &mut Target<'_>, value: Value<'_>, out: &mut W) {
     if at.peek().is_some() {
+        at.count_access();
         return out.integer(0);
     }
     write_count(at.put(value, None), 1, at, out);

@@ -1,7 +1,7 @@
 //! Commands on deadlines: EXPIRE, TTL and their variants, PERSIST and GETEX. A deadline that has
 //! passed deletes the key, which counts as success.
 
-use super::{Held, Target, write_count, write_value};
+use super::{Held, Item, Target, write_count, write_value};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::{ExpireCondition, ExpiryChange, Time};
 
@@ -18,7 +18,9 @@ pub(super) fn expire<W: ReplyWriter>(
         at.store.sample_ttl(at.key, Some(deadline), at.now);
         return out.integer(0);
     };
-    if !wanted(condition, item.deadline, deadline) {
+    let is_wanted = wanted(condition, item.deadline, deadline);
+    at.count_access();
+    if !is_wanted {
         return out.integer(0);
     }
     write_count(at.set_deadline(Some(deadline)), 1, at, out);
@@ -46,7 +48,9 @@ pub(super) fn ttl<W: ReplyWriter>(at: &Target<'_>, absolute: bool, millis: bool,
 
 /// PERSIST: 1 if a deadline was removed.
 pub(super) fn persist<W: ReplyWriter>(at: &mut Target<'_>, out: &mut W) {
-    if at.peek().and_then(|item| item.deadline).is_none() {
+    let Some(Item { deadline, .. }) = at.peek() else { return out.integer(0) };
+    at.count_access();
+    if deadline.is_none() {
         return out.integer(0);
     }
     write_count(at.set_deadline(None), 1, at, out);

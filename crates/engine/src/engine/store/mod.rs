@@ -381,7 +381,7 @@ impl Store {
 
     /// Counts a write that changes a value in place as an access.
     #[inline]
-    fn touch_key(&mut self, key: &Key<'_>) {
+    pub(in crate::engine) fn touch_key(&mut self, key: &Key<'_>) {
         if self.tracking
             && let Some(at) = self.find(key)
         {
