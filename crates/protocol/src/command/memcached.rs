@@ -15,6 +15,9 @@ pub const PREFIX: &[u8] = b"mc ";
 pub const IMPORT_PREFIX: &str = "mc import ";
 /// The option [`Options::claims`], which is written last.
 const CLAIM: &[u8; 2] = b" w";
+/// The option [`Options::wants_cas`] for a token of 4 bytes, which is written first. Older nodes
+/// ignore the digit, and return the whole token.
+pub(crate) const SHORT_TOKEN: &[u8] = b" c4";
 /// Ends the options of an imported item that is stale.
 pub const IMPORT_STALE: &str = " X";
 /// Ends the options of an imported item whose refresh is claimed, after any [`IMPORT_STALE`].
@@ -120,6 +123,12 @@ impl<'a> MemcachedOp<'a> {
     #[inline]
     pub fn imported_marks(&self) -> (bool, bool) {
         split_marks(self.options).1
+    }
+
+    /// Whether it returns the CAS token in the short form of the meta protocol.
+    #[doc(hidden)]
+    pub fn wants_short_token(&self) -> bool {
+        self.options.starts_with(SHORT_TOKEN)
     }
 
     /// Leaves the refresh of a stale item to other clients.

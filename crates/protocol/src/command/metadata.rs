@@ -12,6 +12,8 @@ const WIDTH_SHIFT: u32 = 2;
 const HAS_CAS: u8 = 0x10;
 const STALE: u8 = 0x20;
 const CLAIMED: u8 = 0x40;
+/// The upper 16 bits of a random token, which distinguish it from one that a client has chosen.
+const RANDOM_TOKEN: u64 = 0x7cab << 48;
 
 /// What memcached clients store beside a string. The default takes no memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,6 +48,15 @@ impl Metadata {
     /// The CAS token of a value with this metadata. It is never 0.
     pub fn token(&self, value: &[u8]) -> u64 {
         if self.cas != 0 { self.cas } else { token_of(value, self.flags.into()) }
+    }
+
+    /// The same token as the meta protocol shows it: in 32 bits, unless a client has chosen it.
+    /// Memcached counts tokens from 1, so clients such as meta-memcache get away with keeping 32
+    /// bits. They take a longer token for none, and then store without comparing.
+    #[doc(hidden)]
+    pub fn shorten(&self, token: u64) -> u64 {
+        let is_generated = self.cas == 0 || self.cas >> 48 == RANDOM_TOKEN >> 48;
+        if is_generated { (token & u64::from(u32::MAX)).max(1) } else { token }
     }
 
     /// The first byte of its encoding.
@@ -104,9 +115,14 @@ impl Metadata {
 }
 
 /// A token from 1 to 2^63 - 1, since some clients parse tokens as signed numbers.
-#[doc(hidden)]
-pub fn token_of(bytes: &[u8], seed: u64) -> u64 {
+fn token_of(bytes: &[u8], seed: u64) -> u64 {
     (xxh3_64_with_seed(bytes, seed) >> 1).max(1)
+}
+
+/// A token to store, made from two numbers of which at least one differs each time.
+#[doc(hidden)]
+pub fn random_token(chance: u64, seed: u64) -> u64 {
+    RANDOM_TOKEN | xxh3_64_with_seed(&chance.to_le_bytes(), seed) >> 16
 }
 
 fn flags_bytes(descriptor: u8) -> usize {
@@ -115,7 +131,7 @@ fn flags_bytes(descriptor: u8) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::Metadata;
+    use super::{Metadata, random_token};
 
     #[test]
     fn encoding_round_trips() {
@@ -130,6 +146,21 @@ mod tests {
                 assert_eq!(Metadata::read(&bytes), Some(metadata.after_change()));
                 assert_eq!(Metadata::encoded_bytes(bytes[0]), len + more);
             }
+        }
+    }
+
+    #[test]
+    fn only_generated_tokens_are_shortened() {
+        let short = |cas| {
+            let metadata = Metadata { cas, ..Metadata::NONE };
+            metadata.shorten(metadata.token(b"value"))
+        };
+        for cas in (0..100).map(|chance| random_token(chance, 7)).chain([0, super::RANDOM_TOKEN]) {
+            assert!(i64::try_from(cas).is_ok());
+            assert!((1..=u64::from(u32::MAX)).contains(&short(cas)), "{cas}");
+        }
+        for chosen in [1, 1 << 32, 1_790_000_000_000_000_000, u64::MAX] {
+            assert_eq!(short(chosen), chosen);
         }
     }
 }

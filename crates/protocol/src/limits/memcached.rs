@@ -12,3 +12,5 @@ pub const OPAQUE_BYTES_MAX: usize = 32;
 /// No further request is translated once the commands that wait have this size. A worker keeps
 /// buffers of up to twice this size.
 pub const QUEUE_BYTES: usize = 64 * 1024;
+/// The COUNT of each SCAN with which keys are listed. A connection holds one page at a time.
+pub(crate) const LISTING_PAGE_KEYS: usize = 256;

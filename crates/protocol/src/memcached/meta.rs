@@ -38,7 +38,7 @@ pub(super) fn request(
 ) -> Result<(), &'static str> {
     let key = words.next().ok_or(UNKNOWN)?;
     let request = parse(command, key, words)?;
-    queue.on_item(request.verb, &request.options, &request.key, b"");
+    queue.on_meta_item(request.verb, &request.options, &request.key, b"");
     write_template(command, key, words, &mut queue.echo);
     queue.expect(Form::Meta(request.kind), b"");
     Ok(())
@@ -99,7 +99,7 @@ fn parse<'a>(command: u8, key: &'a [u8], flags: Words<'_>) -> Result<Request<'a>
                 return Err("CLIENT_ERROR opaque token too long\r\n");
             }
             // `P` and `L` are meant for proxies.
-            b'O' | b'k' | b'q' | b'f' | b's' | b't' | b'u' | b'P' | b'L' => {}
+            b'O' | b'k' | b'q' | b'f' | b's' | b't' | b'h' | b'l' | b'u' | b'P' | b'L' => {}
             _ => return Err(or_general("CLIENT_ERROR invalid flag\r\n")),
         }
     }
@@ -140,7 +140,9 @@ fn write_template(command: u8, key: &[u8], flags: Words<'_>, out: &mut Vec<u8>) 
                     out.extend_from_slice(b" b");
                 }
             }
-            (b'c', b'g' | b's' | b'a') | (b't', b'g' | b'a') | (b'f' | b's', b'g') => {
+            (b'c', b'g' | b's' | b'a')
+            | (b't', b'g' | b'a')
+            | (b'f' | b's' | b'h' | b'l', b'g') => {
                 out.extend_from_slice(&[b' ', flag[0]]);
             }
             _ => {}
@@ -171,6 +173,9 @@ pub(super) fn reply(kind: Kind, template: &[u8], outcome: Outcome<'_>, out: &mut
             b"t" => Some(details.ttl.into()),
             b"f" => Some(details.flags.into()),
             b"s" => Some(details.len.into()),
+            // Items have no time of last access, so each is reported as just fetched.
+            b"h" => Some(1),
+            b"l" => Some(0),
             _ => None,
         };
         if number.is_none() || is_done || kind.command == b's' {

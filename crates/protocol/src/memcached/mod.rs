@@ -3,6 +3,7 @@
 //! codec that knows neither sockets nor the engine.
 
 mod binary;
+mod listing;
 mod meta;
 mod outcome;
 mod queue;
@@ -17,6 +18,7 @@ pub use queue::Queue;
 
 use crate::limits::memcached::VALUE_BYTES_MAX;
 use crate::resp::{DecodeLimits, Output};
+use listing::Listing;
 use outcome::Outcome;
 use queue::Form;
 
@@ -43,6 +45,8 @@ enum Position {
     Request,
     /// More keys of a text `get`.
     Keys(text::Retrieval),
+    /// The line feed of a request whose keys are being listed.
+    Listing(listing::Request),
     /// So many bytes of a refused request.
     Refused(u64),
     /// The rest of a refused line.
@@ -69,6 +73,7 @@ pub struct Translator {
     position: Position,
     /// Whether a key of a text `get` has failed. Its error has ended the reply.
     has_failed: bool,
+    listing: Option<Box<Listing>>,
 }
 
 impl Translator {
@@ -101,6 +106,7 @@ impl Translator {
             }
             Position::Request => text::request(input, allowed, queue),
             Position::Keys(retrieval) => text::key(input, retrieval, queue),
+            Position::Listing(request) => self.list(request, queue),
             Position::Refused(left) => Some(match left.checked_sub(input.len() as u64) {
                 Some(left @ 1..) => (input.len(), Position::Refused(left)),
                 _ => (left as usize, Position::Request),
@@ -113,6 +119,12 @@ impl Translator {
         }
     }
 
+    #[cold]
+    fn list(&mut self, request: listing::Request, queue: &mut Queue) -> Step {
+        let listing = self.listing.get_or_insert_with(|| Box::new(Listing::new(request)));
+        listing.step(queue).inspect(|_| self.listing = None)
+    }
+
     /// Translates whole RESP2 `replies` to the first commands of `queue`, and answers the requests
     /// around them that need no command. An error beyond these says why the connection closes.
     pub fn replies(&mut self, mut replies: Replies<'_>, queue: &mut Queue, out: &mut Output) {
@@ -122,6 +134,12 @@ impl Translator {
                 Form::Fixed => out.raw(echo),
                 Form::End if std::mem::take(&mut self.has_failed) => {}
                 Form::End => out.raw(echo),
+                Form::ItemCount | Form::Listing(_) if replies.is_empty() => return,
+                Form::ItemCount => text::write_item_count(replies.take_number(), out),
+                Form::Listing(part) => {
+                    let listing = self.listing.as_mut().expect("it ends after its replies");
+                    listing.reply(part, echo, &mut replies, out);
+                }
                 _ => match replies.take() {
                     Some(outcome) => self.reply(form, echo, outcome, out),
                     None => return,
@@ -140,7 +158,7 @@ impl Translator {
     #[inline]
     fn reply(&mut self, form: Form, echo: &[u8], outcome: Outcome<'_>, out: &mut Output) {
         match (form, outcome) {
-            (Form::Fixed | Form::End | Form::Silent, _) => {}
+            (Form::Fixed | Form::End | Form::Silent | Form::ItemCount | Form::Listing(_), _) => {}
             (Form::Value { .. }, _) if self.has_failed => {}
             (Form::Binary(header), _) => binary::reply(header, echo, outcome, out),
             (_, Outcome::Error(error)) => {

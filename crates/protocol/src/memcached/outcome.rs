@@ -1,7 +1,7 @@
 //! Reads the RESP2 replies of translated commands.
 
 use crate::command::Value;
-use crate::command::memcached::{Details, Status, unsigned};
+use crate::command::memcached::{Details, Status, signed, unsigned};
 use crate::resp::Output;
 use bytes::Bytes;
 
@@ -22,6 +22,9 @@ pub(super) enum Outcome<'a> {
     /// An error, its code first.
     Error(&'a [u8]),
 }
+
+/// The cursor and the keys in a reply of SCAN.
+type Page<'a> = (&'a [u8], Vec<&'a [u8]>);
 
 /// Whole RESP2 replies, whose large values may be stored separately.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +51,49 @@ impl<'a> Replies<'a> {
         let (outcome, rest) = self.parse().unwrap_or((Outcome::Error(INVALID), &[]));
         self.rest = rest;
         Some(outcome)
+    }
+
+    /// Whether all replies were taken.
+    pub(super) fn is_empty(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    /// Takes a reply that is a number or null, or returns its error.
+    pub(super) fn take_number(&mut self) -> Result<Option<i64>, &'a [u8]> {
+        self.take_with(|_, bytes| match line(bytes)? {
+            (b"$-1", rest) => Some((None, rest)),
+            (text, rest) => Some((Some(signed(text.strip_prefix(b":")?)?), rest)),
+        })
+    }
+
+    /// Takes a reply of SCAN, or returns its error.
+    pub(super) fn take_page(&mut self) -> Result<Page<'a>, &'a [u8]> {
+        self.take_with(|replies, bytes| {
+            let (cursor, bytes) = replies.bulk(bytes.strip_prefix(b"*2\r\n")?)?;
+            let (count, mut bytes) = line(bytes.strip_prefix(b"*")?)?;
+            let mut keys = Vec::new();
+            for _ in 0..unsigned(count)? {
+                let (key, rest) = replies.bulk(bytes)?;
+                keys.push(key.bytes());
+                bytes = rest;
+            }
+            Some(((cursor.bytes(), keys), bytes))
+        })
+    }
+
+    /// Takes the first reply with `parse`, which also returns the bytes after it.
+    fn take_with<T>(
+        &mut self,
+        parse: impl FnOnce(&mut Self, &'a [u8]) -> Option<(T, &'a [u8])>,
+    ) -> Result<T, &'a [u8]> {
+        let bytes = self.rest;
+        let (result, rest) = match bytes.strip_prefix(b"-") {
+            Some(error) => line(error).map(|(text, rest)| (Err(text), rest)),
+            None => parse(self, bytes).map(|(value, rest)| (Ok(value), rest)),
+        }
+        .unwrap_or((Err(INVALID), &[]));
+        self.rest = rest;
+        result
     }
 
     #[inline]

@@ -1,7 +1,7 @@
 //! Requests that were translated but not answered: their commands, and how to write their replies.
 
-use super::{binary, meta, text};
-use crate::command::memcached::{Options, PREFIX, Verb};
+use super::{binary, listing, meta, text};
+use crate::command::memcached::{Options, PREFIX, SHORT_TOKEN, Verb};
 use crate::limits::BATCH_COMMANDS_MAX;
 use crate::limits::memcached::QUEUE_BYTES;
 use crate::resp::write_command;
@@ -23,6 +23,10 @@ pub(super) enum Form {
     Meta(meta::Kind),
     /// A binary request. The echo is the key to return.
     Binary(binary::Header),
+    /// `stats items`.
+    ItemCount,
+    /// One of the commands with which keys are listed.
+    Listing(listing::Part),
 }
 
 /// A reply that a client waits for.
@@ -103,9 +107,26 @@ impl Queue {
 
     /// Adds a command on an item. `value` is ignored unless the verb takes one.
     pub(super) fn on_item(&mut self, verb: Verb, options: &Options, key: &[u8], value: &[u8]) {
+        self.on_item_with((verb, b"", options), key, value);
+    }
+
+    /// Like [`Queue::on_item`], for a meta command, which returns short tokens.
+    pub(super) fn on_meta_item(&mut self, verb: Verb, options: &Options, key: &[u8], value: &[u8]) {
+        let first = if options.wants_cas { SHORT_TOKEN } else { b"" };
+        self.on_item_with((verb, first, &Options { wants_cas: false, ..*options }), key, value);
+    }
+
+    #[inline]
+    fn on_item_with(
+        &mut self,
+        (verb, first, options): (Verb, &[u8], &Options),
+        key: &[u8],
+        value: &[u8],
+    ) {
         self.name.clear();
         self.name.extend_from_slice(PREFIX);
         self.name.extend_from_slice(verb.name());
+        self.name.extend_from_slice(first);
         options.write(&mut self.name);
         let words = [&self.name[..], key, value];
         let count = 2 + usize::from(verb.takes_value());

@@ -4,8 +4,8 @@ use super::{Queue, Translator};
 use crate::limits::memcached::LINE_BYTES_MAX;
 use crate::resp::{DecodeLimits, Output, split_command, value_end};
 
-/// The commands for `input` in pieces of `step` bytes, and the output if each gets `reply`.
-fn translate(input: &[u8], step: usize, reply: &str) -> (Vec<String>, String) {
+/// The commands for `input` in pieces of `step` bytes, and the output if each gets its `reply`.
+fn translate(input: &[u8], step: usize, reply: &dyn Fn(&str) -> String) -> (Vec<String>, String) {
     let (mut translator, mut queue) = (Translator::default(), Queue::default());
     let (mut kept, mut commands, mut out) = (Vec::new(), Vec::new(), Output::new());
     for piece in input.chunks(step) {
@@ -19,8 +19,9 @@ fn translate(input: &[u8], step: usize, reply: &str) -> (Vec<String>, String) {
             let mut replies = String::new();
             while let Some(end) = value_end(queue.commands(), 0) {
                 let words = split_command(queue.commands()).unwrap().join(&b'|');
-                commands.push(String::from_utf8_lossy(&words).into_owned());
-                replies.push_str(reply);
+                let command = String::from_utf8_lossy(&words).into_owned();
+                replies.push_str(&reply(&command));
+                commands.push(command);
                 queue.advance(end);
             }
             translator.replies(super::Replies::new(replies.as_bytes(), &[]), &mut queue, &mut out);
@@ -33,7 +34,7 @@ fn translate(input: &[u8], step: usize, reply: &str) -> (Vec<String>, String) {
 #[track_caller]
 fn check(input: &str, reply: &str, commands: &[&str], output: &str) {
     for step in [1, 7, input.len()] {
-        let found = translate(input.as_bytes(), step, reply);
+        let found = translate(input.as_bytes(), step, &|_| reply.into());
         assert_eq!(found, (commands.iter().map(|it| it.to_string()).collect(), output.into()));
     }
 }
@@ -73,4 +74,68 @@ fn only_retrievals_may_be_long() {
     let commands = vec!["mc gat T1 v|key"; LINE_BYTES_MAX / 3];
     check(&format!("gat 1{keys}\r\n"), ":1\r\n", &commands, "END\r\n");
     check(&format!("mg{keys}\r\n"), "+OK\r\n", &["QUIT"], "CLIENT_ERROR line is too long\r\n");
+}
+
+#[test]
+fn only_meta_commands_ask_for_short_tokens() {
+    let commands = ["mc get c4 v w|a", "mc set c4 C5|a|x", "mc get c v|a"];
+    check(
+        "mg a v c h l\r\nms a 1 C5 c\r\nx\r\ngets a\r\n",
+        ":1\r\n",
+        &commands,
+        "EN\r\nNF c0\r\nEND\r\n",
+    );
+}
+
+/// The replies of a server with three pages of keys, of which `gone` was just deleted.
+fn three_pages(command: &str) -> String {
+    let page = |cursor: &str, keys: &[&str]| {
+        let bulk = |text: &str| format!("${}\r\n{text}\r\n", text.len());
+        let all: String = keys.iter().map(|key| bulk(key)).collect();
+        format!("*2\r\n{}*{}\r\n{all}", bulk(cursor), keys.len())
+    };
+    match command.split('|').collect::<Vec<_>>()[..] {
+        ["SCAN", "0", ..] => page("17", &["a:%", "gone", "x\r\nflush_all", "two words", ""]),
+        ["SCAN", "17", ..] => page("18", &[]),
+        ["SCAN", "18", ..] => page("0", &["b"]),
+        ["EXPIRETIME", "gone"] => ":-2\r\n".into(),
+        ["EXPIRETIME", "b"] => ":1900000000\r\n".into(),
+        ["EXPIRETIME", _] => ":-1\r\n".into(),
+        ["MEMORY", "USAGE", "gone"] => "$-1\r\n".into(),
+        _ => ":24\r\n".into(),
+    }
+}
+
+#[test]
+fn keys_are_listed_page_by_page() {
+    let rest = "la=0 cas=0 fetch=no cls=1 size=24\n";
+    let metadump = format!("key=a%3A%25 exp=-1 {rest}key=b exp=1900000000 {rest}END\r\n");
+    let first = "ITEM a:% [24 b; 0 s]\r\n";
+    for (request, output) in [
+        ("lru_crawler metadump all", metadump.clone()),
+        ("lru_crawler metadump 3,1", metadump),
+        ("lru_crawler metadump 2", "END\r\n".into()),
+        ("lru_crawler metadump some", "BADCLASS invalid class id\r\n".into()),
+        ("lru_crawler crawl all", "ERROR\r\n".into()),
+        ("stats cachedump 1 0", format!("{first}ITEM b [24 b; 1900000000 s]\r\nEND\r\n")),
+        ("stats cachedump 1 1", format!("{first}END\r\n")),
+        ("stats cachedump 2 0", "END\r\n".into()),
+        ("stats items", "STAT items:1:number 24\r\nEND\r\n".into()),
+    ] {
+        let input = format!("mn\r\n{request}\r\n{request}\nmn\r\n");
+        for step in [1, 7, input.len()] {
+            let found = translate(input.as_bytes(), step, &three_pages).1;
+            assert_eq!(found, format!("MN\r\n{output}{output}MN\r\n"), "{request}");
+        }
+    }
+}
+
+#[test]
+fn error_ends_a_listing() {
+    let reply = |command: &str| match command.starts_with("SCAN") {
+        true => three_pages(command),
+        false => "-NOPERM no\r\n".into(),
+    };
+    let found = translate(b"stats cachedump 1 0\r\nmn\r\n", 100, &reply).1;
+    assert_eq!(found, "CLIENT_ERROR NOPERM no\r\nMN\r\n");
 }

@@ -1,5 +1,6 @@
 //! The text protocol: a line of words, and for storage commands a data block.
 
+use super::listing::Request;
 use super::outcome::Outcome;
 use super::queue::{Form, Queue};
 use super::{Allowed, Position, Step, VERSION, meta, stats, write_number};
@@ -173,10 +174,30 @@ pub(super) fn request(input: &[u8], allowed: Allowed, queue: &mut Queue) -> Step
         b"mg" | b"md" | b"ma" => meta::request(name[1], words, queue),
         b"mn" => return line.answer("MN\r\n", queue),
         b"version" => return line.answer(&format!("VERSION {VERSION}\r\n"), queue),
+        b"lru_crawler" | b"stats" => return list_or_other(name, line, queue),
         _ => other(name, words, queue),
     };
     match done {
         Ok(()) => line.end(),
+        Err(error) => line.answer(error, queue),
+    }
+}
+
+/// A command of which one subcommand lists keys.
+#[cold]
+fn list_or_other(name: &[u8], line: Line<'_>, queue: &mut Queue) -> Step {
+    let mut words = line.words;
+    let request = match (name, words.next()) {
+        (b"lru_crawler", Some(b"metadump")) => Request::metadump(words),
+        (b"stats", Some(b"cachedump")) => Request::cachedump(words),
+        _ => match other(name, line.words, queue) {
+            Ok(()) => return line.end(),
+            Err(error) => Err(error),
+        },
+    };
+    match request {
+        Ok(Some(request)) => Some((line.len - 1, Position::Listing(request))),
+        Ok(None) => line.answer("END\r\n", queue),
         Err(error) => line.answer(error, queue),
     }
 }
@@ -312,7 +333,10 @@ pub(super) fn store_block(
 ) -> Step {
     match block {
         Block::Whole(value) => {
-            queue.on_item(verb, options, key, value);
+            match form {
+                Form::Meta(_) => queue.on_meta_item(verb, options, key, value),
+                _ => queue.on_item(verb, options, key, value),
+            }
             queue.expect(form, b"");
         }
         Block::TooLarge => {
@@ -378,6 +402,11 @@ fn on_server(name: &[u8], words: &[&[u8]], queue: &mut Queue) -> Result<(), &'st
             queue.command(stats::COMMAND);
             queue.expect(Form::Text(Kind::Stats), b"");
         }
+        // Tools learn from it which slab classes to list.
+        (b"stats", [b"items"], false) => {
+            queue.command(&[b"DBSIZE"]);
+            queue.expect(Form::ItemCount, b"");
+        }
         (b"stats", _, false) => queue.expect(Form::Fixed, b"END\r\n"),
         _ => return Err(UNKNOWN),
     }
@@ -425,6 +454,18 @@ pub(super) fn reply(kind: Kind, outcome: Outcome<'_>, out: &mut Output) {
         (Status::NotNumeric, _) => NOT_NUMERIC,
     };
     out.raw(line.as_bytes());
+}
+
+/// Writes the reply to `stats items`, from that of DBSIZE.
+#[cold]
+pub(super) fn write_item_count(count: Result<Option<i64>, &[u8]>, out: &mut Output) {
+    match count {
+        Ok(Some(count @ 1..)) => {
+            out.raw(format!("STAT items:1:number {count}\r\nEND\r\n").as_bytes());
+        }
+        Ok(_) => out.raw(b"END\r\n"),
+        Err(error) => write_error(error, out),
+    }
 }
 
 /// Writes a Redis error, in memcached's words where clients know them.

@@ -4,7 +4,7 @@
 use super::change::Change;
 use super::{Full, Held, Item, ItemValue, Target, text, write_value};
 use crate::command::memcached::{Details, MemcachedOp, Options, Status, Verb, deadline, unsigned};
-use crate::command::metadata::token_of;
+use crate::command::metadata::random_token;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::{Metadata, Time, Value};
 
@@ -128,6 +128,7 @@ impl Call<'_> {
         } else if verb == Verb::Add && at.peek().is_some()
             || verb == Verb::Replace && string(at).is_none()
         {
+            at.count_access();
             return Err(Status::NotStored.into());
         }
         at.put_with(self.op.value, expiry, false, &metadata)?;
@@ -193,6 +194,7 @@ impl Call<'_> {
         let (item, metadata) = string(at).ok_or(Status::NotFound)?;
         let expiry = self.new_deadline(item.deadline);
         let details = self.details(item.value.bytes(), expiry, &metadata);
+        at.count_access();
         at.set_deadline(expiry)?;
         reply_with(&details, b"", out);
         Ok(())
@@ -223,12 +225,21 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Fails if the command names a token that the item does not have.
+    /// Fails if the command names a token that the item does not have, in either form.
     fn compare(&self, item: &Item<'_>, metadata: &Metadata) -> Result<(), Status> {
-        match self.options.compare {
-            Some(token) if token != metadata.token(item.value.bytes()) => Err(Status::Exists),
-            _ => Ok(()),
+        let Some(given) = self.options.compare else { return Ok(()) };
+        let token = metadata.token(item.value.bytes());
+        if given == token || given == metadata.shorten(token) {
+            Ok(())
+        } else {
+            Err(Status::Exists)
         }
+    }
+
+    /// The token of an item, in the form that the command asks for.
+    fn token(&self, value: &[u8], metadata: &Metadata) -> u64 {
+        let token = metadata.token(value);
+        if self.op.wants_short_token() { metadata.shorten(token) } else { token }
     }
 
     /// The token to store, or 0. It `must_differ` from all earlier ones where the value may not:
@@ -236,7 +247,7 @@ impl Call<'_> {
     #[inline]
     fn new_token(&self, must_differ: bool) -> u64 {
         match self.options.new_cas {
-            0 if must_differ => token_of(&self.op.chance.to_le_bytes(), self.now.0),
+            0 if must_differ => random_token(self.op.chance, self.now.0),
             given => given,
         }
     }
@@ -253,7 +264,7 @@ impl Call<'_> {
         Details {
             flags: metadata.flags,
             len: u32::try_from(value.len()).unwrap_or(u32::MAX),
-            cas: if self.options.wants_cas { metadata.token(value) } else { 0 },
+            cas: if self.options.wants_cas { self.token(value, metadata) } else { 0 },
             ttl: deadline.map_or(-1, |deadline| seconds(deadline) as i64),
             is_stale: metadata.is_stale,
             was_claimed: metadata.is_claimed,
