@@ -260,6 +260,7 @@ pub(super) const ROWS: &[Spec] = &[
         ),
     Spec::session("xgroup|help", 2, Family::Streams, SessionOp::Help)
         .flags(&[Loading, Stale])
+        .categories(&[Category::Stream])
         .docs(
             &Docs::new("Returns helpful text about the different subcommands.", "5.0.0", "stream")
                 .complexity("O(1)"),

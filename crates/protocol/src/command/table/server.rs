@@ -66,7 +66,7 @@ pub(super) const ROWS: &[Spec] = &[
                 .complexity("O(1)"),
         ),
     Spec::session("wait", 3, Family::Server, SessionOp::Wait)
-        .categories(&[Category::Connection])
+        .categories(&[Category::Blocking, Category::Connection])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .docs(
             &Docs::new(
@@ -79,7 +79,7 @@ pub(super) const ROWS: &[Spec] = &[
             .arguments(&[Argument::integer("numreplicas"), Argument::integer("timeout")]),
         ),
     Spec::session("waitaof", 4, Family::Server, SessionOp::Wait)
-        .categories(&[Category::Connection])
+        .categories(&[Category::Blocking, Category::Connection])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .docs(
             &Docs::new(

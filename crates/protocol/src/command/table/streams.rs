@@ -321,8 +321,11 @@ pub(super) const ROWS: &[Spec] = &[
                 )])
                 .arguments(&[Argument::key("key", 0), Argument::string("group")]),
         ),
-    Spec::session("xinfo|help", 2, Family::Streams, SessionOp::Help).flags(&[Loading, Stale]).docs(
-        &Docs::new("Returns helpful text about the different subcommands.", "5.0.0", "stream")
-            .complexity("O(1)"),
-    ),
+    Spec::session("xinfo|help", 2, Family::Streams, SessionOp::Help)
+        .flags(&[Loading, Stale])
+        .categories(&[Category::Stream])
+        .docs(
+            &Docs::new("Returns helpful text about the different subcommands.", "5.0.0", "stream")
+                .complexity("O(1)"),
+        ),
 ];
