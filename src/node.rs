@@ -221,7 +221,7 @@ fn spawn_tasks(
     streams::start(runtime, shared, is_clustered);
     if is_clustered {
         runtime.spawn(removal::shed_when_empty(shared.clone()));
-        runtime.spawn(crate::worker::follow_roles(shared.clone()));
+        runtime.spawn(worker::follow_roles(shared.clone()));
     }
     runtime.spawn(note_numbers(server.clone()));
     runtime.spawn(server.clone().announce_masters());
@@ -318,10 +318,13 @@ impl Parts {
     }
 }
 
-/// Checks that the limits are sufficient for the shards.
+/// Checks that the limits are sufficient for the shards, and warns about surprising settings.
 fn check_memory(config: &Config, engine: &Engine) -> Result<(), NodeError> {
     if let Some(reason) = config.databases.oversized_quota(&config.memory) {
         tracing::warn!("{reason}, so that quota has no effect on this node");
+    }
+    for warning in config.memcached_policy_warnings() {
+        tracing::warn!("{warning}");
     }
     let (least, shards) = (engine.max_memory_min(), engine.shard_count());
     if let Some(items) = config.memory.items_bound().filter(|items| *items < shards as u64) {
