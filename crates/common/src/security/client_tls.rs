@@ -92,9 +92,20 @@ impl ClientTls {
     pub fn user_names(&self, certificate: &CertificateDer<'_>) -> Vec<String> {
         match self.settings.users {
             CertificateUsers::Off => Vec::new(),
-            CertificateUsers::CommonName => x509::common_name(certificate).into_iter().collect(),
+            CertificateUsers::CommonName => {
+                x509::last_common_name(certificate).map(as_rule_word).into_iter().collect()
+            }
             CertificateUsers::Uri => x509::uris(certificate),
         }
+    }
+}
+
+/// A common name as a `cert:` rule writes it. Rules cannot contain spaces, so those become `%20`.
+/// No two names have the same result.
+fn as_rule_word(name: &str) -> String {
+    match [" ", "%20", "%25"].iter().any(|text| name.contains(text)) {
+        true => name.replace('%', "%25").replace(' ', "%20"),
+        false => name.to_owned(),
     }
 }
 
@@ -172,4 +183,13 @@ fn verifier(
 
 fn now_seconds() -> u64 {
     clock::now().0 / 1000
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn spaces_in_common_names_are_escaped() {
+        let words = ["app", "50%", "a b", "a%20b", "5% off"].map(super::as_rule_word);
+        assert_eq!(words, ["app", "50%", "a%20b", "a%2520b", "5%25%20off"]);
+    }
 }

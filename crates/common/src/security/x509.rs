@@ -117,17 +117,29 @@ pub(super) fn printable_common_name(der: &[u8]) -> Option<&str> {
     tagged_common_name(der).filter(|(tag, _)| *tag == PRINTABLE_STRING).map(|(_, name)| name)
 }
 
+/// The last of the subject's common names, which is the most specific one (RFC 2818, 3.1).
+pub(super) fn last_common_name(der: &[u8]) -> Option<&str> {
+    text(common_names(der)?.last()?).map(|(_, name)| name)
+}
+
+/// The subject's only common name, with its tag.
 fn tagged_common_name(der: &[u8]) -> Option<(u8, &str)> {
+    let mut names = common_names(der)?;
+    text(names.next()?).filter(|_| names.next().is_none())
+}
+
+fn common_names(der: &[u8]) -> Option<impl Iterator<Item = (u8, &[u8])>> {
     let mut fields = fields_from_validity(der)?;
     fields.next()?;
     let sets = fields.enter(SEQUENCE)?.filter(|(tag, _)| *tag == SET);
-    let mut names = sets.flat_map(|(_, set)| Values(set)).filter_map(|(_, attribute)| {
+    Some(sets.flat_map(|(_, set)| Values(set)).filter_map(|(_, attribute)| {
         let mut parts = Values(attribute);
         (parts.next()? == (OBJECT_ID, COMMON_NAME)).then(|| parts.next())?
-    });
-    let (tag, name) = names.next()?;
-    let is_usable = TEXTS.contains(&tag) && names.next().is_none();
-    str::from_utf8(name).ok().filter(|_| is_usable).map(|name| (tag, name))
+    }))
+}
+
+fn text((tag, bytes): (u8, &[u8])) -> Option<(u8, &str)> {
+    str::from_utf8(bytes).ok().filter(|_| TEXTS.contains(&tag)).map(|text| (tag, text))
 }
 
 /// The URIs among the subject's alternative names.
@@ -138,7 +150,7 @@ pub(super) fn uris(der: &CertificateDer<'_>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Validity, common_name, uris, validity};
+    use super::{Validity, common_name, last_common_name, uris, validity};
     use rcgen::{CertificateParams, DnType, KeyPair, SanType, date_time_ymd};
 
     #[test]
@@ -159,5 +171,15 @@ mod tests {
         for len in 0..der.len() {
             assert_eq!((validity(&der[..len]), common_name(&der[..len])), (None, None));
         }
+    }
+
+    #[test]
+    fn the_last_of_two_common_names_counts() {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, "Users");
+        params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "Ada Lovelace");
+        let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        assert_eq!(last_common_name(certificate.der()), Some("Ada Lovelace"));
+        assert_eq!(common_name(certificate.der()), None);
     }
 }
