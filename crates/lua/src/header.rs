@@ -1,5 +1,8 @@
 //! The first line of a script or library: `#!lua flags=no-writes` or `#!lua name=mylib`.
 
+/// Upstash's flag for a script that locks only its keys. It is accepted and has no effect.
+const KEY_LOCKING: &[u8] = b"allow-key-locking";
+
 /// What a script or function declares about itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags(u8);
@@ -68,6 +71,7 @@ pub(crate) fn script(source: &[u8]) -> Result<(Option<Flags>, &[u8]), String> {
             .ok_or_else(|| format!("ERR Unknown lua shebang option: {}", shown(option)))?;
         for name in names.split(|byte| *byte == b',').filter(|_| !names.is_empty()) {
             let flag = Flags::named(name)
+                .or((name == KEY_LOCKING).then(Flags::default))
                 .ok_or_else(|| format!("ERR Unexpected flag in script shebang: {}", shown(name)))?;
             flags = flags.with(flag);
         }
@@ -157,6 +161,8 @@ mod tests {
         let names: Vec<_> = flags.unwrap().names().collect();
         assert_eq!(names, ["no-writes", "allow-oom", "no-cluster"]);
         assert!(script(b"#!lua flags=\n").is_ok());
+        let (flags, _) = script(b"#!lua flags=allow-key-locking,no-writes\n").unwrap();
+        assert_eq!(flags, Some(Flags::NO_WRITES));
         let refused = [
             ("#!lua", "Invalid script shebang"),
             ("#!js\n", "Unexpected engine in script shebang: #!js"),
