@@ -110,8 +110,10 @@ impl Server {
             counted.connections_blocked =
                 counted.connections_blocked.saturating_sub(counted.connections_forwarding);
         }
-        let (asks_all, remote) =
-            (info::has_keyspace(sections.iter()), self.remote_info(sections, session.database));
+        // Memcached's tools add up the `stats` of all servers, so a node counts only its own keys.
+        let is_share = session.client.is_memcached() && !session.database.is_pinned();
+        let asks_all = info::has_keyspace(sections.iter()) && !is_share;
+        let remote = self.remote_info(sections, session.database);
         let calls = self.primary_of(session.database).filter(|primary| !primary.is_here());
         let calls = calls.filter(|_| info::has_counts(sections.iter())).map(Primary::script_calls);
         let asks =

@@ -64,6 +64,7 @@ pub struct Client {
     proxied: AtomicBool,
     stateless: AtomicBool,
     event_stream: AtomicBool,
+    memcached: AtomicBool,
     /// Counts the connection for its address, until it closes.
     permit: Mutex<Option<AddressPermit>>,
     certificate_names: OnceLock<Box<[String]>>,
@@ -213,6 +214,7 @@ impl Client {
             proxied: AtomicBool::new(false),
             stateless: AtomicBool::new(false),
             event_stream: AtomicBool::new(false),
+            memcached: AtomicBool::new(false),
             permit: Mutex::default(),
             certificate_names: OnceLock::new(),
             unix_socket: OnceLock::new(),
@@ -274,6 +276,7 @@ impl Client {
     flag!(is_traced, set_traced, traced, "CLIENT TRACE applies to its next command");
     flag!(is_stateless, set_stateless, stateless, "it carries unrelated HTTP requests");
     flag!(is_event_stream, set_event_stream, event_stream, "it is an event stream of the API");
+    flag!(is_memcached, set_memcached, memcached, "it speaks one of memcached's protocols");
     flag!(is_sentinel, set_sentinel, sentinel, "its listener is a Sentinel port");
     flag!(always_forwards, set_always_forwards, always_forwards, "its listener always forwards");
     flag!(

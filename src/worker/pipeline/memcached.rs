@@ -32,14 +32,10 @@ impl Client {
     /// outage.
     pub(in crate::worker) fn speak_memcached(&self) {
         *self.translation.lock() = Some(Box::default());
+        self.set_memcached(true);
         self.set_always_forwards(true);
         self.set_prefers_forwarding(true);
         self.set_closes_in_outage(false);
-    }
-
-    /// Whether it speaks one of memcached's protocols.
-    pub(in crate::worker) fn is_memcached(&self) -> bool {
-        self.translation.lock().is_some()
     }
 
     /// Size of its translated requests.
