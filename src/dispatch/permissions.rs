@@ -5,8 +5,8 @@ use super::memcached::restrict;
 use super::{Answer, ClientSession, Dispatch, Origin, Plan, Queue};
 use crate::acl::{Context, Request, User};
 use crate::command::parse::{self, Action};
-use crate::command::session::SessionOp;
 use crate::command::session::TransactionOp::{Exec, Multi};
+use crate::command::session::{ConnectionOp, SessionOp};
 use crate::command::spec::{self, CommandId, Spec};
 use crate::command::{Args, KeyOp};
 
@@ -30,6 +30,10 @@ impl Dispatch<'_> {
             }
             Plan::Session { spec, op: SessionOp::Run(_), .. } => {
                 user.allows_script_plainly(spec, args, database)
+            }
+            // The REST API returns to the database in which a new connection would start.
+            Plan::Session { op: SessionOp::Connection(ConnectionOp::Select), .. } => {
+                self.caller.is_http && args.get(1) == b"0"
             }
             _ => false,
         };

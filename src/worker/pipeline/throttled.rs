@@ -50,13 +50,20 @@ pub(super) fn admit(
         // It was skipped for lack of memory, and only gets its error.
         return Admitted::First(1);
     }
+    let charged = match state.session.client.is_stateless() {
+        true => (0..commands.len()).take_while(|i| !is_bookkeeping(commands.args(*i))).count(),
+        false => commands.len(),
+    };
+    if charged == 0 {
+        return Admitted::First(1);
+    }
     let (now, wait) = (clock::monotonic_nanos(), state.rare.settings.throttle_wait);
     let wait =
         u64::try_from(wait.as_nanos()).ok().filter(|_| !must_wait(state)).unwrap_or(u64::MAX);
     let (throttle, is_final) = (throttle(worker, state, now), commands.has_separate_value());
     let verdict = match is_final {
         true => throttle.admit_once(now, wait),
-        false => throttle.admit(commands.len(), now, wait),
+        false => throttle.admit(charged, now, wait),
     };
     match verdict {
         Verdict::Run(count) if count == commands.len() && !throttle.is_behind() => Admitted::All,
@@ -73,6 +80,12 @@ pub(super) fn admit(
             if count == 0 { Admitted::First(1) } else { Admitted::Refused(count) }
         }
     }
+}
+
+/// Whether the REST API has sent a command to prepare or clean up its connection. Its users cannot
+/// send these, and are not charged for them.
+fn is_bookkeeping(args: Args<'_>) -> bool {
+    !args.is_empty() && matches!(args.get(0), b"SELECT" | b"RESET")
 }
 
 /// Whether the next command waits for its token even beyond `guard.wait`. A client without replies
