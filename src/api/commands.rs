@@ -97,7 +97,9 @@ fn alternative(spec: &Spec) -> Option<&'static str> {
         SessionOp::Connection(ConnectionOp::Ping | ConnectionOp::Echo) => return None,
         SessionOp::Message(op) if op.subscribes() => "use /v1/channels/NAME/events",
         SessionOp::Connection(ConnectionOp::Auth) => "send the header Authorization",
-        SessionOp::Connection(ConnectionOp::Select) => "add ?db=N to the URL",
+        SessionOp::Connection(ConnectionOp::Select) => {
+            "add ?db=N to the URL, or use /v1/db/N/commands"
+        }
         SessionOp::Transaction(_) => "send transactions to /v1/commands/multi-exec",
         SessionOp::Client(
             ClientOp::Help

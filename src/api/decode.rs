@@ -30,8 +30,8 @@ pub fn query(text: &str) -> Option<Vec<(String, Vec<u8>)>> {
     text.split('&').filter(|pair| !pair.is_empty()).map(pair).collect()
 }
 
-/// A TTL such as `90s` in milliseconds: one to nine digits, not zero, and `ms`, `s`, `m`, `h` or
-/// `d`.
+/// A TTL such as `90s` in milliseconds: a positive number of up to nine digits and `s`, `m`, `h`
+/// or `d`, or of up to twelve digits and `ms`.
 pub fn ttl_ms(text: &[u8]) -> Option<u64> {
     let (digits, unit) = text.split_at(text.iter().take_while(|it| it.is_ascii_digit()).count());
     let factor = match unit {
@@ -43,7 +43,8 @@ pub fn ttl_ms(text: &[u8]) -> Option<u64> {
         _ => return None,
     };
     let number: u64 = str::from_utf8(digits).ok()?.parse().ok()?;
-    (digits.len() <= 9 && digits[0] != b'0').then(|| number * factor)
+    let digits_max = if factor == 1 { 12 } else { 9 };
+    (digits.len() <= digits_max && digits[0] != b'0').then(|| number * factor)
 }
 
 /// The value of `If-Match` or `If-None-Match`.
@@ -108,6 +109,8 @@ mod tests {
     #[test]
     fn a_ttl_is_positive_and_has_a_unit() {
         assert_eq!([ttl_ms(b"250ms"), ttl_ms(b"5m")], [Some(250), Some(300_000)]);
+        assert_eq!(ttl_ms(b"31536000000ms"), ttl_ms(b"365d"));
+        assert_eq!([ttl_ms(b"1000000000000ms"), ttl_ms(b"1000000000s")], [None, None]);
         for wrong in ["", "5", "s", "0s", "-1s", "1.5s", "5 m", "18446744073709551615d"] {
             assert_eq!(ttl_ms(wrong.as_bytes()), None, "{wrong}");
         }

@@ -56,6 +56,24 @@ const COMMAND: Endpoint = Endpoint {
     handler: |request| Box::pin(commands::single(request)),
 };
 
+const PIPELINE: Endpoint = Endpoint {
+    name: "pipeline",
+    path: "/v1/commands/pipeline",
+    summary: "Execute several commands, not atomically",
+    body: Some("Commands"),
+    responses: &[(200, "Results")],
+    handler: |request| Box::pin(commands::pipeline(request)),
+    ..COMMAND
+};
+
+const TRANSACTION: Endpoint = Endpoint {
+    name: "transaction",
+    path: "/v1/commands/multi-exec",
+    summary: "Execute several commands between MULTI and EXEC",
+    handler: |request| Box::pin(commands::transaction(request)),
+    ..PIPELINE
+};
+
 /// Its handler logs the client in unless that has a ticket.
 const STREAM: Endpoint = Endpoint {
     name: "stream_channel",
@@ -63,7 +81,7 @@ const STREAM: Endpoint = Endpoint {
     path: "/v1/channels/{name}/events",
     summary: "Receive the messages of a channel as server-sent events",
     needs_login: false,
-    query: &["last", "ticket"],
+    query: &["last", "lastEventId", "ticket"],
     headers: &["Last-Event-ID"],
     body: None,
     responses: &[(200, "Events")],
@@ -134,24 +152,12 @@ pub(super) static ENDPOINTS: &[Endpoint] = &[
         handler: |request| Box::pin(batch::batch(request)),
     },
     COMMAND,
-    Endpoint {
-        name: "pipeline",
-        path: "/v1/commands/pipeline",
-        summary: "Execute several commands, not atomically",
-        body: Some("Commands"),
-        responses: &[(200, "Results")],
-        handler: |request| Box::pin(commands::pipeline(request)),
-        ..COMMAND
-    },
-    Endpoint {
-        name: "transaction",
-        path: "/v1/commands/multi-exec",
-        summary: "Execute several commands between MULTI and EXEC",
-        body: Some("Commands"),
-        responses: &[(200, "Results")],
-        handler: |request| Box::pin(commands::transaction(request)),
-        ..COMMAND
-    },
+    PIPELINE,
+    TRANSACTION,
+    // Upstash's clients append to their URL, so it cannot have a query.
+    COMMAND.at("database_command", "/v1/db/{database}/commands"),
+    PIPELINE.at("database_pipeline", "/v1/db/{database}/commands/pipeline"),
+    TRANSACTION.at("database_transaction", "/v1/db/{database}/commands/multi-exec"),
     Endpoint {
         name: "publish",
         method: "POST",
@@ -169,7 +175,7 @@ pub(super) static ENDPOINTS: &[Endpoint] = &[
         name: "stream_channels",
         path: "/v1/events",
         summary: "Receive the messages of several channels as server-sent events",
-        query: &["channel", "last", "ticket"],
+        query: &["channel", "last", "lastEventId", "ticket"],
         handler: |request| Box::pin(events::stream_many(request)),
         ..STREAM
     },
@@ -200,6 +206,16 @@ pub(super) static ENDPOINTS: &[Endpoint] = &[
 ];
 
 impl Endpoint {
+    /// The same endpoint at a path that names the database.
+    const fn at(self, name: &'static str, path: &'static str) -> Endpoint {
+        Endpoint { name, path, query: &[], ..self }
+    }
+
+    /// Whether the parameter in its path stands for `db` in the query.
+    pub(super) fn has_database_in_path(&self) -> bool {
+        self.path.starts_with("/v1/db/")
+    }
+
     /// The undecoded parameter in `path`, if that is this endpoint's; empty if it has none.
     pub(super) fn matches<'p>(&self, path: &'p str) -> Option<&'p str> {
         let Some((before, rest)) = self.path.split_once('{') else {

@@ -11,8 +11,10 @@ use serde::de::{self, DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visi
 use std::fmt;
 use std::marker::PhantomData;
 
-/// Parses a body, whatever its `Content-Type` is.
+/// Parses a body, whatever its `Content-Type` is. A byte-order mark, which Windows tools write, is
+/// ignored (RFC 8259, 8.1).
 pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     serde_json::from_slice(body).map_err(|error| Problem::invalid(format!("invalid body: {error}")))
 }
 
@@ -73,8 +75,8 @@ impl<'de> Visitor<'de> for WordVisitor {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ttl(pub(super) u64);
 
-pub(super) const INVALID_TTL: &str = "`ttl` must be a positive whole number of at most nine digits \
-                                      with the unit ms, s, m, h or d, such as 90s";
+pub(super) const INVALID_TTL: &str = "`ttl` must be a positive whole number with the unit ms, s, m, \
+                                      h or d, such as 90s, of at most nine digits (twelve for ms)";
 
 impl<'de> Deserialize<'de> for Ttl {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Ttl, D::Error> {
@@ -83,17 +85,45 @@ impl<'de> Deserialize<'de> for Ttl {
     }
 }
 
-/// An integer, which JSON may also write as `2.0`.
+const NOT_AN_INTEGER: &str = "expected a 64-bit integer";
+
+/// An integer, which JSON may also write as `2.0`, or as `"2"`: JavaScript rounds large numbers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Integer(pub(super) i64);
 
 impl<'de> Deserialize<'de> for Integer {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Integer, D::Error> {
-        let number = serde_json::Number::deserialize(input)?;
+        input.deserialize_any(IntegerVisitor)
+    }
+}
+
+struct IntegerVisitor;
+
+impl Visitor<'_> for IntegerVisitor {
+    type Value = Integer;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a 64-bit integer")
+    }
+
+    fn visit_i64<E: de::Error>(self, number: i64) -> Result<Integer, E> {
+        Ok(Integer(number))
+    }
+
+    fn visit_u64<E: de::Error>(self, number: u64) -> Result<Integer, E> {
+        number.try_into().map(Integer).map_err(|_| E::custom(NOT_AN_INTEGER))
+    }
+
+    fn visit_f64<E: de::Error>(self, number: f64) -> Result<Integer, E> {
         // A larger float may have been rounded.
-        let is_exact = |float: &f64| float.fract() == 0.0 && float.abs() < (1_u64 << 53) as f64;
-        let integer = number.as_i64().or(number.as_f64().filter(is_exact).map(|it| it as i64));
-        integer.map(Integer).ok_or_else(|| de::Error::custom("expected a 64-bit integer"))
+        let is_exact = number.fract() == 0.0 && number.abs() < (1_u64 << 53) as f64;
+        is_exact.then_some(Integer(number as i64)).ok_or_else(|| E::custom(NOT_AN_INTEGER))
+    }
+
+    /// As in INCRBY, it has no plus sign and no leading zeros.
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Integer, E> {
+        let number = text.parse().ok().filter(|number: &i64| number.to_string() == text);
+        number.map(Integer).ok_or_else(|| E::custom(NOT_AN_INTEGER))
     }
 }
 
@@ -177,7 +207,7 @@ pub(super) fn count_values(body: &[u8]) -> (usize, usize) {
 
 #[cfg(test)]
 mod tests {
-    use super::{List, Word, count_values, parse};
+    use super::{Integer, List, Word, count_values, parse};
 
     #[test]
     fn words_are_strings_numbers_or_base64() {
@@ -192,5 +222,16 @@ mod tests {
     #[test]
     fn commas_in_strings_are_not_counted() {
         assert_eq!(count_values(br#"[["a,\",","\\",1],[{"base64":""}]]"#), (4, 3));
+    }
+
+    #[test]
+    fn integers_may_be_strings_and_bodies_may_have_a_byte_order_mark() {
+        let body = "\u{feff}[7, -2.0, \"0\", \"-9223372036854775808\"]";
+        let List::<Integer>(numbers) = parse(body.as_bytes()).unwrap();
+        assert_eq!(numbers.iter().map(|it| it.0).collect::<Vec<_>>(), [7, -2, 0, i64::MIN]);
+        for wrong in [r#""""#, r#""+1""#, r#""01""#, r#""1.0""#, "1.5", "9223372036854775808", "[]"]
+        {
+            assert!(parse::<Integer>(wrong.as_bytes()).is_err(), "{wrong}");
+        }
     }
 }

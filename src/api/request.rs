@@ -177,6 +177,12 @@ impl Request {
             let detail = "compressed bodies are not supported: omit Content-Encoding";
             return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "ERR", detail));
         }
+        // A part would be taken for the whole value (RFC 9110, 14.5).
+        if self.head.headers.contains_key(header::CONTENT_RANGE) {
+            return Err(Problem::invalid(
+                "partial bodies are not supported: omit Content-Range, or use the command SETRANGE",
+            ));
+        }
         let read = async {
             let mut bytes = Vec::new();
             while let Some(frame) = poll_fn(|cx| Pin::new(&mut self.body).poll_frame(cx)).await {

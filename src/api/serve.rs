@@ -124,6 +124,9 @@ async fn handle(
         let known = endpoint.query;
         return Err(Problem::invalid(format!("unknown parameter {name:?}: expected {known:?}")));
     }
+    if endpoint.has_database_in_path() {
+        request.query.push(("db".into(), std::mem::take(&mut request.parameter)));
+    }
     request.database()?;
     // Ignoring a condition would turn a guarded write into an unguarded one.
     for name in ["If-Match", "If-None-Match"] {

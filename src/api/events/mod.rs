@@ -69,10 +69,11 @@ async fn stream(
     format: Format,
 ) -> Result<Response, Problem> {
     let channels = distinct_channels(channels)?;
-    // A browser reconnects to the same URL, so the header is newer than the query.
+    // A browser reconnects to the same URL, so the header is newer than `last`. Polyfills of
+    // `EventSource` add `lastEventId` in its place.
     let header = request.head.headers.get("last-event-id").map(HeaderValue::as_bytes);
-    let mut ids = header.into_iter().chain(request.query_value("last")?);
-    let last = ids.find(|id| !id.is_empty()).map(<[u8]>::to_vec);
+    let ids = [header, request.query_value("lastEventId")?, request.query_value("last")?];
+    let last = ids.into_iter().flatten().find(|id| !id.is_empty()).map(<[u8]>::to_vec);
     let user = match request.query_value("ticket")?.map(<[u8]>::to_vec) {
         Some(ticket) => tickets::redeem(request, &ticket, &channels).await?,
         None => access::try_subscribe(request, &channels).await?,
