@@ -1,17 +1,19 @@
-//! The thread `trace`: posts batches of spans to the collector. Spans that cannot be delivered are
-//! dropped, so that a slow collector never delays the node.
+//! The thread `trace`: posts batches of spans to the collector. Spans that cannot be delivered, even
+//! after a few retries, are dropped, so that a slow collector never delays the node.
 
 use super::otlp::{self, KeyValue, Value};
 use super::{Sink, Tracer};
 use crate::clock;
 use crate::config::{self, machine, without_brackets};
 use crate::limits::trace::{
-    EXPORT_DELAY_MS, EXPORT_MS_MAX, EXPORT_SPANS_MAX, QUEUE_SPANS_MAX, SHUTDOWN_MS_MAX,
-    WARNING_MS_MIN,
+    EXPORT_DELAY_MS, EXPORT_MS_MAX, EXPORT_SPANS_MAX, QUEUE_SPANS_MAX, RETRIES_MAX, RETRY_MS,
+    RETRY_MS_MAX, SHUTDOWN_MS_MAX, WARNING_MS_MIN,
 };
 use crate::security::crypto_provider;
 use axum::body::Body;
+use bytes::Bytes;
 use cluster::node::NodeId;
+use hyper::http::response::Parts;
 use hyper::{HeaderMap, Request, Uri, header};
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, RootCertStore};
@@ -117,8 +119,8 @@ impl Collector {
                 _ = stopped.changed() => return,
             }
             let count = spans.len();
-            let posted = timeout(Duration::from_millis(EXPORT_MS_MAX), self.post(spans)).await;
-            let failure = posted.unwrap_or_else(|_| Err("no response in time".into())).err();
+            let failure =
+                self.export(otlp::encode(self.resource.clone(), spans).into()).await.err();
             if failure.is_some() {
                 self.sink.dropped.fetch_add(count as u64, Ordering::Relaxed);
             }
@@ -135,12 +137,30 @@ impl Collector {
         }
     }
 
-    async fn post(&self, spans: Vec<otlp::Span>) -> Result<(), Failure> {
+    /// Posts a batch, and posts it again while the collector asks for that.
+    async fn export(&self, body: Bytes) -> Result<(), Failure> {
+        let mut retries = 0;
+        loop {
+            let posted = timeout(Duration::from_millis(EXPORT_MS_MAX), self.post(body.clone()));
+            let response = posted.await.map_err(|_| "no response in time")??;
+            if response.status.is_success() {
+                return Ok(());
+            }
+            let refused = || format!("the collector responded with {}", response.status);
+            let pause_ms = retry_ms(&response, retries).ok_or_else(refused)?;
+            // Up to a quarter more, so that the nodes do not all return at once.
+            let jitter_ms = clock::random_u64() % (pause_ms / 4 + 1);
+            sleep(Duration::from_millis(pause_ms + jitter_ms)).await;
+            retries += 1;
+        }
+    }
+
+    async fn post(&self, body: Bytes) -> Result<Parts, Failure> {
         let authority = self.url.authority().ok_or("the URL has no host")?;
         let mut request = Request::post(self.url.path())
             .header(header::HOST, authority.as_str())
             .header(header::CONTENT_TYPE, "application/x-protobuf")
-            .body(Body::from(otlp::encode(self.resource.clone(), spans)))?;
+            .body(Body::from(body))?;
         request.headers_mut().extend(self.headers.clone());
         let host = without_brackets(authority.host());
         let port = authority.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
@@ -158,15 +178,23 @@ impl Collector {
 async fn send(
     socket: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<Body>,
-) -> Result<(), Failure> {
+) -> Result<Parts, Failure> {
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
     // The connection ends when the sender and the response are dropped.
-    let exchange = async move { sender.send_request(request).await.map(|it| it.status()) };
-    match tokio::join!(exchange, connection).0? {
-        status if status.is_success() => Ok(()),
-        status => Err(format!("the collector responded with {status}").into()),
+    let exchange = async move { sender.send_request(request).await.map(|it| it.into_parts().0) };
+    Ok(tokio::join!(exchange, connection).0?)
+}
+
+/// The pause before the next retry; `None` if there is none. OTLP/HTTP allows one only after these
+/// statuses. A `Retry-After` that is a date is treated as missing.
+fn retry_ms(response: &Parts, retries: u32) -> Option<u64> {
+    if !matches!(response.status.as_u16(), 429 | 502 | 503 | 504) || retries >= RETRIES_MAX {
+        return None;
     }
+    let named = response.headers.get(header::RETRY_AFTER).and_then(|it| it.to_str().ok());
+    let named_ms = named.and_then(|it| it.parse::<u64>().ok()).map(|it| it.saturating_mul(1000));
+    Some(named_ms.unwrap_or(RETRY_MS << retries).clamp(RETRY_MS, RETRY_MS_MAX))
 }
 
 fn connector() -> io::Result<TlsConnector> {
@@ -175,4 +203,25 @@ fn connector() -> io::Result<TlsConnector> {
     let builder = ClientConfig::builder_with_provider(crypto_provider().into());
     let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{RETRIES_MAX, RETRY_MS, RETRY_MS_MAX, retry_ms};
+
+    #[test]
+    fn only_temporary_refusals_are_retried() {
+        let pause = |status: u16, after: &str, retries| {
+            let response = hyper::Response::builder().status(status).header("retry-after", after);
+            retry_ms(&response.body(()).unwrap().into_parts().0, retries)
+        };
+        assert_eq!(pause(429, "7", 0), Some(7000));
+        assert_eq!(pause(502, "", 2), Some(4 * RETRY_MS));
+        assert_eq!(pause(503, "0", 0), Some(RETRY_MS));
+        assert_eq!(pause(504, "18446744073709551615", 0), Some(RETRY_MS_MAX));
+        assert_eq!(
+            [pause(400, "1", 0), pause(500, "1", 0), pause(503, "1", RETRIES_MAX)],
+            [None; 3]
+        );
+    }
 }
