@@ -309,8 +309,8 @@ impl Deployment {
     fn check_claims(&self, from: Kind, claims: &[Claim], roles: &BTreeMap<u16, bool>) -> Outcome {
         let mut reads: BTreeMap<u16, BTreeSet<String>> = BTreeMap::new();
         for claim in claims {
-            let kind = self.ports.get(&claim.port).map(|it| it.1);
-            ensure!(kind.is_some_and(|kind| from.may_announce(kind)), "{claim:?} is {kind:?}");
+            let (kind, source) = (self.ports.get(&claim.port).map(|it| it.1), claim.source);
+            ensure!(kind.is_some_and(|kind| from.may_announce(kind)), "{source} names {kind:?}");
             let role = roles.get(&claim.port);
             ensure!(role == Some(&claim.is_master), "{claim:?} has the role {role:?}");
             let is_served = |key: &String| match &claim.slots {
