@@ -6,6 +6,7 @@ use super::client_ids::ClientIds;
 use super::connection::local::HttpRequest;
 use super::connection::mail::Mail;
 use super::login::Login;
+use super::meter::Meter;
 use super::pipeline::memcached::Translation;
 use super::pipeline::transaction::Transaction;
 use super::roles::ConnectionRole;
@@ -135,30 +136,6 @@ impl Deref for Client {
     #[inline]
     fn deref(&self) -> &Pulse {
         &self.pulse
-    }
-}
-
-/// A number that one thread writes and any thread can read.
-#[derive(Debug, Default)]
-pub struct Meter(AtomicU64);
-
-impl Meter {
-    /// Sets the number.
-    #[inline]
-    pub fn set(&self, n: u64) {
-        self.0.store(n, Ordering::Relaxed);
-    }
-
-    /// Adds to the number. Only its writer may do so.
-    #[inline]
-    pub fn add(&self, n: u64) {
-        self.set(self.get().wrapping_add(n));
-    }
-
-    /// Returns the number.
-    #[inline]
-    pub fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
     }
 }
 
