@@ -128,12 +128,12 @@ impl Server {
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
-        let (own, version, is_address) = (session.client.clone(), session.version, args.len() == 1);
-        let parsed = Filter::for_kill(args, own.id, &self.shared.acl)
+        let (own, version, is_address) = (session.client.id, session.version, args.len() == 1);
+        let parsed = Filter::for_kill(args, own, &self.shared.acl)
             .and_then(|filter| self.with_other_nodes(filter, args, session));
         let (filter, others) = parsed.map_err(|text| out.error(&text)).ok()?;
         // A client that kills its own connection gets a reply first.
-        let (here, includes_own) = self.kill_clients(&filter, Some(own.id));
+        let (here, includes_own) = self.kill_clients(&filter, Some(own));
         let write = move |killed: usize, out: &mut dyn ReplyWriter| match (is_address, killed) {
             (true, 0) => out.error("ERR No such client"),
             (true, _) => out.simple("OK"),
@@ -149,11 +149,10 @@ impl Server {
                 Err(text) => out.error(&text),
             })
         });
-        session.answer_then(reply, move || {
-            if includes_own {
-                own.abort();
-            }
-        });
+        if includes_own {
+            session.client.set_closes_after_reply(true);
+        }
+        session.answer_later(reply);
         Some(Pause::Reply)
     }
 

@@ -62,6 +62,7 @@ pub struct Client {
     always_forwards: AtomicBool,
     prefers_forwarding: AtomicBool,
     closes_in_outage: AtomicBool,
+    closes_after_reply: AtomicBool,
     proxied: AtomicBool,
     stateless: AtomicBool,
     event_stream: AtomicBool,
@@ -188,6 +189,7 @@ impl Client {
             always_forwards: AtomicBool::new(false),
             prefers_forwarding: AtomicBool::new(false),
             closes_in_outage: AtomicBool::new(false),
+            closes_after_reply: AtomicBool::new(false),
             proxied: AtomicBool::new(false),
             stateless: AtomicBool::new(false),
             event_stream: AtomicBool::new(false),
@@ -249,6 +251,7 @@ impl Client {
     flag!(is_subscriber, set_subscriber, subscribed, "it has subscribed to anything");
     flag!(is_no_evict, set_no_evict, no_evict, "CLIENT NO-EVICT is on");
     flag!(closes_in_outage, set_closes_in_outage, closes_in_outage, "an outage closes it");
+    flag!(closes_after_reply, set_closes_after_reply, closes_after_reply, "it has killed itself");
     flag!(is_no_touch, set_no_touch, no_touch, "CLIENT NO-TOUCH is on");
     flag!(is_traced, set_traced, traced, "CLIENT TRACE applies to its next command");
     flag!(is_stateless, set_stateless, stateless, "it carries unrelated HTTP requests");

@@ -5,7 +5,8 @@
 //! It does not run during waits that a client or an operator has asked for.
 
 use super::Worker;
-use super::clients::{Client, Meter};
+use super::clients::Client;
+use super::meter::Meter;
 use super::pipeline::pause::{Next, Pause};
 use crate::clock;
 use crate::limits::LONG_WAIT_MS;

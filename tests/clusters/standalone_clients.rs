@@ -152,6 +152,15 @@ fn kill_follows_users_and_skipme(cluster: &Cluster) {
     check(&mut own, "CLIENT KILL USER app SKIPME no", ":2");
     own.expect_end();
     third.expect_end();
+
+    // The whole reply to a transaction comes first.
+    for filter in ["NAME own", "ID {id}"] {
+        let client = &mut cluster.connect(1);
+        let kill = format!("CLIENT KILL {} SKIPME no", filter.replace("{id}", &id(client)));
+        let commands = format!("CLIENT SETNAME own|MULTI|{kill}|CLIENT LIST NAME none|EXEC");
+        check(client, &commands, "+OK|+OK|+QUEUED|+QUEUED|*2|:1|$0|");
+        client.expect_end();
+    }
 }
 
 fn clients_of_other_nodes_are_unblocked(cluster: &Cluster) {

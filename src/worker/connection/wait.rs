@@ -281,6 +281,10 @@ impl Connection {
         if !pause.retries() {
             self.stop_timer();
         }
+        if self.client().closes_after_reply() {
+            self.close().await;
+            return false;
+        }
         if self.worker.shared.status.flags().is_ending() {
             // The worker stops as soon as no connection waits any more.
             let _ = self.flush().await;

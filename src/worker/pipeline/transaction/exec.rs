@@ -215,6 +215,9 @@ impl Batch<'_> {
         self.last.is_in_exec = false;
         let Some(delayed) = delayed else { return pause };
         delayed.finish(session, self.answer.output());
+        if pause.take_if(|pause| *pause == Pause::Close).is_some() {
+            session.client.set_closes_after_reply(true);
+        }
         pause.or(Some(Pause::Reply))
     }
 }
