@@ -26,13 +26,14 @@ fn check_lock(master: u16, key: &str) {
     let info = info(&mut pool[0], "ALL");
     assert_eq!(info["aof_enabled"], "0", "Redisson would send WAITAOF");
     let count = &info["connected_slaves"];
+    let expected: i64 = count.parse().expect("a number");
     let lock = format!("{{{key}}}:lock");
     let mut evaluate = |connection: usize, script: &str| {
         let client = &mut pool[connection];
         let sha = client.text(&["SCRIPT", "LOAD", script]);
         let pipeline = [&["EVALSHA", &sha, "1", &lock][..], &["WAIT", count, WAIT_MS]];
         let mut replies = client.run_all(&pipeline);
-        let is_reached = matches!(replies[1], Reply::Integer(it) if it >= count.parse().unwrap());
+        let is_reached = matches!(replies[1], Reply::Integer(reached) if reached >= expected);
         assert!(is_reached, "port {master} reports {count} replicas: {replies:?}");
         replies.remove(0)
     };
@@ -101,7 +102,9 @@ pub(super) fn lettuce_with_one_address(ports: &Ports) {
     for port in ports.standalone.iter().chain([&ports.master]) {
         let master = &mut Client::connect(*port);
         let replicas = listed_replicas(master);
-        assert!(*port != ports.master || !replicas.is_empty(), "ReadFrom.REPLICA would fail");
+        // INFO lists only replicas with a copy, of which a failover may leave none.
+        let is_healthy_master = *port == ports.master && ports.replicas.len() == 2;
+        assert!(!is_healthy_master || !replicas.is_empty(), "ReadFrom.REPLICA would fail");
         for replica in replicas {
             check_replicates(master, &mut Client::connect(replica), "k");
         }
