@@ -19,6 +19,7 @@ pub mod migrate;
 pub mod operators;
 pub mod primary;
 pub mod rates;
+pub mod replica_reads;
 mod replication;
 mod room;
 pub mod scale;

@@ -64,6 +64,9 @@ call_kinds! {
     /// Asks the primary of a key in database 0 to evict it, because its replica fills the sender.
     /// The body is the key, and the reply is empty.
     Evict = 35,
+    /// Requests the positions of groups from their primary, and reports reads of their replicas;
+    /// see [`crate::freshness`].
+    Freshness = 37,
 }
 
 #[cfg(test)]
@@ -89,6 +92,7 @@ mod tests {
             (28, CallKind::Streams),
             (29, CallKind::Shards),
             (35, CallKind::Evict),
+            (37, CallKind::Freshness),
         ];
         let known =
             (0..=u8::MAX).filter_map(|number| Some((number, CallKind::from_number(number)?)));

@@ -9,6 +9,8 @@ pub mod control;
 pub mod database;
 pub mod discard;
 pub mod features;
+#[doc(hidden)]
+pub mod freshness;
 pub mod group_set;
 pub mod liveness;
 pub mod message;

@@ -161,16 +161,26 @@ impl Dispatch<'_> {
         client: &mut dyn ClientSession,
     ) {
         if self.is_recording(writes) {
-            let engine = &*self.node.engine;
-            groups.for_each(|group| self.touch(group, writes, || engine.log_seq(group), client));
+            let (engine, mut is_replica_read) = (&*self.node.engine, false);
+            groups.for_each(|group| {
+                is_replica_read |= self.has_readable_replica(group);
+                self.touch(group, writes, || engine.log_seq(group), client);
+            });
+            if is_replica_read {
+                self.count_replica_read();
+            }
         }
     }
 
-    /// Whether [`Dispatch::touch`] has anything to record.
+    /// Whether [`Dispatch::touch_groups`] has anything to record.
     #[inline]
     pub(super) fn is_recording(&self, writes: bool) -> bool {
         self.log.is_some()
-            || self.view.is_some() && (writes || self.is_sampled || !self.synchronous.is_empty())
+            || self.view.is_some()
+                && (writes
+                    || self.is_sampled
+                    || !self.synchronous.is_empty()
+                    || self.caller.readonly)
     }
 }
 

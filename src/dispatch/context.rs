@@ -2,8 +2,8 @@
 
 use super::admission::NodeState;
 use super::{
-    Buffers, GroupLoads, Left, NodeFlags, NodeStatus, Origin, Views, Waiters, WatchTickets,
-    WriteDelay,
+    Buffers, GroupLoads, Left, NodeFlags, NodeStatus, Origin, ReplicaLedger, Views, Waiters,
+    WatchTickets, WriteDelay,
 };
 use crate::acl::Acl;
 use crate::audit::Audit;
@@ -41,6 +41,8 @@ pub struct NodeContext {
     pub commits: Arc<Commits>,
     /// The cluster, if there is one.
     pub views: Views,
+    /// How up to date this node's replicas are.
+    pub replicas: ReplicaLedger,
     /// CPU time by group.
     pub loads: GroupLoads,
     /// The delay of writers while replicas lag.

@@ -16,6 +16,7 @@ use crate::engine::{
 };
 use crate::messages::{Cause, InForce};
 use cluster::group_set::GroupSet;
+use cluster::slot::Group;
 
 /// A command on more keys than this is timed on its own.
 const SLOW_KEYS_MIN: usize = 64;
@@ -97,7 +98,7 @@ impl<'a> Dispatch<'a> {
             let group = key.group();
             if op.grows() && locked.needs_room(key, op, self.now)
                 || self.view.is_some()
-                    && (!locked.serves(group) && !self.duty(spec.is_write()).allows(locked, group)
+                    && (!locked.serves(group) && !self.begins_replica_read(spec, locked, group)
                         // Such a command may have several effects.
                         || matches!(op, KeyOp::Typed(_)) && self.is_sync(group) && spec.is_write())
             {
@@ -117,6 +118,16 @@ impl<'a> Dispatch<'a> {
             }
         }
         (plans.len(), None)
+    }
+
+    /// Whether a command may run on a group that this node does not serve as primary. Counts it.
+    #[inline(never)]
+    fn begins_replica_read(&self, spec: &Spec, shard: &ShardGuard<'_>, group: Group) -> bool {
+        let is_allowed = self.duty(spec.is_write()).allows(shard, group);
+        if is_allowed {
+            self.count_replica_read();
+        }
+        is_allowed
     }
 
     /// Locks a shard unless it is held already. `None` if a long script holds it.
@@ -145,7 +156,10 @@ impl<'a> Dispatch<'a> {
         let (node, group) = (self.node, key.group());
         let room = op.may_need_room().then(|| self.engine.make_room_for(shard, key, op, self.now));
         let mut locked = node.lock(shard).ok_or(Retry::Paused)?;
-        if !self.duty(spec.is_write()).allows(&locked, group) {
+        if self.view.is_some()
+            && !locked.serves(group)
+            && !self.begins_replica_read(spec, &locked, group)
+        {
             return Err(Retry::Unserved);
         }
         locked

@@ -37,6 +37,8 @@ pub struct Settings {
     pub forwards: bool,
     /// Longest time that the node waits at its end until others have copies of what it has.
     pub leave: Duration,
+    /// How far a replica may be behind and still serve reads; 0: no limit.
+    pub replica_staleness_nanos: u64,
     /// Most commands per second from one address.
     pub rate_per_address: Option<NonZeroU32>,
     /// Longest delay of a command that is over a rate limit.
@@ -62,6 +64,7 @@ impl Settings {
             slow_nanos: config.slowlog.threshold.map_or(u64::MAX, nanos),
             forwards: config.clients.routing == Routing::Forward,
             leave: config.cluster.leave_wait,
+            replica_staleness_nanos: nanos(config.cluster.replica_staleness_max),
             rate_per_address: config
                 .rates
                 .rate_per_address
@@ -103,6 +106,8 @@ pub struct NodeStatus {
     resumed: Notify,
     /// The same as in the settings, for other threads that send many messages.
     subscriber_bytes_max: AtomicUsize,
+    /// The same as in the settings, for each read of a replica.
+    replica_staleness_nanos: AtomicU64,
     /// The number of workers that are running a long script.
     long_scripts: AtomicUsize,
 }
@@ -214,6 +219,7 @@ impl NodeStatus {
             state: Mutex::new(state),
             resumed: Notify::new(),
             subscriber_bytes_max: AtomicUsize::new(settings.subscriber_bytes_max),
+            replica_staleness_nanos: AtomicU64::new(settings.replica_staleness_nanos),
             long_scripts: AtomicUsize::new(0),
         }
     }
@@ -234,6 +240,7 @@ impl NodeStatus {
         let mut state = self.state.lock();
         state.settings = settings;
         self.subscriber_bytes_max.store(settings.subscriber_bytes_max, Ordering::Relaxed);
+        self.replica_staleness_nanos.store(settings.replica_staleness_nanos, Ordering::Relaxed);
         self.publish(&state);
     }
 
@@ -245,6 +252,11 @@ impl NodeStatus {
     /// Bytes of unread messages at which a subscriber is closed.
     pub(crate) fn subscriber_bytes_max(&self) -> usize {
         self.subscriber_bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// [`Settings::replica_staleness_nanos`], without a lock.
+    pub(crate) fn replica_staleness_nanos(&self) -> u64 {
+        self.replica_staleness_nanos.load(Ordering::Relaxed)
     }
 
     /// Which commands must wait, and until when in monotonic nanoseconds. Ends a pause that is over

@@ -1,9 +1,12 @@
-//! Decides whether a connection may read a group from this node's replica.
+//! Decides whether a connection may read a group from this node's replica, and counts such reads.
 
 use super::{ClusterView, Dispatch};
 use crate::command::Args;
 use crate::command::spec::{self, CommandId, Flag, Spec};
-use cluster::slot::Slot;
+use crate::limits::replica_reads::UNCONFIRMED_FORWARD_MS_MAX;
+use cluster::features::REPLICA_READS_PROTOCOL;
+use cluster::freshness::Freshness;
+use cluster::slot::{Group, Slot};
 
 const SORT_RO: CommandId = spec::id_of("sort_ro");
 
@@ -77,6 +80,46 @@ impl Dispatch<'_> {
         if needs_commit || usage == SlotUse::Wait {
             return ReplicaRead::Forward;
         }
-        ReplicaRead::Serve
+        // Older primaries answer no probes.
+        if view.protocol() < REPLICA_READS_PROTOCOL {
+            return ReplicaRead::Serve;
+        }
+        self.read_if_fresh(slot, if let SlotUse::ReadKey(key) = usage { Some(key) } else { None })
+    }
+
+    #[inline(never)]
+    fn read_if_fresh(&self, slot: Slot, key: Option<&[u8]>) -> ReplicaRead {
+        let (ledger, bound) = (&self.node.replicas, self.node.status.replica_staleness_nanos());
+        let has_waited =
+            |since: u64| self.began.saturating_sub(since) > UNCONFIRMED_FORWARD_MS_MAX * 1_000_000;
+        match ledger.judge((slot, key), self.began, bound) {
+            Freshness::Fresh => ReplicaRead::Serve,
+            Freshness::Stale if ledger.wanted_since(slot.group()).is_some_and(has_waited) => {
+                ReplicaRead::Decline
+            }
+            Freshness::Stale | Freshness::LacksOwnWrite => ReplicaRead::Forward,
+        }
+    }
+
+    /// Whether the caller may read replicas, and this node has one of the group.
+    #[inline]
+    pub(crate) fn has_readable_replica(&self, group: Group) -> bool {
+        let is_replica =
+            |view: &ClusterView| view.keeps().contains(group) && !view.primary_of().contains(group);
+        self.caller.readonly && self.view.is_some_and(is_replica)
+    }
+
+    /// Counts a command, transaction or script that has read a replica.
+    #[inline(never)]
+    pub(super) fn count_replica_read(&self) {
+        self.with_counters(|counters| counters.replica_reads.add(1));
+    }
+
+    /// Counts a read that is forwarded or redirected, if this node has a replica for it.
+    #[inline]
+    pub(crate) fn count_read_at_primary(&self, group: Group) {
+        if self.has_readable_replica(group) {
+            self.with_counters(|counters| counters.replica_reads_to_primary.add(1));
+        }
     }
 }

@@ -162,7 +162,7 @@ impl Dispatch<'_> {
 
     /// Calls `count` with the counters for this caller's commands, if they are counted here.
     #[inline]
-    fn with_counters(&self, count: impl FnOnce(&WorkerMetrics)) {
+    pub(super) fn with_counters(&self, count: impl FnOnce(&WorkerMetrics)) {
         match (self.caller.origin, self.worker) {
             (Origin::Client, Some(worker)) => count(worker.metrics),
             (Origin::Peer, _) => self.node.metrics.count_for_peers(count),

@@ -116,12 +116,8 @@ impl Exchange {
         self.waiters.register(wait)
     }
 
-    /// Executes commands of one client, those on one group in order, until the next replies are
-    /// long. Returns these replies; `None` if there are no more.
-    ///
-    /// # Errors
-    /// If the rest of a reply is missing whose beginning was already returned.
-    pub async fn go_on(&self, course: &mut Course) -> Option<Result<Bytes, BrokenOff>> {
+    /// Fetches the next replies for [`Exchange::go_on`].
+    pub(super) async fn step(&self, course: &mut Course) -> Option<Result<Bytes, BrokenOff>> {
         match course.long() {
             Some((Long::Values(values), commands)) => {
                 return self.more_values(values, commands).await;
@@ -341,7 +337,7 @@ type CommandState = Result<Bytes, Cow<'static, str>>;
 
 /// A connection's forwarded commands, with their results so far.
 pub struct Course {
-    commands: Request,
+    pub(super) commands: Request,
     /// The reply to each command, or the error to return if it is not executed in time. Empty
     /// before the first round.
     states: Vec<CommandState>,

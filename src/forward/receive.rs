@@ -1,14 +1,27 @@
-//! Receives the outcome of a forwarded request, and records what it reports about the primary.
+//! Receives the outcome of a forwarded request, and records what it reports about the primary
+//! and which keys it may have changed.
 
 use super::client::Unit;
 use super::queue::Ticket;
 use super::reports::take_slow;
-use super::{Exchange, Outcome};
+use super::{BrokenOff, Course, Exchange, Outcome};
 use crate::clock;
 use crate::command::error_codes::PAUSED;
+use bytes::Bytes;
 use cluster::node::NodeId;
 
 impl Exchange {
+    /// Executes commands of one client, those on one group in order, until the next replies are
+    /// long. Returns these replies; `None` if there are no more.
+    ///
+    /// # Errors
+    /// If the rest of a reply is missing whose beginning was already returned.
+    pub async fn go_on(&self, course: &mut Course) -> Option<Result<Bytes, BrokenOff>> {
+        let replies = self.step(course).await?;
+        self.server.node().replicas.note_forwarded(&course.commands.caller, &course.commands);
+        Some(replies)
+    }
+
     /// Waits for the outcome of a unit that was sent to `node`. Its replies are plain RESP.
     pub(super) async fn receive(&self, unit: &Unit<'_>, node: NodeId, ticket: Ticket) -> Outcome {
         let mut outcome = self.await_outcome(unit, node, ticket).await;

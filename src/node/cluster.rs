@@ -2,6 +2,7 @@
 //! hands what one of them says to the others and to the workers. Holds no logic of its own.
 
 mod fitness;
+mod probes;
 mod publish;
 
 use super::admin::Admin;
@@ -278,6 +279,7 @@ fn opening(
         post.open(endpoint.clone());
         here.set_feeds(post.feeds.clone());
         forward::start(&shared, here.clone(), endpoint.clone());
+        probes::start(shared.clone(), endpoint.clone(), &call_thread.runtime);
         let Some(lanes) = endpoint.lanes() else { return };
         here.listen(lanes, call_thread.runtime.clone());
         let _ = shared.others.lanes.set(lanes.clone());
@@ -304,6 +306,7 @@ fn calls(
         Some(CallKind::Evict) => {
             call_thread.run(super::huge_replicas::answer(shared.clone(), body))
         }
+        Some(CallKind::Freshness) => call_thread.run(probes::answer(shared.clone(), body)),
         Some(CallKind::Lags) => heard.take(from, body),
         Some(CallKind::Farewell) => {
             let ends = body.first() == Some(&1);

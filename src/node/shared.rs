@@ -64,6 +64,7 @@ pub(super) fn share(
         channels,
         status: NodeStatus::new(Settings::of(config)),
         views: Views::default(),
+        replicas: Default::default(),
         loads: GroupLoads::default(),
         commits: Arc::default(),
         pressure: WriteDelay::default(),

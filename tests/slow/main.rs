@@ -16,6 +16,7 @@ mod examples;
 #[cfg(feature = "scripts")]
 mod existing_data;
 mod follow;
+mod follow_cost;
 mod follow_source;
 mod full_cluster;
 mod half_dead;
@@ -35,6 +36,7 @@ mod planned_changes;
 mod quiet;
 mod redis_rs;
 mod relay;
+mod replica_reads;
 mod restarts;
 mod rollback;
 mod rust_client;

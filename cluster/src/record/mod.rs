@@ -19,7 +19,7 @@
 pub mod frame;
 pub mod log;
 pub mod select;
-mod varint;
+pub(crate) mod varint;
 
 use crate::slot::Group;
 use serde::{Deserialize, Serialize};

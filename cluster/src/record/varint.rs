@@ -1,11 +1,11 @@
 //! Variable-length integers: LEB128, and zigzag for differences. Each number has one encoding.
 
 /// Most bytes of a number.
-pub(super) const BYTES_MAX: usize = 10;
+pub(crate) const BYTES_MAX: usize = 10;
 
 /// Writes `value` at `at`, seven bits a byte, the low ones first; returns the offset after it.
 #[inline]
-pub(super) fn put(out: &mut [u8], mut at: usize, mut value: u64) -> usize {
+pub(crate) fn put(out: &mut [u8], mut at: usize, mut value: u64) -> usize {
     while value >= 0x80 {
         out[at] = value as u8 | 0x80;
         value >>= 7;
@@ -17,7 +17,7 @@ pub(super) fn put(out: &mut [u8], mut at: usize, mut value: u64) -> usize {
 
 /// Takes a number from the front of `bytes`; `None` when it ends too early, is longer than it has
 /// to be, or exceeds 64 bits.
-pub(super) fn take(bytes: &mut &[u8]) -> Option<u64> {
+pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {
         let (&byte, rest) = bytes.split_first()?;

@@ -5,6 +5,7 @@ mod control_apply;
 mod control_moves;
 mod control_plan;
 mod founding;
+mod freshness;
 mod intake;
 mod large_writes;
 mod leaving;

@@ -37,6 +37,9 @@ impl Batch<'_> {
         args: Args<'_>,
         elsewhere: &Elsewhere,
     ) -> Option<Pause> {
+        if session.readonly && !spec.is_write() {
+            self.count_read_elsewhere(spec, args, elsewhere);
+        }
         match elsewhere {
             Elsewhere::Refused(text) => self.refuse(spec, text),
             Elsewhere::Paused => return Some(Pause::Resume),
@@ -68,6 +71,19 @@ impl Batch<'_> {
             }
         }
         None
+    }
+
+    /// Counts a read that is forwarded or redirected, by its first key.
+    fn count_read_elsewhere(&self, spec: &Spec, args: Args<'_>, elsewhere: &Elsewhere) {
+        let goes_to_primary = match elsewhere {
+            Elsewhere::Forward(_) => true,
+            Elsewhere::Refused(text) => text.starts_with("MOVED "),
+            Elsewhere::NoPrimary(_) | Elsewhere::Paused => false,
+        };
+        if let Some(at) = spec.key_positions(args).next().filter(|_| goes_to_primary) {
+            let group = self.dispatch.caller.database.group_of(args.get(at));
+            self.dispatch.count_read_at_primary(group);
+        }
     }
 
     /// Begins to audit a forwarded command, if it is a flush.
@@ -131,7 +147,10 @@ impl Batch<'_> {
                 break;
             }
             let (spec, group) = match plan {
-                Plan::Key { spec, key, .. } if !session.readonly => (*spec, key.group()),
+                // A read that a replica serves ends the run, since it would go to the primary.
+                Plan::Key { spec, key, .. } if !self.dispatch.has_readable_replica(key.group()) => {
+                    (*spec, key.group())
+                }
                 Plan::Elsewhere { spec, .. } => match forwarded(plan) {
                     Some(Scope::Group(group)) => (*spec, group),
                     Some(Scope::Keys | Scope::Everywhere) | None => break,
@@ -148,6 +167,8 @@ impl Batch<'_> {
                 session.note_write(group);
                 let others = self.dispatch.groups_across_databases(spec, commands.args(i));
                 session.note_writes(others.iter());
+            } else {
+                self.dispatch.count_read_at_primary(group);
             }
             forwarding.add(spec, Scope::Group(group), commands.args(i).iter());
         }

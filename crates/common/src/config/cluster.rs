@@ -50,6 +50,8 @@ pub struct Cluster {
     pub key: PathBuf,
     /// Longest time that a node waits at shutdown for others to fully replicate its data.
     pub leave_wait: Duration,
+    /// How far a replica may be behind its primary and still serve reads; zero: no limit.
+    pub replica_staleness_max: Duration,
     /// A node that shut down cleanly and stays away for this long is removed; zero: never.
     pub gone_after: Duration,
     /// Whether the system may split packets for the node.
@@ -78,6 +80,7 @@ impl Default for Cluster {
             cert: PathBuf::new(),
             key: PathBuf::new(),
             leave_wait: Duration::from_secs(5),
+            replica_staleness_max: Duration::from_secs(1),
             gone_after: Duration::ZERO,
             gso: true,
         }

@@ -241,6 +241,7 @@ pub static KEYS: &[Key] = &[
     key!(cluster.gso, Node, AtStart, Flag, ()),
     key!(cluster.routing in clients, Cluster, Live, Word, ()),
     key!(cluster.announce_replicas in clients, Node, AtStart, Flag, ()),
+    key!(cluster.replica_staleness_max, Cluster, Live, Time, ()),
     key!(log.level, Node, AtStart, Word, ()),
     key!(log.format, Node, AtStart, Word, ()),
     key!(trace.endpoint, Node, AtStart, CollectorUrl, ()),

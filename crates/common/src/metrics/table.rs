@@ -210,6 +210,12 @@ pub static METRICS: &[Metric] = &[
     counter("crabcache_commands_of_others_total", "Commands executed for other nodes.")
         .whole(|r| r.counted.totals.commands_of_others)
         .info_crabcache("commands_of_others"),
+    counter("crabcache_replica_reads_total", "Reads served from this node's replicas.")
+        .whole(|r| r.counted.totals.replica_reads)
+        .info_crabcache("replica_reads"),
+    counter("crabcache_replica_reads_to_primary_total", "Reads that a replica could not serve.")
+        .whole(|r| r.counted.totals.replica_reads_to_primary)
+        .info_crabcache("replica_reads_to_primary"),
     counter("crabcache_upkeep_steps_total", "Maintenance steps.")
         .whole(|r| r.counted.totals.upkeep_steps)
         .info_crabcache("upkeep_steps"),

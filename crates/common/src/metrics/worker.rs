@@ -65,6 +65,10 @@ counters! {
     commands_forwarded,
     /// Commands executed for other nodes.
     commands_of_others,
+    /// Reads served from this node's replicas.
+    replica_reads,
+    /// Reads that went to the primary, although this node has a replica and the client may use it.
+    replica_reads_to_primary,
     /// Batches of commands executed together.
     batches,
     /// Connections closed because of a protocol error.

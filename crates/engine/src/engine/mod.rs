@@ -34,6 +34,7 @@ mod quotas;
 mod reclaim;
 mod repeats;
 mod replica;
+mod replica_reads;
 mod room;
 #[doc(hidden)]
 pub mod sampling;

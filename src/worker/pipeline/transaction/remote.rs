@@ -126,6 +126,8 @@ impl Batch<'_> {
             self.note_writes_of_script(session, group);
         } else if writes {
             session.note_write(group);
+        } else {
+            self.dispatch.count_read_at_primary(group);
         }
         self.ask(session, spec, (group, read), request, writes)
     }

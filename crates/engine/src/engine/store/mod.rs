@@ -23,6 +23,7 @@ mod padding;
 mod patch;
 mod quota;
 mod repay;
+mod replica_reads;
 mod roles;
 mod room;
 mod sampler;
@@ -74,6 +75,7 @@ use fields::FieldDeadlines;
 use index::{Index, SlotRef, Word};
 use item::{Draft, Outside};
 use larges::Larges;
+use replica_reads::ReplicaReads;
 use roles::Roles;
 use sampler::{Sampler, Trigger};
 use segments::{Region, Segments};
@@ -140,6 +142,8 @@ pub struct Store {
     limit_items: u64,
     value_bytes_max: usize,
     admission: Option<Admission>,
+    /// `None` unless the primaries of its replicas need reports of reads.
+    replica_reads: Option<Box<ReplicaReads>>,
     evicting: evict::Hands,
     roles: Roles,
     cleaning: Cleaning,
@@ -191,6 +195,7 @@ impl Store {
             value_bytes_max: VALUE_BYTES_MAX,
             tracking: options.policy.is_lfu(),
             admission: None,
+            replica_reads: None,
             evicting: evict::Hands::default(),
             roles: Roles::new(groups.len()),
             cleaning: Cleaning::default(),
@@ -309,6 +314,7 @@ impl Store {
         self.sample(key, Operation::Hit, now);
         if self.tracking {
             self.touch(&at, word, key.hash, true);
+            self.note_replica_read(key);
         }
         Some(word.offset())
     }
@@ -386,6 +392,7 @@ impl Store {
             && let Some(at) = self.find(key)
         {
             self.touch(&at, self.index.get(&at), key.hash, false);
+            self.note_replica_read(key);
         }
     }
 

@@ -1,0 +1,208 @@
+//! What workers know, without a lock, about the freshness of this node's replicas: the last probe
+//! that each has confirmed, and when this node last forwarded a write to its keys.
+//!
+//! Writes are stamped with the current round of probes when they are acknowledged. A replica has
+//! them once it has confirmed a later round; see [`cluster::freshness`].
+
+use super::Caller;
+use crate::command::parse::{Action, parse};
+use crate::command::session::SessionOp;
+use crate::command::{Args, Command, KeysOp, SpaceOp, Time};
+use crate::limits::VALUE_BYTES_MAX_RELAXED;
+use crate::resp::{DecodeLimits, Decoder, Forwarding, Step};
+use cluster::database::Database;
+use cluster::freshness::{Freshness, Sent};
+use cluster::slot::{GROUPS_WITH_PINNED, Group, SLOTS, Slot};
+use std::sync::OnceLock;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use tokio::sync::Notify;
+
+/// The freshness of a node's replicas.
+#[derive(Default)]
+pub struct ReplicaLedger {
+    /// Created by the first read of a replica. Earlier writes precede every probe, so they need no
+    /// stamps.
+    tables: OnceLock<Tables>,
+    /// Whether a client has tried to read a replica since the prober last asked.
+    is_used: AtomicBool,
+    used: Notify,
+}
+
+struct Tables {
+    round: AtomicU64,
+    groups: Box<[GroupEntry]>,
+    /// The round of the last write, by the slot that the key has in database 0. All databases
+    /// share these, so that a write to a pinned one does not affect all its keys.
+    slots: Box<[AtomicU64]>,
+}
+
+#[derive(Default)]
+struct GroupEntry {
+    confirmed_round: AtomicU64,
+    confirmed_nanos: AtomicU64,
+    /// Since when reads have needed a later confirmation; 0 if they do not.
+    wanted_nanos: AtomicU64,
+    /// The round of the last write that may have changed any of the group's keys.
+    all_written: AtomicU64,
+    /// In a pinned database, the round of the last write of any kind.
+    any_written: AtomicU64,
+}
+
+impl ReplicaLedger {
+    /// Judges the replica for a read of one key, or of any key in the slot.
+    pub(super) fn judge(
+        &self,
+        (slot, key): (Slot, Option<&[u8]>),
+        now_nanos: u64,
+        bound_nanos: u64,
+    ) -> Freshness {
+        let tables = self.tables.get_or_init(Tables::new);
+        if !self.is_used.load(Relaxed) {
+            self.is_used.store(true, Release);
+            self.used.notify_one();
+        }
+        let entry = tables.group(slot.group());
+        let written = match key {
+            _ if !slot.group().is_pinned() => tables.slot(slot),
+            Some(key) => tables.slot(Slot::of(key)),
+            None => &entry.any_written,
+        };
+        let written = written.load(Acquire).max(entry.all_written.load(Acquire));
+        let confirmed = Sent {
+            round: entry.confirmed_round.load(Acquire),
+            nanos: entry.confirmed_nanos.load(Acquire),
+        };
+        let freshness = Freshness::of(confirmed, written, now_nanos, bound_nanos);
+        if freshness != Freshness::Fresh && entry.wanted_nanos.load(Relaxed) == 0 {
+            entry.wanted_nanos.store(now_nanos.max(1), Relaxed);
+        }
+        freshness
+    }
+
+    /// Since when reads of a group have gone to its primary for lack of a confirmation.
+    pub(crate) fn wanted_since(&self, group: Group) -> Option<u64> {
+        Some(self.tables.get()?.group(group).wanted_nanos.load(Relaxed)).filter(|nanos| *nanos > 0)
+    }
+
+    /// Whether a client has tried to read a replica since the last call.
+    pub(crate) fn take_use(&self) -> bool {
+        self.is_used.swap(false, AcqRel)
+    }
+
+    /// Forgets what reads have wanted, and waits until a client tries to read a replica.
+    pub(crate) async fn until_used(&self) {
+        let entries = self.tables.get().into_iter().flat_map(|tables| tables.groups.iter());
+        entries.for_each(|entry| entry.wanted_nanos.store(0, Relaxed));
+        while !self.take_use() {
+            self.used.notified().await;
+        }
+    }
+
+    /// Begins a round of probes, which must be sent after this call.
+    pub(crate) fn begin_round(&self, nanos: u64) -> Sent {
+        Sent { round: self.tables.get_or_init(Tables::new).round.fetch_add(1, SeqCst) + 1, nanos }
+    }
+
+    /// Publishes that a replica has all writes from before a probe.
+    pub(crate) fn confirm(&self, group: Group, sent: Sent) {
+        let Some(entry) = self.tables.get().map(|tables| tables.group(group)) else { return };
+        entry.confirmed_nanos.fetch_max(sent.nanos, AcqRel);
+        entry.confirmed_round.fetch_max(sent.round, AcqRel);
+        if entry.wanted_nanos.load(Relaxed) <= sent.nanos {
+            entry.wanted_nanos.store(0, Relaxed);
+        }
+    }
+
+    /// Stamps the keys that forwarded commands may have changed. Call it after their replies have
+    /// arrived, and before the client gets them.
+    #[inline]
+    pub(crate) fn note_forwarded(&self, caller: &Caller, forwarding: &Forwarding) {
+        if let Some(tables) = self.tables.get() {
+            tables.stamp_all(caller, forwarding);
+        }
+    }
+}
+
+impl Tables {
+    fn new() -> Tables {
+        Tables {
+            round: AtomicU64::new(0),
+            groups: (0..GROUPS_WITH_PINNED).map(|_| GroupEntry::default()).collect(),
+            slots: (0..SLOTS).map(|_| AtomicU64::new(0)).collect(),
+        }
+    }
+
+    fn group(&self, group: Group) -> &GroupEntry {
+        &self.groups[usize::from(group.number())]
+    }
+
+    fn slot(&self, slot: Slot) -> &AtomicU64 {
+        &self.slots[usize::from(slot.number())]
+    }
+
+    #[inline(never)]
+    fn stamp_all(&self, caller: &Caller, forwarding: &Forwarding) {
+        if !forwarding.commands.iter().any(|command| command.spec.is_write()) {
+            return;
+        }
+        // The request is decoded again, because a transaction is a single entry of `commands`.
+        let mut decoder = Decoder::new(DecodeLimits::authenticated(VALUE_BYTES_MAX_RELAXED));
+        let (requests, mut args, mut at) = (&forwarding.requests[..], Vec::new(), 0);
+        while at < requests.len() {
+            args.clear();
+            let Ok(Step::Command { used }) = decoder.decode(requests, at, &mut args) else {
+                return self.stamp_groups(Group::with_pinned());
+            };
+            at += used;
+            self.stamp_command(caller, Args::new(requests, &args));
+        }
+    }
+
+    fn stamp_command(&self, caller: &Caller, args: Args<'_>) {
+        let Some(request) = parse(args, Time(0), 0).ok().filter(|it| it.spec.is_write()) else {
+            return;
+        };
+        let database = caller.database;
+        match request.action {
+            Action::Data(Command::Key(key, _)) => self.stamp_key(database, key),
+            Action::Data(Command::Keys(KeysOp::Transfer(op))) => {
+                self.stamp_key(database, op.from);
+                let target = caller.numbering.real(op.database.number());
+                self.stamp_key(target.unwrap_or(database), op.to);
+            }
+            Action::Data(Command::Keys(op)) => {
+                op.keys().for_each(|it| self.stamp_key(database, it))
+            }
+            Action::Data(Command::Space(SpaceOp::FlushAll { .. })) => {
+                self.stamp_groups(Group::with_pinned());
+            }
+            Action::Data(Command::Space(_)) => self.stamp_groups(database.groups()),
+            Action::Session(SessionOp::Run(_)) => {
+                let keys = request.spec.key_positions(args).map(|at| args.get(at));
+                keys.for_each(|key| self.stamp_key(database, key));
+                // A script in a pinned database need not declare its keys.
+                self.stamp_groups(database.group().into_iter());
+            }
+            Action::Session(_) => {}
+        }
+    }
+
+    fn stamp_key(&self, database: Database, key: &[u8]) {
+        self.stamp(self.slot(Slot::of(key)));
+        if let Some(group) = database.group() {
+            self.stamp(&self.group(group).any_written);
+        }
+    }
+
+    fn stamp_groups(&self, groups: impl Iterator<Item = Group>) {
+        groups.for_each(|group| self.stamp(&self.group(group).all_written));
+    }
+
+    fn stamp(&self, written: &AtomicU64) {
+        let round = self.round.load(SeqCst);
+        if written.load(Acquire) < round {
+            written.fetch_max(round, AcqRel);
+        }
+    }
+}
