@@ -103,7 +103,8 @@ pub(super) fn admission(
     }
     // As in Redis, a script runs until it tries to write.
     let is_script = matches!(spec.session_op(), Some(SessionOp::Run(_)));
-    if caller.is_replica && spec.is_write() && !is_script {
+    let is_redirected = !caller.forwards && place == ExecutedAt::Nowhere;
+    if caller.is_replica && spec.is_write() && !is_script && !is_redirected {
         return Admission::Refuse(REPLICA_ADDRESS.into());
     }
     let waits = match place {

@@ -334,6 +334,7 @@ impl Dispatch<'_> {
         self.caller.is_replica
             && self.caller.authenticated
             && spec.is_write()
+            && matches!(spec.session_op(), Some(SessionOp::Run(_)))
             && self.view.is_some_and(|view| view.protocol() < REPLICA_READS_PROTOCOL)
     }
 

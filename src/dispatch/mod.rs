@@ -171,8 +171,7 @@ impl<'a> Dispatch<'a> {
             has_audit_entries: Cell::new(false),
             view,
             is_leased,
-            serves_led_groups: is_leased
-                && !(caller.readonly && route::is_on_replica(view, &caller)),
+            serves_led_groups: is_leased && !caller.is_replica,
             scope: None,
             log: node.log.as_deref().filter(|log| log.is_gating()),
             synchronous: view.map(ClusterView::synchronous).unwrap_or_default(),

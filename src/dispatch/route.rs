@@ -1,12 +1,9 @@
 //! Decides where a command runs in a cluster: here, on another node to which the client is
 //! redirected or the command forwarded, or nowhere for now.
 
-use super::admission::REPLICA_ADDRESS;
 use super::replica_reads::{ReplicaRead, SlotUse};
 use super::slot_maps::Assignment;
-use super::{
-    Caller, ClusterView, Dispatch, ExecutedAt, ListenerMap, NOT_UPGRADED, Origin, Plan, Queue,
-};
+use super::{ClusterView, Dispatch, ExecutedAt, NOT_UPGRADED, Origin, Plan, Queue};
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NO_REPLICAS, NOT_SERVED};
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
@@ -71,9 +68,9 @@ impl Dispatch<'_> {
                 if self.is_leased { refused(MIXED) } else { Some(unleased(view)) }
             }
             Plan::Key { .. } | Plan::Data { .. } | Plan::Session { op: SessionOp::Migrate, .. }
-                if writes && self.caller.readonly && is_on_replica(self.view, &self.caller) =>
+                if writes && self.caller.is_replica && !self.caller.forwards =>
             {
-                Some(self.send_to_master(view, spec, args))
+                self.send_to_master(view, spec, args)
             }
             Plan::Key { key, .. } => self.route_use(SlotUse::of(spec, args, key.bytes), key.slot),
             Plan::Data { command: Command::Key(key, _), .. } => {
@@ -151,17 +148,16 @@ impl Dispatch<'_> {
         }
     }
 
-    /// What happens to a write on an address that is announced as a replica. Scripts are forwarded
-    /// instead, because some clients send those that only read as plain EVAL.
+    /// Redirects a write from an address that is announced as a replica. One without keys is left
+    /// to admission, which refuses it.
     #[cold]
-    fn send_to_master(&self, view: &ClusterView, spec: &Spec, args: Args<'_>) -> Elsewhere {
+    fn send_to_master(&self, view: &ClusterView, spec: &Spec, args: Args<'_>) -> Option<Elsewhere> {
         let mut slots = spec.key_positions(args).map(|at| Slot::of(args.get(at)));
-        match slots.next() {
-            None => Elsewhere::Refused(REPLICA_ADDRESS.into()),
-            Some(first) if slots.any(|slot| slot != first) => Elsewhere::Refused(CROSS_SLOT.into()),
-            Some(_) if !self.is_leased => unleased(view),
-            Some(slot) => self.redirect(view, slot),
+        let first = slots.next()?;
+        if slots.any(|slot| slot != first) {
+            return refused(CROSS_SLOT);
         }
+        Some(if self.is_leased { self.redirect(view, first) } else { unleased(view) })
     }
 
     /// Whether the caller's commands on slots that other nodes lead may be forwarded.
@@ -282,12 +278,6 @@ impl Dispatch<'_> {
         }
         self.local_groups(op).iter().find_map(|group| self.route_led(view, group))
     }
-}
-
-/// Whether the caller uses an address that the slot map announces as a replica.
-#[inline(never)]
-pub(super) fn is_on_replica(view: Option<&ClusterView>, caller: &Caller) -> bool {
-    view.and_then(|view| view.own_slots(caller)).is_some_and(ListenerMap::is_replica)
 }
 
 /// Without a lease, a command waits for one if the node can get it again.

@@ -91,14 +91,14 @@ pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<D
             announced.push(listener.registered(address.port()));
         }
         transports.push(Transport { proxy: listener.proxy, tls: listener.tls });
-        entrances.push(entrance(config, &listener));
+        entrances.push(entrance(config, &listener, clustered));
     }
     let socket_files = open_unix_sockets(config, clustered, &mut by_worker[0], &mut entrances)?;
     let ports = Ports { entrances: entrances.into(), transports, certificates };
     Ok(Doors { by_worker, addresses, ports, announced, socket_files })
 }
 
-fn entrance(config: &Config, listener: &Listener) -> Entrance {
+fn entrance(config: &Config, listener: &Listener, clustered: bool) -> Entrance {
     let is_sentinel = listener.service == Service::Sentinel;
     Entrance {
         name: listener.registered_name(),
@@ -108,7 +108,8 @@ fn entrance(config: &Config, listener: &Listener) -> Entrance {
         is_memcached: listener.memcached,
         is_open: is_sentinel && !config.sentinel.require_auth,
         is_local: listener.is_local(),
-        is_replicated: listener.is_replicated(),
+        // A node without a cluster is always the primary.
+        is_replicated: clustered && listener.is_replicated(),
     }
 }
 
@@ -131,7 +132,7 @@ fn open_unix_sockets(
         tracing::info!(path = %shown, "listening for clients on a Unix socket");
         files.push(file);
         of_worker.push(ListeningSocket::Unix(socket, shown.into()));
-        entrances.push(entrance(config, &listener));
+        entrances.push(entrance(config, &listener, clustered));
     }
     Ok(files)
 }

@@ -38,7 +38,11 @@ fn replicated_database(listener: &Entrance) -> Option<Database> {
 impl ConnectionRole {
     /// Takes the role that the listener of a new connection has now.
     pub(super) fn assume(&self, listener: Option<&Entrance>, shared: &Shared) {
-        let Some(database) = listener.and_then(replicated_database) else { return };
+        let Some(database) = listener.and_then(replicated_database) else {
+            // A `replicated` cluster listener is always a replica.
+            let is_replica = listener.is_some_and(|it| it.is_replicated);
+            return self.is_replica.store(is_replica, Ordering::Relaxed);
+        };
         let is_replica = shared.views.get().is_some_and(|view| !acts_as_primary(&view, database));
         self.is_replica.store(is_replica, Ordering::Relaxed);
         self.database.store(database.number(), Ordering::Release);

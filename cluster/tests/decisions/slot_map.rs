@@ -11,7 +11,7 @@ use proptest::sample::{select, subsequence};
 use std::collections::BTreeSet;
 
 fn node(number: u64) -> NodeId {
-    NodeId::new(number).unwrap()
+    NodeId::new(number).expect("not 0")
 }
 
 fn healthy(number: u64) -> Host<'static> {
@@ -32,7 +32,7 @@ fn repeating(lists: &[Vec<u64>]) -> Topology {
         primary: list.first().copied().map(node),
         replicas: list.iter().skip(1).copied().map(node).collect(),
     });
-    Topology::new(1, holders.collect()).unwrap()
+    Topology::new(1, holders.collect()).expect("a topology")
 }
 
 fn clusters() -> impl Strategy<Value = (Topology, Vec<Host<'static>>)> {
@@ -134,7 +134,7 @@ proptest! {
 fn followed(count: u64, lists: &[Vec<u64>]) -> Vec<u64> {
     let hosts: Vec<_> = (1..=count).map(healthy).collect();
     let map = SlotMap::new(&repeating(lists), &hosts, Layout::Primaries);
-    hosts.iter().map(|host| map.master_of_replica(host.node).unwrap().number()).collect()
+    hosts.iter().map(|host| map.master_of_replica(host.node).expect("a master").number()).collect()
 }
 
 #[test]

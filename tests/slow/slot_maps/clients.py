@@ -128,14 +128,14 @@ async def local(client, nodes):
 
 
 async def replicas(client, nodes):
-    def replica_reads():
-        return sum(int(it["tot-cmds"]) for node in nodes for it in node.client_list() if it["laddr"] in addresses)
+    def readers(node):
+        address = f"{HOST}:{node.get_connection_kwargs()['port']}"
+        return {it["id"] for it in node.client_list() if (it["laddr"], it["cmd"]) == (address, "get")}
 
-    addresses = {f"{HOST}:{node.get_connection_kwargs()['port']}" for node in nodes}
     await fill(client, "steady")
-    before = replica_reads()
+    before = [readers(node) for node in nodes]
     await until("replicated values", lambda: has_all(client, "steady"))
-    assert replica_reads() - before >= len(KEYS)
+    assert all(readers(node) - earlier for node, earlier in zip(nodes, before, strict=True)), "a replica is unused"
     assert await client.scan() == set(KEYS)
     await client.flush()
     await until("a replicated flush", lambda: has_all(client, None))

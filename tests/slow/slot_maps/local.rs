@@ -60,7 +60,10 @@ fn two_nodes_share_the_slots_of_their_zone_until_one_is_down() {
 fn check_replies_about_the_zone(client: &mut Client) {
     let (nodes, id) = (client.text(&["CLUSTER", "NODES"]), client.text(&["CLUSTER", "MYID"]));
     assert!(
-        nodes.lines().map(|line| line.split(' ').nth(2).unwrap()).eq(["myself,master", "master"])
+        nodes
+            .lines()
+            .map(|line| line.split(' ').nth(2).expect("flags"))
+            .eq(["myself,master", "master"])
     );
     assert!(nodes.starts_with(&id));
     let info = client.text(&["CLUSTER", "INFO"]);
@@ -108,7 +111,7 @@ fn check_messages(zoned: &Zoned, key: &str, foreign: &str) {
         client.run(&["HELLO", "3"]);
         client
     };
-    let next = |client: &mut Client| read_reply(client.stream()).array().pop().unwrap();
+    let next = |client: &mut Client| read_reply(client.stream()).array().pop().expect("a message");
     let mut writer = zoned.nodes.plain(3);
     let mut subscriber = connect();
     subscriber.run(&["SSUBSCRIBE", key]);

@@ -81,7 +81,7 @@ fn slot_map(port: u16) -> Vec<Range> {
     };
     let range = |reply: Reply| {
         let fields = reply.array();
-        let port = |node: &Reply| u16::try_from(number(&node.clone().array()[1])).unwrap();
+        let port = |node: &Reply| u16::try_from(number(&node.clone().array()[1])).expect("a port");
         let ports = fields[2..].iter().map(port).collect();
         Range { slots: number(&fields[0])..=number(&fields[1]), ports }
     };
@@ -103,7 +103,7 @@ fn moved(key: &str, port: u16) -> Reply {
 }
 
 fn names(reply: Reply) -> Vec<String> {
-    let name = |name: Reply| String::from_utf8(name.bytes()).unwrap();
+    let name = |name: Reply| String::from_utf8(name.bytes()).expect("text");
     let mut names: Vec<String> = reply.array().into_iter().map(name).collect();
     names.sort();
     names
@@ -114,7 +114,7 @@ fn check_keyspace(port: u16, keys: &[String]) {
     let mut client = Client::connect(port);
     assert_eq!(names(client.run(&["KEYS", "*"])), keys);
     assert_eq!(client.number(&["DBSIZE"]), keys.len() as u64);
-    let random = String::from_utf8(client.run(&["RANDOMKEY"]).bytes()).unwrap();
+    let random = String::from_utf8(client.run(&["RANDOMKEY"]).bytes()).expect("text");
     assert!(keys.contains(&random), "{random}");
     // For a moment, SCAN also covers the groups that the address has lost.
     eventually("an exact scan", || {
@@ -122,7 +122,7 @@ fn check_keyspace(port: u16, keys: &[String]) {
         loop {
             let mut reply = client.run(&["SCAN", &cursor, "COUNT", "50"]).array();
             found.extend(names(reply.remove(1)));
-            cursor = String::from_utf8(reply.remove(0).bytes()).unwrap();
+            cursor = String::from_utf8(reply.remove(0).bytes()).expect("text");
             if cursor == "0" {
                 found.sort();
                 assert!(keys.iter().all(|key| found.contains(key)));

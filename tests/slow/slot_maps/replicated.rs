@@ -31,6 +31,8 @@ fn check_replicas(zoned: &Zoned, numbers: &[u16], keys: &[String]) {
         client.check(&["FLUSHALL"], "-READONLY You can't write against a read only replica.\r\n");
         let script = ["EVAL", "return redis.call('GET', KEYS[1])", "1", &own[0]];
         assert_eq!(client.run(&script), Reply::bulk(&own[0]));
+        let refusal = client.run(&["EVAL", "return redis.call('DEL', KEYS[1])", "1", &own[0]]);
+        assert!(matches!(refusal, Reply::Error(text) if text.starts_with("READONLY")));
         check_role(&mut client, ports_of(&map, &own[0])[0]);
     }
 }
