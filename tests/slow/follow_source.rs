@@ -16,7 +16,7 @@ fn replica_of(program: &str, primary: &Redis) -> Redis {
     replica
 }
 
-fn has_run(server: &mut Connection, command: &str) -> bool {
+pub(crate) fn has_run(server: &mut Connection, command: &str) -> bool {
     server.get::<String>("INFO commandstats").contains(&format!("cmdstat_{command}:"))
 }
 
@@ -81,7 +81,9 @@ fn small_writes_to_large_keys_cost_what_they_cost_for_a_replica() {
          PFADD p 1|PFADD q 2|PFMERGE p q|BITOP XOR bits key1 p|RPOPLPUSH jobs done|\
          EXPIRE jobs 9000|RENAME jobs queue|LPOP queue|COPY scores copy|MOVE sessions 2|\
          GEOADD geo 1 1 x|GEORADIUS geo 1 1 1 km STORE near|HSETEX h FNX EX 9000 FIELDS 1 f 1|\
-         HINCRBY h f 1|HGETEX h PERSIST FIELDS 1 f|HSETNX h g 1"
+         HINCRBY h f 1|HGETEX h PERSIST FIELDS 1 f|HSETNX h g 1|\
+         SORT queue ALPHA STORE sorted|SORT b BY nosort STORE members|EXPIRE copy 500|\
+         RENAME copy renamed"
             .split('|'),
     );
     follow.finish();

@@ -122,10 +122,20 @@ pub const FOLLOW_THROTTLED_REPAIR_KEYS: usize = 32;
 pub const FOLLOW_EXPIRY_PROBE_MS: u64 = 2000;
 /// Most whole values that it reads from the target at once, for commands across slots.
 pub const FOLLOW_BATCH_READS_MAX: usize = 16;
-/// Pause before it reads a large key again. It doubles each time.
+/// Size above which it avoids reading a key from the source again.
+pub const FOLLOW_LARGE_KEY_BYTES: u64 = 4096;
+/// Most keys per primary whose writes it adds up, to notice when they reach that size.
+pub const FOLLOW_GROWING_KEYS_MAX: usize = 25_000;
+/// How much later a large key expires on the target while following, if its TTL is at most this.
+pub const FOLLOW_HOLD_MS: u64 = 600_000;
+/// Memory per primary for the names of these keys. Further keys keep their real expiry times.
+pub const FOLLOW_HOLD_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Time without writes to a large key before it is read again. Each read quadruples it.
 pub const FOLLOW_REREAD_PAUSE_MS_MIN: u64 = 1000;
-/// Longest such pause.
-pub const FOLLOW_REREAD_PAUSE_MS_MAX: u64 = 60_000;
+/// Longest such time.
+pub const FOLLOW_REREAD_PAUSE_MS_MAX: u64 = 3_600_000;
+/// Longest wait for such a pause before the first of these reads.
+pub const FOLLOW_FIRST_REREAD_MS_MAX: u64 = 30_000;
 /// How often it checks both sides for evictions.
 pub const FOLLOW_EVICTIONS_MS: u64 = 30_000;
 /// Time without writes after which the source's writers count as stopped.

@@ -77,6 +77,10 @@ pub(super) struct MigrateOptions {
     /// Attach to a Redis or Valkey as a replica, and keep applying its writes until Ctrl-C.
     #[arg(long)]
     follow: bool,
+    /// Follow a source that has min-replicas-to-write set, although it counts this command as one
+    /// of those replicas.
+    #[arg(long, requires = "follow")]
+    count_as_replica: bool,
     /// Overwrite keys that already exist on the target. With --follow, first delete the keys of the
     /// databases that it writes to, within --match and --prefix.
     #[arg(long)]

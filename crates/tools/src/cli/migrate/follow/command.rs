@@ -46,6 +46,8 @@ pub(super) enum Expiry {
     Set(Option<u64>),
     /// The second key gets that of the first.
     Passed,
+    /// The only key that it writes is replaced by one without a TTL.
+    Stored,
 }
 
 impl Replicated {
@@ -92,6 +94,8 @@ impl Replicated {
                 };
                 words.extract_if(2..end, is_condition).for_each(drop);
             }
+            // Its condition held on the source, but the target may have another expiry time.
+            ("PEXPIREAT", _) => words.truncate(3),
             ("XADD" | "XTRIM", _) => words = without_unused_options(&words),
             _ => {}
         }
@@ -123,6 +127,10 @@ impl Write {
     /// A command whose first argument is its only key.
     pub(super) fn new(name: &'static str, arguments: &[Bytes]) -> Write {
         Write { name: name.into(), words: [&[name.into()], arguments].concat(), keys: vec![1] }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.words.iter().map(Bytes::len).sum()
     }
 
     pub(super) fn field_change(&self) -> Option<FieldChange<'_>> {
@@ -200,7 +208,7 @@ impl Write {
     /// The positions of the keys that it may change.
     pub(super) fn written(&self) -> &[usize] {
         let only = match self.name.as_str() {
-            "COPY" | "GEORADIUS" | "GEORADIUSBYMEMBER" => self.keys.iter().max(),
+            "COPY" | "GEORADIUS" | "GEORADIUSBYMEMBER" | "SORT" => self.keys.iter().max(),
             "BITOP" | "PFMERGE" => self.keys.iter().min(),
             name => self.keys.iter().min().filter(|_| name.ends_with("STORE")),
         };
@@ -218,7 +226,14 @@ impl Write {
 
     /// Whether it may read keys that it does not name.
     pub(super) fn has_hidden_keys(&self) -> bool {
-        matches!(self.name.as_str(), "SORT" | "EVAL" | "EVALSHA")
+        let is_pattern = |pair: &[Bytes]| {
+            pair[0].eq_ignore_ascii_case(b"BY") && pair[1].contains(&b'*')
+                || pair[0].eq_ignore_ascii_case(b"GET") && pair[1] != "#"
+        };
+        match self.name.as_str() {
+            "SORT" => self.words.windows(2).skip(2).any(is_pattern),
+            name => matches!(name, "EVAL" | "EVALSHA"),
+        }
     }
 
     pub(super) fn expiry(&self) -> Expiry {
@@ -229,6 +244,7 @@ impl Write {
             "RENAME" | "RENAMENX" | "COPY" => Expiry::Passed,
             "PERSIST" => Expiry::Set(None),
             _ if self.overwrites() => Expiry::Set(None),
+            name if name != "PFMERGE" && self.written().len() < self.keys.len() => Expiry::Stored,
             _ => Expiry::Kept,
         }
     }
@@ -252,10 +268,6 @@ fn option(words: &[Bytes], name: &str) -> Option<u64> {
 /// The first argument of an unknown command, such as a module's, counts as its key.
 fn key_positions(words: &[Bytes]) -> Vec<usize> {
     let mut keys = backup::key_positions(words).unwrap_or_else(|| vec![1]);
-    if words[0].eq_ignore_ascii_case(b"SORT") {
-        let store = words.windows(2).rposition(|pair| pair[0].eq_ignore_ascii_case(b"STORE"));
-        keys = store.map(|at| at + 1).into_iter().collect();
-    }
     keys.retain(|at| *at < words.len());
     keys
 }

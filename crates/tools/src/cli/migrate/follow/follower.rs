@@ -1,12 +1,13 @@
 //! Follows one primary of the source on a thread of its own, and resumes after a broken link.
 
 use super::link::{Link, Position};
+use super::min_replicas::MinReplicas;
 use super::mirror::{Mirror, start_over};
 use super::scope::Scope;
 use super::sentinel::Sentinels;
 use super::status::{Phase, Progress};
 use super::topology::{Role, Shard};
-use super::{Control, Run, repair};
+use super::{Control, Run, holds, repair};
 use crate::cli::client::Endpoint;
 use crate::cli::cluster::wait::pause;
 use crate::cli::migrate::loader::{Loader, WrittenKeys};
@@ -20,7 +21,7 @@ use crate::clock;
 use crate::limits::operators::{
     FOLLOW_CHECK_MS, FOLLOW_EVICTIONS_MS, FOLLOW_FULL_COPIES_MAX, FOLLOW_OUTAGE_MS_MAX,
     FOLLOW_QUIET_MS, FOLLOW_SAMPLES_MAX, FOLLOW_SENTINEL_MS, FOLLOW_STALE_KEYS_MAX, FOLLOW_TICK_MS,
-    MIGRATE_PAUSE_MS, MIGRATE_REPLICA_WAIT_MS,
+    MIGRATE_CLOCK_TOLERANCE_MS, MIGRATE_PAUSE_MS, MIGRATE_REPLICA_WAIT_MS,
 };
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, VecDeque};
@@ -82,6 +83,9 @@ struct Primary {
     reader: Server,
     /// For ROLE, which must not hold up a failover if the primary hangs.
     probe: Server,
+    min_replicas: MinReplicas,
+    /// How far its clock is behind the target's.
+    clock_lag_ms: u64,
 }
 
 /// What is measured while the stream is applied. Times are milliseconds since boot.
@@ -91,13 +95,14 @@ struct Timers {
     samples: VecDeque<(u64, u64)>,
     /// Whether the source has replied to the last query.
     is_responsive: bool,
+    /// The time of that query by the source's clock, in milliseconds since the Unix epoch.
+    queried_at_ms: u64,
     checked_ms: Option<u64>,
     evictions_ms: Option<u64>,
     written_ms: Option<u64>,
     finishing_ms: Option<u64>,
     /// The source's offset when the signal was noticed.
     final_offset: Option<u64>,
-    has_hurried: bool,
 }
 
 /// Whether an interval has passed since an event, or the event has never happened.
@@ -138,6 +143,10 @@ impl<'a> Follower<'a> {
             )));
         }
         let result = self.follow_with_retries();
+        if let Some((mirror, _)) = &mut self.copy {
+            // Keys are still held only if the run has failed, which is the error to report.
+            let _ = holds::release_all(mirror);
+        }
         if let Some(address) = self.history.process.as_ref().map(|process| process.address.clone())
         {
             self.run.histories.lock().insert(address, self.history);
@@ -190,7 +199,9 @@ impl<'a> Follower<'a> {
         source.call(&[b"PING"]).map_err(retry)?;
         self.check_not_resharding(&mut source, &mut Report::default())?;
         let target = Target::connect(self.run.to.clone()).map_err(retry)?;
-        let lead_ms = target.clock_shift_ms(source.clock_offset_ms()?).min(0).unsigned_abs();
+        let shift_ms = target.clock_shift_ms(source.clock_offset_ms()?);
+        let mut min_replicas = MinReplicas::default();
+        self.run.check_min_replicas(&mut min_replicas, &mut source)?;
         self.run.losses.watch(&mut source);
         if self.history.process.as_ref().is_none_or(|process| process.address != address) {
             let (address, run_id) = (address.clone(), None);
@@ -233,8 +244,9 @@ impl<'a> Follower<'a> {
             }
             None => self.copy_all(&source, &mut link, target)?,
         };
-        mirror.source_lead_ms = lead_ms;
-        let mut primary = Primary { reader: source, probe };
+        mirror.source_lead_ms = shift_ms.min(0).unsigned_abs();
+        let clock_lag_ms = shift_ms.max(0).unsigned_abs();
+        let mut primary = Primary { reader: source, probe, min_replicas, clock_lag_ms };
         let result = self.stream(&mut primary, &mut link, &mut mirror);
         self.note_deletions(&primary, &mut mirror);
         self.history.has_data |= mirror.writes > 0;
@@ -388,20 +400,28 @@ impl<'a> Follower<'a> {
         let is_finishing = self.control.is_finishing.load(Ordering::Relaxed);
         let is_quiet = has_passed(FOLLOW_QUIET_MS, timers.written_ms);
         timers.finishing_ms = timers.finishing_ms.or(is_finishing.then_some(now_ms));
-        if is_finishing && is_quiet && !std::mem::replace(&mut timers.has_hurried, true) {
-            ledger.hurry(now_ms);
+        if is_finishing && is_quiet {
+            ledger.hurry();
         }
         // While the stream lags, the same keys would be repaired again and again.
         let repairs = (is_level || ledger.len() > FOLLOW_STALE_KEYS_MAX / 2)
             && (ledger.has_due_fields() || ledger.due(now_ms).next().is_some());
         let is_check_due = has_passed(FOLLOW_CHECK_MS, timers.checked_ms);
+        if is_level {
+            holds::release_expired(mirror, std::mem::take(&mut timers.queried_at_ms))?;
+        }
         if is_check_due || repairs || is_finishing {
+            let margin_ms = source.clock_lag_ms + MIGRATE_CLOCK_TOLERANCE_MS;
+            timers.queried_at_ms = mirror.loader.writer.target.now_ms().saturating_sub(margin_ms);
             // A source that is only busy keeps its link, since a new one may need a full copy.
             let offset = self.offset(&mut source.probe).ok();
             timers.is_responsive = offset.is_some();
             timers.final_offset = timers.final_offset.or(offset.filter(|_| is_finishing));
             timers.samples.truncate(FOLLOW_SAMPLES_MAX);
             timers.samples.extend(offset.filter(|it| *it > applied).map(|it| (it, now_ms)));
+        }
+        if timers.is_responsive && is_check_due {
+            self.run.check_min_replicas(&mut source.min_replicas, &mut source.probe)?;
         }
         if timers.is_responsive && repairs {
             self.while_reading(|| repair_for_a_tick(&mut source.reader, mirror))?;
@@ -464,6 +484,7 @@ impl<'a> Follower<'a> {
         source: &mut Server,
         mirror: &mut Mirror<'_>,
     ) -> Result<bool, MigrateError> {
+        self.while_reading(|| holds::release_all(mirror))?;
         let report = &mut mirror.loader.report;
         self.check_not_resharding(source, report)?;
         self.run.losses.check_at_end(source);

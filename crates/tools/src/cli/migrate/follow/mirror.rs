@@ -78,14 +78,22 @@ impl<'a> Mirror<'a> {
     }
 
     /// Queues a key of the full copy.
-    pub(super) fn load(&mut self, key: StoredKey) -> Result<(), MigrateError> {
+    pub(super) fn load(&mut self, mut key: StoredKey) -> Result<(), MigrateError> {
         if !self.scope.contains(key.database, &key.name) {
             return Ok(());
         }
         let to = self.scope.route(key.database, &mut self.loader)?;
-        let payload = key.payload.as_deref().unwrap_or_default();
-        self.ledger.deadlines.load(&(key.database, key.name.clone()), key.deadline_ms, payload);
+        let (id, payload) =
+            ((key.database, key.name.clone()), key.payload.as_deref().unwrap_or_default());
+        self.ledger.large_keys.note_size(&id, payload.len() as u64);
+        key.deadline_ms = self.plan_expiry(&id, key.deadline_ms);
+        self.ledger.deadlines.load(&id, key.deadline_ms, payload);
         self.loader.add(to, key)
+    }
+
+    /// Returns the expiry time to give a key on the target, for the one that it has on the source.
+    pub(super) fn plan_expiry(&mut self, key: &Key, deadline_ms: Option<u64>) -> Option<u64> {
+        self.ledger.plan_expiry(key, deadline_ms, self.loader.writer.target.now_ms())
     }
 
     /// Loads the libraries of a full copy. `known` has the names of the primary's earlier ones, and
@@ -134,6 +142,7 @@ impl<'a> Mirror<'a> {
         for (key, value) in values {
             let payload = value.as_ref().and_then(|it| it.payload.as_deref().ok());
             let deadline_ms = value.as_ref().and_then(|it| it.deadline_ms);
+            self.ledger.large_keys.note_size(&key, payload.map_or(0, <[u8]>::len) as u64);
             self.ledger.deadlines.load(&key, deadline_ms, payload.unwrap_or_default());
             let (database, name) = key;
             let (written, deleted) = databases.entry(database).or_default();
@@ -196,7 +205,9 @@ impl<'a> Mirror<'a> {
         let now_ms =
             self.loader.writer.target.now_ms() + self.source_lead_ms + MIGRATE_CLOCK_TOLERANCE_MS;
         let is_expiry = match write.name.as_str() {
-            "UNLINK" => deadlines.key_expires_by(&keys[0], now_ms),
+            "UNLINK" => {
+                deadlines.key_expires_by(&keys[0], now_ms + self.ledger.holds.delay_ms(&keys[0]))
+            }
             "HDEL" => {
                 write.words[2..].iter().all(|it| deadlines.field_expires_by(&keys[0], it, now_ms))
             }
@@ -211,13 +222,22 @@ impl<'a> Mirror<'a> {
     }
 
     /// Queues a command as it is, or else in parts.
-    fn queue(&mut self, write: Write, offset: u64) -> Result<(), MigrateError> {
+    fn queue(&mut self, mut write: Write, offset: u64) -> Result<(), MigrateError> {
         let keys = self.keys(&write, &write.keys);
-        let bytes = write.words.iter().map(Bytes::len).sum();
+        if write.overwrites() {
+            keys.iter().for_each(|key| self.ledger.overwritten(key, offset));
+        }
+        // A key that waits to be read again must not expire on the target meanwhile.
+        let sets_ttl = matches!(write.name.as_str(), "PEXPIREAT" | "PERSIST");
+        let is_ready = |key| {
+            self.is_current(key, offset)
+                || sets_ttl && self.is_followed(key) && self.ledger.is_stale(key)
+        };
         if !write.has_hidden_keys()
-            && self.loader.writer.target.check_length(bytes).is_ok()
-            && keys.iter().all(|key| self.is_current(key, offset))
+            && self.loader.writer.target.check_length(write.bytes()).is_ok()
+            && keys.iter().all(is_ready)
         {
+            self.ledger.prepare(&mut write, &keys, offset, self.loader.writer.target.now_ms());
             let slot = |key: &Key| Slot::of(&self.loader.writer.name(&key.1));
             let has_one_slot = keys[1..].iter().all(|key| slot(key) == slot(&keys[0]));
             let spans_slots = self.spans_slots.get(&self.selected).copied();
@@ -272,6 +292,9 @@ impl<'a> Mirror<'a> {
     fn derive(&mut self, inputs: Vec<Key>, to: Key, write: Option<Write>, offset: u64) {
         if !inputs.iter().chain([&to]).all(|key| self.is_current(key, offset)) {
             return self.miss(&to, offset);
+        }
+        if write.is_none() {
+            self.ledger.pass_expiry(&inputs[0], &to, offset);
         }
         self.batch.add(Step::Read(inputs.clone()), &inputs, offset);
         self.batch.add(Step::Store(to.clone(), write), &[to], offset);

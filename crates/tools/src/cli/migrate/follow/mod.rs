@@ -5,9 +5,12 @@ mod batch;
 mod command;
 mod deadlines;
 mod follower;
+mod holds;
+mod large_keys;
 mod ledger;
 mod link;
 mod losses;
+mod min_replicas;
 mod mirror;
 mod repair;
 mod replay;
@@ -29,6 +32,7 @@ use crate::limits::operators::{
 };
 use follower::{Follower, History};
 use losses::Losses;
+use min_replicas::MinReplicas;
 use parking_lot::Mutex;
 use scope::Selection;
 use status::{Console, Phase, Progress};
@@ -155,6 +159,9 @@ fn prepare(options: &MigrateOptions) -> Result<(Run<'_>, Vec<Shard>), MigrateErr
             let reason = "--follow needs Redis 7 or newer: run migrate without it for a plain copy";
             return Err(MigrateError::Usage(reason.into()));
         }
+        if !options.count_as_replica && MinReplicas::default().is_set(&mut server)? == Some(true) {
+            return Err(MigrateError::Usage(min_replicas::refusal(&server)));
+        }
         if shift_ms != 0 {
             console.event(&format!(
                 "the clocks of {server} and the target differ by {shift_ms} ms, and so will TTLs"
@@ -178,6 +185,24 @@ impl Run<'_> {
     /// A connection for short queries to a server of the source.
     fn probe(&self, address: &str) -> Server {
         Server::probe(Side::Source, Endpoint { address: address.to_owned(), ..self.from.clone() })
+    }
+
+    /// Fails if the primary would count the link as a replica that it needs for writes.
+    fn check_min_replicas(
+        &self,
+        setting: &mut MinReplicas,
+        primary: &mut Server,
+    ) -> Result<(), MigrateError> {
+        if self.selection.options.count_as_replica {
+            return Ok(());
+        }
+        match setting.is_set(primary) {
+            Ok(Some(true)) => return Err(MigrateError::Fatal(min_replicas::refusal(primary))),
+            Ok(None) => self.console.warn_once([min_replicas::warning(primary)].into_iter()),
+            // A primary that is only busy keeps its link, and is asked again at the next check.
+            Ok(Some(false)) | Err(_) => {}
+        }
+        Ok(())
     }
 
     /// Waits for the end of a resharding, since every primary forks for each full copy. Returns the

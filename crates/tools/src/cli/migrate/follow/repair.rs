@@ -15,7 +15,8 @@ use crate::clock;
 use crate::command::Metadata;
 use crate::command::error_codes::ErrorClass;
 use crate::limits::operators::{
-    FOLLOW_THROTTLED_REPAIR_KEYS, MIGRATE_BUDGET_BYTES_MIN, MIGRATE_SCAN_KEYS,
+    FOLLOW_LARGE_KEY_BYTES, FOLLOW_THROTTLED_REPAIR_KEYS, MIGRATE_BUDGET_BYTES_MIN,
+    MIGRATE_SCAN_KEYS,
 };
 use crate::wal::backup::StoredKey;
 use std::ops::RangeInclusive;
@@ -32,22 +33,25 @@ pub(super) fn repair_keys(
     source.select(database)?;
     let names: Vec<_> = keys.iter().map(|key| key.1.clone()).collect();
     let sized = keys.into_iter().zip(Budget::LEAST.sizes(source, &names)?);
-    let (small, large): (Vec<_>, Vec<_>) = sized.partition(|it| it.1 <= MIGRATE_BUDGET_BYTES_MIN);
+    let ledger = &mut mirror.ledger;
+    let (ready, waiting): (Vec<_>, Vec<_>) =
+        sized.partition(|(key, size)| *size <= FOLLOW_LARGE_KEY_BYTES || ledger.was_postponed(key));
+    waiting.iter().for_each(|(key, _)| ledger.postpone(key, clock::boot_millis()));
+    let (small, large): (Vec<_>, Vec<_>) =
+        ready.into_iter().partition(|it| it.1 <= MIGRATE_BUDGET_BYTES_MIN);
+    for (key, _) in small.iter().chain(large.first()).filter(|it| it.1 > FOLLOW_LARGE_KEY_BYTES) {
+        ledger.large_keys.note_reread(key);
+    }
     let mut rest = small.as_slice();
     while !rest.is_empty() {
         let part;
         (part, rest) = rest.split_at(Budget::LEAST.keys_that_fit(rest.iter().map(|it| it.1)));
         copy_whole(mirror, source, part.iter().map(|it| it.0.clone()).collect())?;
     }
-    for (key, size) in large {
-        // A key often becomes stale because it is about to expire, so it is not read at once.
-        let is_read = mirror.ledger.postponements(&key) > 0;
-        if is_read {
-            copy_large(mirror, source, &key, size)?;
-        }
-        mirror.ledger.postpone(&key, clock::boot_millis());
-        if is_read {
-            break;
+    if let Some((key, size)) = large.first() {
+        copy_large(mirror, source, key, *size)?;
+        if mirror.ledger.is_stale(key) {
+            mirror.ledger.postpone(key, clock::boot_millis());
         }
     }
     Ok(())
@@ -68,7 +72,11 @@ fn copy_whole(
     let mut values = Vec::new();
     for (key, read) in keys.iter().zip(read_with_offsets(source, reads)?) {
         let (offset, [payload, deadline]) = read;
-        let value = stored_key(key, payload, deadline).map_err(|e| source.refused("DUMP", e))?;
+        let mut value =
+            stored_key(key, payload, deadline).map_err(|e| source.refused("DUMP", e))?;
+        if let Some(value) = &mut value {
+            value.deadline_ms = mirror.plan_expiry(key, value.deadline_ms);
+        }
         values.push((offset, (key.clone(), value)));
     }
     let (offsets, values): (Vec<_>, _) = values.into_iter().unzip();
@@ -104,10 +112,15 @@ fn copy_large(
     }
     let deadline = deadline_in(source.call(&[b"PEXPIRETIME", &key.1])?);
     let deadline = deadline.map_err(|error| source.refused("PEXPIRETIME", error))?;
+    let deadline = mirror.plan_expiry(key, deadline);
     if let Some(at) = deadline {
-        // The copy has the remaining TTL, which is off by the time in transit.
-        let name = writer.name(&key.1);
-        writer.target.server.call(&[b"PEXPIREAT", &name, at.to_string().as_bytes()])?;
+        // The copy has the remaining TTL, which is off by the time in transit and may have passed.
+        let writer = &mut mirror.loader.writer;
+        let (name, at) = (writer.name(&key.1), at.to_string());
+        let reply = writer.target.server.call(&[b"PEXPIREAT", &name, at.as_bytes()])?;
+        if outcome == Outcome::Copied && reply == Reply::Integer(0) {
+            return Ok(());
+        }
     }
     mirror.ledger.repaired(key.clone(), began..=source_offset(source)?);
     mirror.ledger.deadlines.replace(key, deadline, has_field_ttls);
@@ -165,6 +178,7 @@ pub(super) fn apply_patch(mirror: &mut Mirror<'_>, patch: Patch) -> Result<(), M
         return Ok(());
     }
     mirror.select(key.0)?;
+    let key_deadline_ms = mirror.plan_expiry(&key, key_deadline_ms);
     let name = mirror.loader.writer.name(&key.1);
     let [of_field, of_key] =
         [field_deadline_ms, key_deadline_ms].map(|at| Some(at?.to_string().into_bytes()));
