@@ -75,8 +75,8 @@ impl<'de> Visitor<'de> for WordVisitor {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ttl(pub(super) u64);
 
-pub(super) const INVALID_TTL: &str = "`ttl` must be a positive whole number with the unit ms, s, m, \
-                                      h or d, such as 90s, of at most nine digits (twelve for ms)";
+pub(super) const INVALID_TTL: &str = "`ttl` must be a positive whole number with the unit ms, s, \
+    m, h or d, such as 90s, of at most nine digits (twelve for ms)";
 
 impl<'de> Deserialize<'de> for Ttl {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Ttl, D::Error> {

@@ -1,5 +1,5 @@
-//! The thread `trace`: posts batches of spans to the collector. Spans that cannot be delivered, even
-//! after a few retries, are dropped, so that a slow collector never delays the node.
+//! The thread `trace`: posts batches of spans to the collector. Spans that cannot be delivered,
+//! even after a few retries, are dropped, so that a slow collector never delays the node.
 
 use super::otlp::{self, KeyValue, Value};
 use super::{Sink, Tracer};

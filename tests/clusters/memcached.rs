@@ -61,6 +61,17 @@ fn any_node_serves_all_keys_also_after_failover_and_resync() {
         assert_eq!(found.parts.concat(), [0, 0, 0, i, b'v']);
     }
 
+    // Each node lists all keys, but counts only its own.
+    let mut counted = 0;
+    for (port, pinned) in ports.into_iter().zip(pinned) {
+        assert_eq!(ask(&mut connect(port), "stats cachedump 1 0").matches("ITEM ").count(), 340);
+        assert_eq!(ask(&mut connect(pinned), "stats cachedump 1 0").matches("ITEM p").count(), 40);
+        let stats = ask(&mut connect(port), "stats");
+        let count = stats.split('|').find_map(|line| line.strip_prefix("STAT curr_items "));
+        counted += count.and_then(|count| count.parse::<usize>().ok()).expect("a number");
+    }
+    assert_eq!(counted, 340);
+
     acl::ok(&mut nodes.plain(1), "ACL SETUSER reader on >pw ~n* +get");
     assert_eq!(call(&mut binary, 0x21, [b"", b"PLAIN", b"\0reader\0pw"]).status, 0);
     for i in 0..20 {

@@ -3,6 +3,18 @@
 use testkit::{Client, Node, eventually};
 
 #[test]
+fn waits_and_help_texts_have_the_categories_of_redis() {
+    let node = Node::start(&[]);
+    for (category, names) in
+        [("blocking", ["wait", "waitaof"]), ("stream", ["xgroup|help", "xinfo|help"])]
+    {
+        let list = testkit::acl::call(&mut node.connect(), &["ACL", "CAT", category]);
+        let listed: Vec<_> = list.split([' ', '[', ']']).collect();
+        assert!(names.iter().all(|name| listed.contains(name)), "{list}");
+    }
+}
+
+#[test]
 fn waitaof_checks_its_arguments_and_needs_a_log() {
     let node = Node::start(&[]);
     let mut client = node.connect();

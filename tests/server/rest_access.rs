@@ -38,6 +38,33 @@ fn each_request_has_its_own_user() {
 }
 
 #[test]
+fn earlier_requests_do_not_change_what_a_user_may_do() {
+    for (rules, in_database_0) in [("db=4", 403), ("-select +select|4", 404)] {
+        let (_node, port) = start(&[&format!("server.users=app on >secret ~* &* +@all {rules}")]);
+        let mut http = Http::connect(port);
+        for _ in 0..2 {
+            assert_eq!(http.status("GET /v1/keys/a", &[APP], ""), in_database_0, "{rules}");
+            assert_eq!(http.status("PUT /v1/keys/a?db=4", &[APP], "1"), 204);
+            assert_eq!(http.status("POST /v1/tickets", &[APP], r#"{"channels":["a"]}"#), 201);
+            assert_eq!(http.status("GET /v1/keys/a?db=4", &[APP], ""), 200);
+            assert_eq!(http.status("GET /v1/keys/a?db=5", &[APP], ""), 403);
+            assert_eq!(http.status("GET /v1/keys/a?db=4", &[APP], ""), 200);
+        }
+    }
+}
+
+#[test]
+fn only_the_commands_of_a_request_take_tokens() {
+    let (_node, port) =
+        start(&["server.users=app on >secret ~* &* +@all rate:4/s", "guard.wait=0s"]);
+    let mut http = Http::connect(port);
+    assert_eq!(http.status("POST /v1/tickets", &[APP], r#"{"channels":["a"]}"#), 201);
+    for database in [2, 0, 3] {
+        assert_eq!(http.status(&format!("PUT /v1/keys/a?db={database}"), &[APP], "1"), 204);
+    }
+}
+
+#[test]
 fn limits_of_a_user_apply() {
     let (_node, port) = start(&[&format!("{USER} rate:2/s connections:1"), "guard.wait=0s"]);
     let mut http = Http::connect(port);
@@ -101,7 +128,10 @@ fn only_trusted_proxies_report_addresses() {
 fn client_certificates_are_required_and_select_the_user() {
     let pki = Pki::new();
     let files = pki.settings();
-    let mut sets = vec![TOKENS, USER, "tls.enable_on=api", "tls.clients=required", "tls.users=cn"];
+    pki.issue("Billing Service", 2100);
+    let users = format!("{USER} cert:Billing%20Service");
+    let mut sets =
+        vec![TOKENS, &users, "tls.enable_on=api", "tls.clients=required", "tls.users=cn"];
     sets.extend(files.iter().map(String::as_str));
     let (_node, port) = start(&sets);
     let get = |name, key: &str| {
@@ -110,6 +140,8 @@ fn client_certificates_are_required_and_select_the_user() {
     };
     assert!(get(None, "app:a").is_err());
     assert!(get(Some("app"), "app:a").expect("a response").starts_with("HTTP/1.1 404"));
+    let spaced = get(Some("Billing Service"), "app:a").expect("a response");
+    assert!(spaced.starts_with("HTTP/1.1 404"), "{spaced}");
     assert!(get(Some("app"), "other").expect("a response").starts_with("HTTP/1.1 403"));
 }
 

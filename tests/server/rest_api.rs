@@ -236,3 +236,29 @@ fn threads_start_and_end_with_the_connections() {
     node.signal("TERM");
     assert!(node.ended().success());
 }
+
+#[test]
+fn a_partial_body_is_refused() {
+    let (_node, port) = start(&[]);
+    let mut http = Http::connect(port);
+    assert_eq!(http.status("PUT /v1/keys/a", &[], "whole"), 204);
+    for line in ["PUT /v1/keys/a?ttl=1h", "POST /v1/channels/a"] {
+        assert_eq!(Http::connect(port).status(line, &["Content-Range: bytes 0-1/*"], "pa"), 400);
+    }
+    assert_eq!(http.call("GET /v1/keys/a", &[], "").body, b"whole");
+}
+
+#[test]
+fn the_path_of_a_command_may_name_its_database() {
+    let (_node, port) = start(&[]);
+    let mut http = Http::connect(port);
+    assert_eq!(http.status("POST /v1/db/9/commands", &[], r#"["INCR","n"]"#), 200);
+    assert_eq!(http.status("POST /v1/db/9/commands/pipeline", &[], r#"[["INCR","n"]]"#), 200);
+    assert_eq!(http.status("POST /v1/db/9/commands/multi-exec", &[], r#"[["INCR","n"]]"#), 200);
+    let counted = http.call("POST /v1/counters/n?db=9", &[], "\u{feff}{\"by\":\"-13\"}");
+    assert_eq!(counted.json()["value"], -10);
+    assert_eq!(http.status("GET /v1/keys/n", &[], ""), 404);
+    for path in ["17/commands", "x/commands", "9/commands?db=9"] {
+        assert_eq!(http.status(&format!("POST /v1/db/{path}"), &[], r#"["PING"]"#), 400, "{path}");
+    }
+}

@@ -63,6 +63,9 @@ fn reconnecting_replays_or_begins_with_a_gap() {
     // A browser keeps the URL, so the header is newer.
     let header = format!("Last-Event-ID: {}\r\n", stream.id);
     assert_eq!(open(port, &format!("{NEWS}?last={first}"), &header).shown(), "999");
+    let polyfill = format!("{NEWS}?last={first}&lastEventId=");
+    assert_eq!(open(port, &polyfill, "").shown(), "0");
+    assert_eq!(open(port, &format!("{polyfill}{}", stream.id), "").shown(), "999");
     let other = open(port, "/v1/channels/other/events", "").id;
     for id in [other.as_str(), "7-1042", "%0A%0Adata:x", "%FF"] {
         assert_eq!(open(port, &format!("{NEWS}?last={id}"), "").shown(), gap("reset"));

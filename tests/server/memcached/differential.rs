@@ -69,7 +69,7 @@ fn text_request(random: &mut Random) -> (&'static str, String) {
             format!("{name} {key} {number}{quiet}")
         }
         11..14 => {
-            format!("mg {key}{}", random.some(&format!("N1000 T{ttl} R3000 v f s t c k q O7")))
+            format!("mg {key}{}", random.some(&format!("N1000 T{ttl} R3000 v f s t h l c k q O7")))
         }
         14..16 => {
             let mode = random.pick(&["S", "E", "R", "A", "P"]);
@@ -88,12 +88,13 @@ fn text_request(random: &mut Random) -> (&'static str, String) {
     (key, request)
 }
 
-/// Removes tokens, and rounds TTLs.
+/// Removes tokens and what is known about earlier accesses, and rounds TTLs.
 fn normalised(reply: &str) -> String {
     let line = |line: &str| {
         let count = if line.starts_with("VALUE ") { 4 } else { usize::MAX };
         let word = |word: &str| match (word.get(..1), word.get(1..).map(str::parse::<i64>)) {
             (Some("c"), Some(Ok(token))) => format!("c{}", token.min(1)),
+            (Some(flag @ ("h" | "l")), Some(Ok(0..))) => flag.to_owned(),
             (Some("t"), Some(Ok(ttl @ 0..))) => format!("t{}", (ttl + 500) / 1000),
             _ => word.to_owned(),
         };

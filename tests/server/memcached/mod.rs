@@ -2,6 +2,7 @@
 //! data.
 
 mod differential;
+mod listing;
 
 use std::path::Path;
 use std::process::Command;
@@ -53,6 +54,72 @@ fn only_one_of_two_identical_swaps_wins() {
         acl::ask(&mut node.connect(), command);
         check(&mut client, &swap, "EXISTS");
     }
+}
+
+#[test]
+fn meta_tokens_have_32_bits_unless_a_client_has_chosen_them() {
+    let (_node, port) = start(&[]);
+    let mut client = connect(port);
+    let short = |client: &mut Client, request: &str| -> u32 {
+        let reply = ask(client, request);
+        let word = reply.split([' ', '|']).find_map(|word| word.strip_prefix('c'));
+        word.and_then(|digits| digits.parse().ok()).unwrap_or_else(|| panic!("{reply}"))
+    };
+    // Each way to get a token, also after a text client's swap.
+    let first = short(&mut client, "ms k 1 c|1");
+    let second = short(&mut client, &format!("ma k C{first} c"));
+    check(&mut client, &format!("ms k 1 C{first}|9|md k C{first}"), "EX|EX");
+    let long = token(&mut client, "k");
+    check(&mut client, &format!("cas k 0 0 1 {long}|3|ms k 1 C{second}|9"), "STORED|EX");
+    let third = short(&mut client, "mg k c");
+    check(&mut client, &format!("ms k 1 C{third}|3|ms k 1 C{third}|3"), "HD|EX");
+    short(&mut client, "md k I|mg k c");
+    short(&mut client, "mg new N30 c");
+    check(&mut client, "ms k 1 E1790000000000000|a|mg k c h l", "HD|HD c1790000000000000 h1 l0");
+}
+
+#[test]
+fn a_database_for_memcached_evicts_but_that_of_the_standalone_port_does_not() {
+    let (cache, shared) = (free_port(), free_port());
+    let more = format!("database 7, shared 127.0.0.1:{shared} memcached database 16");
+    let sets = ["memory.max_memory=64MiB", "databases.max_memory=7=4MiB,16=4MiB"];
+    let node = Node::start(&[&listener(cache, &more), sets[0], sets[1]]);
+    node.logged("database 16 has a memcached listener but keeps the policy volatile-lru");
+    let value = "v".repeat(30_000);
+    let stored = |port| {
+        let mut client = connect(port);
+        let set = |i: &usize| ask(&mut client, &format!("set {i} 0 0 30000|{value}")) == "STORED";
+        (0..400).filter(set).count()
+    };
+    assert_eq!(stored(cache), 400);
+    assert!(stored(shared) < 200);
+    check(&mut connect(shared), "mg 0 s", "HD s30000");
+}
+
+#[test]
+fn keys_whose_ttl_is_renewed_are_not_evicted() {
+    let (node, port) = start(&["memory.max_memory=16MiB"]);
+    let (mut client, mut redis) = (connect(port), node.connect());
+    let (small, large) = ("v".repeat(1000), "v".repeat(40_000));
+    let flood = |client: &mut Client, round: usize| {
+        let set = |i| format!("set {round}:{i} 0 0 1000 noreply|{small}|");
+        check(client, &format!("{}verbosity 1", (0..100).map(set).collect::<String>()), "OK");
+    };
+    (0..200).for_each(|round| flood(&mut client, round));
+    (0..12).for_each(|i| check(&mut client, &format!("set k{i} 0 900 40000|{large}"), "STORED"));
+    for round in 200..500 {
+        for i in 0..12 {
+            let key = format!("k{i}");
+            match i % 4 {
+                0 => check(&mut client, &format!("touch {key} {}", 900 + round), "TOUCHED"),
+                1 => redis.check(&["PEXPIRE", &key, "900000"], ":1\r\n"),
+                2 => redis.check(&["EXPIRE", &key, "900", "NX"], ":0\r\n"),
+                _ => redis.check(&["SETNX", &key, "new"], ":0\r\n"),
+            }
+        }
+        flood(&mut client, round);
+    }
+    (0..12).for_each(|i| check(&mut client, &format!("mg k{i} s"), "HD s40000"));
 }
 
 #[test]
