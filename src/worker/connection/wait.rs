@@ -281,6 +281,11 @@ impl Connection {
         if !pause.retries() {
             self.stop_timer();
         }
+        self.continue_after_reply().await
+    }
+
+    /// Returns whether the connection continues after a reply that it has waited for.
+    async fn continue_after_reply(&mut self) -> bool {
         if self.client().closes_after_reply() {
             self.close().await;
             return false;
