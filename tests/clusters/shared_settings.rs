@@ -40,6 +40,7 @@ const VALUES: &[(&str, &str)] = &[
     ("databases.max_memory", "3=8MiB"),
     ("cluster.leave_wait", "7s"),
     ("cluster.routing", "forward"),
+    ("cluster.replica_staleness_max", "3s"),
     ("slowlog.threshold", "5ms"),
     ("slowlog.max_len", "11"),
     ("slowlog.latency", "250ms"),
