@@ -45,16 +45,17 @@ fn acknowledged_subscriptions_count_on_every_node(cluster: &Cluster) {
     let subscriber = &mut cluster.connect(cluster.other);
     for round in 0..ROUNDS {
         let publisher = &mut publishers[round % 3];
-        for (prefix, name, publish, message) in [
-            ("", "news", "PUBLISH", &["message", "news", "x"][..]),
-            ("p", "n*", "PUBLISH", &["pmessage", "n*", "news", "x"]),
-            ("s", "news", "SPUBLISH", &["smessage", "news", "x"]),
-        ] {
-            change(subscriber, &format!("{prefix}subscribe"), name, 1);
-            check(publisher, &format!("{publish} news x"), ":1");
-            expect(subscriber, &lines(message, 0));
-            change(subscriber, &format!("{prefix}unsubscribe"), name, 0);
-            check(publisher, &format!("{publish} news x"), ":0");
+        for (prefix, publish) in [("", "PUBLISH"), ("p", "PUBLISH"), ("s", "SPUBLISH")] {
+            // A new channel, because the previous one's last message may still be on its way.
+            let (channel, pattern) = (format!("{prefix}{round}!"), format!("{prefix}{round}!*"));
+            let names =
+                if prefix == "p" { vec![&pattern[..], &channel] } else { vec![&channel[..]] };
+            change(subscriber, &format!("{prefix}subscribe"), names[0], 1);
+            check(publisher, &format!("{publish} {channel} x"), ":1");
+            let kind = format!("{prefix}message");
+            expect(subscriber, &lines(&[&[&kind[..]], &names[..], &["x"]].concat(), 0));
+            change(subscriber, &format!("{prefix}unsubscribe"), names[0], 0);
+            check(publisher, &format!("{publish} {channel} x"), ":0");
         }
     }
     let confirmed = format!("+OK|+QUEUED|*1|{}|:1", lines(&["subscribe", "queued"], 1));
