@@ -58,9 +58,12 @@ fn acknowledged_subscriptions_count_on_every_node(cluster: &Cluster) {
             check(publisher, &format!("{publish} {channel} x"), ":0");
         }
     }
-    let confirmed = format!("+OK|+QUEUED|*1|{}|:1", lines(&["subscribe", "queued"], 1));
-    check(subscriber, "MULTI|SUBSCRIBE queued|EXEC", &confirmed);
-    check(&mut cluster.connect(cluster.primary), "PUBLISH queued x", ":1");
+    // Only RESP3 lets a subscriber begin a transaction.
+    subscriber.send("HELLO 3\r\nSUBSCRIBE queued\r\nECHO ready\r\n");
+    while subscriber.line() != "ready" {}
+    let confirmed = "+OK|+QUEUED|*1|>3|$11|unsubscribe|$6|queued|:0";
+    check(subscriber, "MULTI|UNSUBSCRIBE queued|EXEC", confirmed);
+    check(&mut cluster.connect(cluster.primary), "PUBLISH queued x", ":0");
 }
 
 /// Redisson's `RLongAdder.sum()` waits for as many answers as its PUBLISH has counted.
