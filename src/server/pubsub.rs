@@ -204,7 +204,9 @@ impl Server {
                 let groups = names.iter().map(|name| Database::SPREAD.group_of(name)).collect();
                 waits.extend(messenger.request_shards(&groups));
             }
-            if session.forwards && names.iter().any(|name| Events::may_match(kind, name)) {
+            if session.uses_other_nodes(&self.shared)
+                && names.iter().any(|name| Events::may_match(kind, name))
+            {
                 waits.extend(messenger.relay());
             }
         }
