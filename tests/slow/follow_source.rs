@@ -82,7 +82,7 @@ fn small_writes_to_large_keys_cost_what_they_cost_for_a_replica() {
          EXPIRE jobs 9000|RENAME jobs queue|LPOP queue|COPY scores copy|MOVE sessions 2|\
          GEOADD geo 1 1 x|GEORADIUS geo 1 1 1 km STORE near|HSETEX h FNX EX 9000 FIELDS 1 f 1|\
          HINCRBY h f 1|HGETEX h PERSIST FIELDS 1 f|HSETNX h g 1|\
-         SORT queue ALPHA STORE sorted|SORT b BY nosort STORE members|EXPIRE copy 500|\
+         SORT queue ALPHA LIMIT 0 3 STORE sorted|SORT b BY nosort STORE members|EXPIRE copy 500|\
          RENAME copy renamed"
             .split('|'),
     );
