@@ -46,7 +46,6 @@ mod sentinel;
 mod server_sent_events;
 mod shared_settings;
 mod shell;
-mod slot_maps;
 mod standalone;
 mod standalone_clients;
 mod standalone_reports;

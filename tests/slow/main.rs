@@ -41,6 +41,7 @@ mod restarts;
 mod rollback;
 mod rust_client;
 mod scale;
+mod slot_maps;
 mod slow_links;
 mod stalls;
 mod synchronous;

@@ -13,7 +13,7 @@ use testkit::replies::Reply;
 use testkit::{Client, eventually, python};
 
 const ZONES: [&str; 4] = ["a", "a", "b", "c"];
-const CLIENTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clusters/slot_maps/clients.py");
+const CLIENTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/slow/slot_maps/clients.py");
 
 struct Zoned {
     nodes: Nodes,

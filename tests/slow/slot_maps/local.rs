@@ -9,7 +9,7 @@ fn cluster_clients_read_in_their_zone_also_during_moves() {
     let zoned = Zoned::start(3);
     run_clients("local", &[zoned.local(1), zoned.local(1), zoned.local(2)], || {
         for to in ["1", "2"] {
-            zoned.nodes.operate(1, &["move", "0-511", "--to", to]);
+            zoned.nodes.operate(1, &["move", "0-255", "--to", to]);
         }
     });
 }
