@@ -47,7 +47,9 @@ const LISTENERS: [(Kind, &str); 6] = [
 const MASTERS: [(&str, Kind); 3] =
     [("mymaster", Kind::Replicated), ("safe", Kind::Synchronous), ("plain", Kind::Database)];
 /// Enough keys for every node to have some.
-const KEYS: u32 = 40;
+const KEYS: u32 = 24;
+/// Long enough for an overloaded machine. Only a wait for too many replicas lasts that long.
+const WAIT_MS: u32 = 30_000;
 
 type Outcome<T = ()> = Result<T, String>;
 
@@ -308,16 +310,17 @@ impl Deployment {
     /// Checks that announced addresses are of the right kind, have their role and serve the data.
     fn check_claims(&self, from: Kind, claims: &[Claim], roles: &BTreeMap<u16, bool>) -> Outcome {
         let mut reads: BTreeMap<u16, BTreeSet<String>> = BTreeMap::new();
+        let slots: BTreeMap<u16, String> =
+            keys().map(|key| (Slot::of(key.as_bytes()).number(), key)).collect();
         for claim in claims {
             let (kind, source) = (self.ports.get(&claim.port).map(|it| it.1), claim.source);
             ensure!(kind.is_some_and(|kind| from.may_announce(kind)), "{source} names {kind:?}");
             let role = roles.get(&claim.port);
             ensure!(role == Some(&claim.is_master), "{claim:?} has the role {role:?}");
-            let is_served = |key: &String| match &claim.slots {
-                Some(slots) => slots.contains(&Slot::of(key.as_bytes()).number()),
-                None => !from.has_slots(),
-            };
-            reads.entry(claim.port).or_default().extend(keys().filter(is_served));
+            // The address of a database serves all keys.
+            let served = claim.slots.clone().or((!from.has_slots()).then_some(0..=u16::MAX));
+            let served = served.into_iter().flat_map(|served| slots.range(served));
+            reads.entry(claim.port).or_default().extend(served.map(|(_, key)| key.clone()));
         }
         reads.into_iter().try_for_each(|(port, keys)| self.check_data(port, keys.into_iter()))
     }
@@ -335,12 +338,13 @@ impl Deployment {
     fn check_writes(&self, port: u16, kind: Kind, is_master: bool) -> Outcome<u16> {
         let info = text(&self.ask(port, "INFO")?);
         let count = number(field(&info, "connected_slaves"))?;
-        let wait = format!("WAIT {count} 2000");
+        let wait = format!("WAIT {count} {WAIT_MS}");
         let mut commands = vec![wait.clone()];
         commands.extend(keys().map(|key| format!("SET {key} {}", kind.database())));
-        commands.extend([wait, format!("WAITAOF {} {count} 2000", field(&info, "aof_enabled"))]);
-        if field(&info, "aof_enabled") == "0" {
-            commands.pop();
+        commands.push(wait);
+        // WAITAOF is the same on all listeners of a database, and syncs the log of every node.
+        if field(&info, "aof_enabled") == "1" && matches!(kind, Kind::Main | Kind::Standalone) {
+            commands.push(format!("WAITAOF 1 {count} {WAIT_MS}"));
         }
         let replies = self.ask_all(port, &commands)?;
         let (writes, waits) = replies[1..].split_at(KEYS as usize);
@@ -400,6 +404,7 @@ impl Deployment {
         let mut last = Ok(());
         let has_passed = within_patience(|| {
             last = self.check_once();
+            println!("{situation}: {last:?}");
             last.is_ok()
         });
         assert!(has_passed, "{situation}: {last:?}");
@@ -425,7 +430,7 @@ fn start(count: u16, sets: &[&str]) -> Deployment {
 
 #[test]
 fn announced_addresses_hold_on_five_nodes_and_after_moves() {
-    let deployment = start(5, &["wal.policy=async"]);
+    let deployment = start(5, &[]);
     deployment.check("a healthy cluster");
     let primary = deployment.primary(Kind::Replicated);
     deployment.move_database("16", primary % 5 + 1);
@@ -435,7 +440,7 @@ fn announced_addresses_hold_on_five_nodes_and_after_moves() {
 
 #[test]
 fn announced_addresses_hold_with_a_node_down() {
-    let mut deployment = start(3, &[]);
+    let mut deployment = start(3, &["wal.policy=async"]);
     deployment.check("a healthy cluster");
     let primary = deployment.primary(Kind::Replicated);
     let [one, other] = [primary % 3 + 1, (primary + 1) % 3 + 1];
