@@ -1,5 +1,5 @@
-//! The REST API with OpenAPI tools, a browser and many streams. Tools that are not installed say
-//! "not run".
+//! The REST API with OpenAPI tools, Upstash's clients, a browser and many streams. Tools that are
+//! not installed say "not run".
 
 use crate::browser::chromium;
 use crate::examples::run;
@@ -16,6 +16,23 @@ const SCHEMATHESIS: &str = "import os, sys
 from schemathesis.cli import schemathesis
 os.chdir(sys.argv.pop(1))
 schemathesis()";
+
+const UPSTASH: &str = r#"
+import sys
+from upstash_ratelimit import FixedWindow, Ratelimit, SlidingWindow, TokenBucket
+from upstash_redis import Redis
+for number, url in enumerate(sys.argv[1:]):
+    redis = Redis(url=url, token="a-token-that-is-long-enough")
+    # The windows are so long that none ends during the test.
+    days = (36500, "d")
+    for limiter in [FixedWindow(3, *days), SlidingWindow(3, *days), TokenBucket(3, 1, *days)]:
+        limit, user = Ratelimit(redis, limiter), f"{type(limiter).__name__}:{number}"
+        assert [limit.limit(user).allowed for _ in range(5)] == [True] * 3 + [False] * 2, user
+        assert limit.get_remaining(user) == 0 and limit.get_remaining("other") == 3, user
+        assert limit.get_reset(user) > 0
+    for batch in [redis.pipeline(), redis.multi()]:
+        assert batch.set("a", "1").incr("a").delete("a", "b").exec() == [True, 2, 1]
+"#;
 
 fn cluster(mut nodes: Nodes) -> (Nodes, [u16; 3]) {
     let ports = [(); 3].map(|()| free_port());
@@ -47,6 +64,18 @@ fn a_node_conforms_to_its_openapi_document() {
     words.extend(["--suppress-health-check", "all"]);
     let done = run(&words);
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stdout));
+}
+
+#[test]
+fn upstash_clients_work_on_a_node_and_on_a_cluster() {
+    let Some(python) = python("upstash_ratelimit") else { return };
+    let (port, token) = (free_port(), "server.tokens=a-token-that-is-long-enough");
+    let _node = Node::start(&[&format!("api.port={port}"), token]);
+    let (_nodes, ports) = cluster(Nodes::prepare(3, &[], (0, "")));
+    let alone = format!("http://127.0.0.1:{port}/v1/commands");
+    let [a, b, c] = ports.map(|port| format!("http://127.0.0.1:{port}/v1/db/2/commands"));
+    let done = run(&[&python, "-c", UPSTASH, &alone, &a, &b, &c]);
+    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
 }
 
 #[test]

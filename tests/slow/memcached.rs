@@ -1,10 +1,12 @@
-//! memccapable and Python's memcached clients, on one node and on a cluster. Those that are not
-//! installed say "not run".
+//! Memcached's tools and its clients for Python and PHP, on one node and on a cluster. Those that
+//! are not installed say "not run".
 
 use crate::examples::run;
+use std::path::Path;
+use testkit::memcached::{check, connect};
 use testkit::nodes::Nodes;
 use testkit::ports::free_port;
-use testkit::{Node, python, require_program};
+use testkit::{Node, python, require, require_program};
 
 /// Comes before each script. The arguments are the memcached port and a port for Redis clients.
 const PRELUDE: &str = r#"
@@ -72,7 +74,60 @@ caches["default"].set("n", 1, 0)
 assert caches["default"].get("n") is None
 "#;
 
+const META_MEMCACHE: &str = r#"
+from meta_memcache import CacheClient, Key, LeasePolicy, ServerAddress
+from meta_memcache import connection_pool_factory_builder
+server = ServerAddress(host="127.0.0.1", port=int(sys.argv[1]))
+client = CacheClient.cache_client_from_servers([server], connection_pool_factory_builder())
+many = {Key(f"meta:{i}"): VALUES[i % len(VALUES)] for i in range(30)}
+assert all(client.set(key, value, 60) for key, value in many.items())
+assert client.multi_get([*many, Key("missing")]) == {**many, Key("missing"): None}
+for key, value in many.items():
+    found, token = client.get_cas(key)
+    assert found == value and client.set(key, "newer", 60, cas_token=token)
+    assert not client.set(key, "stale", 60, cas_token=token)
+    assert not client.delete(key, cas_token=token)
+    found, token = client.get_cas(key)
+    assert found == "newer" and client.set(key, "newest", 60)
+    assert not client.set(key, "stale", 60, cas_token=token) and client.get(key) == "newest"
+value, token = client.get_or_lease_cas("leased", LeasePolicy())
+assert value is None and token and client.set("leased", 1, 60, cas_token=token)
+assert client.get_or_lease("leased", LeasePolicy()) == 1
+assert client.delta_initialize_and_get("count", 5, 10, 60) == 10
+assert client.delta_and_get("count", 5) == 15
+"#;
+
+const MEMCACHED_TOOL: &str = "/usr/share/memcached/scripts/memcached-tool";
+const GET_ALL_KEYS: &str = r#"$client = new Memcached();
+$client->addServer("127.0.0.1", (int) $argv[1]);
+echo implode("\n", $client->getAllKeys());"#;
+
+fn list_keys(port: u16) {
+    let mut keys: Vec<_> = (0..700).map(|i| format!("list/{i}%41")).collect();
+    keys.sort();
+    let sets: String = keys.iter().map(|key| format!("|set {key} 3 0 1 noreply|v")).collect();
+    check(&mut connect(port), &format!("flush_all{sets}"), "OK");
+    let sorted_lines = |words: &[&str]| {
+        let done = run(words);
+        assert!(done.status.success(), "{done:?}");
+        let text = String::from_utf8_lossy(&done.stdout);
+        let mut lines: Vec<_> = text.lines().filter(|it| *it != "v").map(String::from).collect();
+        lines.sort();
+        lines
+    };
+    if require("memcached-tool", Path::new(MEMCACHED_TOOL).exists()) {
+        let expected: Vec<_> = keys.iter().map(|key| format!("add {key} 3 0 1")).collect();
+        assert_eq!(sorted_lines(&[MEMCACHED_TOOL, &format!("127.0.0.1:{port}"), "dump"]), expected);
+    }
+    if require_program("php")
+        && require("PHP's memcached extension", run(&["php", "--ri", "memcached"]).status.success())
+    {
+        assert_eq!(sorted_lines(&["php", "-r", GET_ALL_KEYS, &port.to_string()]), keys);
+    }
+}
+
 fn use_clients(text: u16, redis: u16) {
+    list_keys(text);
     let (text, redis) = (text.to_string(), redis.to_string());
     if require_program("memccapable") {
         for (port, only) in [(&text, "-a"), (&text, "-b"), (&redis, "-b")] {
@@ -84,6 +139,7 @@ fn use_clients(text: u16, redis: u16) {
         ("pymemcache", PYMEMCACHE),
         ("pylibmc", PYLIBMC),
         ("bmemcached", BMEMCACHED),
+        ("meta_memcache", META_MEMCACHE),
         ("django, pymemcache, pylibmc", DJANGO),
     ] {
         let Some(python) = python(modules) else {
