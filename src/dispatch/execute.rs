@@ -16,7 +16,6 @@ use crate::engine::{
 };
 use crate::messages::{Cause, InForce};
 use cluster::group_set::GroupSet;
-use cluster::slot::Group;
 
 /// A command on more keys than this is timed on its own.
 const SLOW_KEYS_MIN: usize = 64;
@@ -98,7 +97,7 @@ impl<'a> Dispatch<'a> {
             let group = key.group();
             if op.grows() && locked.needs_room(key, op, self.now)
                 || self.view.is_some()
-                    && (!locked.serves(group) && !self.begins_replica_read(spec, locked, group)
+                    && (!locked.serves(group) && !self.begins_replica_read((spec, op), locked, group)
                         // Such a command may have several effects.
                         || matches!(op, KeyOp::Typed(_)) && self.is_sync(group) && spec.is_write())
             {
@@ -118,16 +117,6 @@ impl<'a> Dispatch<'a> {
             }
         }
         (plans.len(), None)
-    }
-
-    /// Whether a command may run on a group that this node does not serve as primary. Counts it.
-    #[inline(never)]
-    fn begins_replica_read(&self, spec: &Spec, shard: &ShardGuard<'_>, group: Group) -> bool {
-        let is_allowed = self.duty(spec.is_write()).allows(shard, group);
-        if is_allowed {
-            self.count_replica_read();
-        }
-        is_allowed
     }
 
     /// Locks a shard unless it is held already. `None` if a long script holds it.
@@ -158,7 +147,7 @@ impl<'a> Dispatch<'a> {
         let mut locked = node.lock(shard).ok_or(Retry::Paused)?;
         if self.view.is_some()
             && !locked.serves(group)
-            && !self.begins_replica_read(spec, &locked, group)
+            && !self.begins_replica_read((spec, op), &locked, group)
         {
             return Err(Retry::Unserved);
         }

@@ -4,14 +4,16 @@
 //! Writes are stamped with the current round of probes when they are acknowledged. A replica has
 //! them once it has confirmed a later round; see [`cluster::freshness`].
 
-use super::Caller;
+use super::{Caller, NodeContext};
 use crate::command::parse::{Action, parse};
 use crate::command::session::SessionOp;
 use crate::command::{Args, Command, KeysOp, SpaceOp, Time};
 use crate::limits::VALUE_BYTES_MAX_RELAXED;
+use crate::messages::Tracking;
 use crate::resp::{DecodeLimits, Decoder, Forwarding, Step};
 use cluster::database::Database;
 use cluster::freshness::{Freshness, Sent};
+use cluster::group_set::GroupSet;
 use cluster::slot::{GROUPS_WITH_PINNED, Group, SLOTS, Slot};
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
@@ -113,15 +115,6 @@ impl ReplicaLedger {
             entry.wanted_nanos.store(0, Relaxed);
         }
     }
-
-    /// Stamps the keys that forwarded commands may have changed. Call it after their replies have
-    /// arrived, and before the client gets them.
-    #[inline]
-    pub(crate) fn note_forwarded(&self, caller: &Caller, forwarding: &Forwarding) {
-        if let Some(tables) = self.tables.get() {
-            tables.stamp_all(caller, forwarding);
-        }
-    }
 }
 
 impl Tables {
@@ -141,53 +134,6 @@ impl Tables {
         &self.slots[usize::from(slot.number())]
     }
 
-    #[inline(never)]
-    fn stamp_all(&self, caller: &Caller, forwarding: &Forwarding) {
-        if !forwarding.commands.iter().any(|command| command.spec.is_write()) {
-            return;
-        }
-        // The request is decoded again, because a transaction is a single entry of `commands`.
-        let mut decoder = Decoder::new(DecodeLimits::authenticated(VALUE_BYTES_MAX_RELAXED));
-        let (requests, mut args, mut at) = (&forwarding.requests[..], Vec::new(), 0);
-        while at < requests.len() {
-            args.clear();
-            let Ok(Step::Command { used }) = decoder.decode(requests, at, &mut args) else {
-                return self.stamp_groups(Group::with_pinned());
-            };
-            at += used;
-            self.stamp_command(caller, Args::new(requests, &args));
-        }
-    }
-
-    fn stamp_command(&self, caller: &Caller, args: Args<'_>) {
-        let Some(request) = parse(args, Time(0), 0).ok().filter(|it| it.spec.is_write()) else {
-            return;
-        };
-        let database = caller.database;
-        match request.action {
-            Action::Data(Command::Key(key, _)) => self.stamp_key(database, key),
-            Action::Data(Command::Keys(KeysOp::Transfer(op))) => {
-                self.stamp_key(database, op.from);
-                let target = caller.numbering.real(op.database.number());
-                self.stamp_key(target.unwrap_or(database), op.to);
-            }
-            Action::Data(Command::Keys(op)) => {
-                op.keys().for_each(|it| self.stamp_key(database, it))
-            }
-            Action::Data(Command::Space(SpaceOp::FlushAll { .. })) => {
-                self.stamp_groups(Group::with_pinned());
-            }
-            Action::Data(Command::Space(_)) => self.stamp_groups(database.groups()),
-            Action::Session(SessionOp::Run(_)) => {
-                let keys = request.spec.key_positions(args).map(|at| args.get(at));
-                keys.for_each(|key| self.stamp_key(database, key));
-                // A script in a pinned database need not declare its keys.
-                self.stamp_groups(database.group().into_iter());
-            }
-            Action::Session(_) => {}
-        }
-    }
-
     fn stamp_key(&self, database: Database, key: &[u8]) {
         self.stamp(self.slot(Slot::of(key)));
         if let Some(group) = database.group() {
@@ -204,5 +150,81 @@ impl Tables {
         if written.load(Acquire) < round {
             written.fetch_max(round, AcqRel);
         }
+    }
+}
+
+impl NodeContext {
+    /// Stamps the keys that forwarded commands may have changed, and invalidates the values that
+    /// clients have cached from replicas. Call it after the replies have arrived, and before the
+    /// client gets them.
+    #[inline]
+    pub(crate) fn note_forwarded_writes(&self, caller: &Caller, forwarding: &Forwarding) {
+        if let Some(tables) = self.replicas.tables.get() {
+            OwnWrites { tables, tracking: &self.tracking, caller }.note_all(forwarding);
+        }
+    }
+}
+
+/// Records one client's forwarded writes. Each is stamped before it is reported to tracking
+/// clients, so that they do not read the old value again.
+struct OwnWrites<'a> {
+    tables: &'a Tables,
+    tracking: &'a Tracking,
+    caller: &'a Caller,
+}
+
+impl OwnWrites<'_> {
+    #[inline(never)]
+    fn note_all(&self, forwarding: &Forwarding) {
+        if !forwarding.commands.iter().any(|command| command.spec.is_write()) {
+            return;
+        }
+        // The request is decoded again, because a transaction is a single entry of `commands`.
+        let mut decoder = Decoder::new(DecodeLimits::authenticated(VALUE_BYTES_MAX_RELAXED));
+        let (requests, mut args, mut at) = (&forwarding.requests[..], Vec::new(), 0);
+        while at < requests.len() {
+            args.clear();
+            let Ok(Step::Command { used }) = decoder.decode(requests, at, &mut args) else {
+                return self.tables.stamp_groups(Group::with_pinned());
+            };
+            at += used;
+            self.note_command(Args::new(requests, &args));
+        }
+    }
+
+    fn note_command(&self, args: Args<'_>) {
+        let Some(request) = parse(args, Time(0), 0).ok().filter(|it| it.spec.is_write()) else {
+            return;
+        };
+        let Caller { database, numbering, .. } = *self.caller;
+        match request.action {
+            Action::Data(Command::Key(key, _)) => self.note_key(database, key),
+            Action::Data(Command::Keys(KeysOp::Transfer(op))) => {
+                self.note_key(database, op.from);
+                self.note_key(numbering.real(op.database.number()).unwrap_or(database), op.to);
+            }
+            Action::Data(Command::Keys(op)) => op.keys().for_each(|it| self.note_key(database, it)),
+            Action::Data(Command::Space(SpaceOp::FlushAll { .. })) => {
+                self.note_flush(&GroupSet::of_all(numbering.databases()));
+            }
+            Action::Data(Command::Space(_)) => self.note_flush(&GroupSet::of(database)),
+            Action::Session(SessionOp::Run(_)) => {
+                // A script in a pinned database need not declare its keys.
+                self.tables.stamp_groups(database.group().into_iter());
+                let keys = request.spec.key_positions(args).map(|at| args.get(at));
+                keys.for_each(|key| self.note_key(database, key));
+            }
+            Action::Session(_) => {}
+        }
+    }
+
+    fn note_key(&self, database: Database, key: &[u8]) {
+        self.tables.stamp_key(database, key);
+        self.tracking.forget_replica_key(database, key);
+    }
+
+    fn note_flush(&self, groups: &GroupSet) {
+        self.tables.stamp_groups(groups.iter());
+        self.tracking.forget_replicas(groups);
     }
 }

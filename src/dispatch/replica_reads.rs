@@ -1,9 +1,12 @@
 //! Decides whether a connection may read a group from this node's replica, and counts such reads.
 
-use super::{ClusterView, Dispatch};
-use crate::command::Args;
+use super::{ClusterView, Dispatch, Elsewhere, Plan};
+use crate::command::memcached::Options;
 use crate::command::spec::{self, CommandId, Flag, Spec};
+use crate::command::{Args, KeyOp};
+use crate::engine::ShardGuard;
 use crate::limits::replica_reads::UNCONFIRMED_FORWARD_MS_MAX;
+use crate::resp::Scope;
 use cluster::features::REPLICA_READS_PROTOCOL;
 use cluster::freshness::Freshness;
 use cluster::slot::{Group, Slot};
@@ -49,6 +52,11 @@ fn has_block_option(args: Args<'_>) -> bool {
     options.any(|arg| arg.eq_ignore_ascii_case(b"block"))
 }
 
+/// Whether it is memcached's `mg`, a read that changes a stale item by claiming its refresh.
+fn may_claim(op: &KeyOp<'_>) -> bool {
+    matches!(op, KeyOp::Memcached(op) if Options::parse(op.options).is_some_and(|it| it.claims))
+}
+
 /// Whether this node's replica serves a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReplicaRead {
@@ -74,14 +82,16 @@ impl Dispatch<'_> {
         if !self.caller.readonly || usage == SlotUse::Write || !view.keeps().contains(group) {
             return ReplicaRead::Decline;
         }
-        // Clients of a local listener have not asked for replicas, so they keep the guarantees of
-        // a synchronous database.
-        let needs_commit = self.is_sync(group) && view.is_local_entrance(self.caller.entrance);
-        if needs_commit || usage == SlotUse::Wait {
+        // Older primaries answer no probes.
+        let is_unchecked = view.protocol() < REPLICA_READS_PROTOCOL;
+        // Clients of a local listener have not asked for replicas, so they keep reading their own
+        // writes, and keep the guarantees of a synchronous database.
+        let needs_primary =
+            (is_unchecked || self.is_sync(group)) && view.is_local_entrance(self.caller.entrance);
+        if needs_primary || usage == SlotUse::Wait {
             return ReplicaRead::Forward;
         }
-        // Older primaries answer no probes.
-        if view.protocol() < REPLICA_READS_PROTOCOL {
+        if is_unchecked {
             return ReplicaRead::Serve;
         }
         self.read_if_fresh(slot, if let SlotUse::ReadKey(key) = usage { Some(key) } else { None })
@@ -99,6 +109,39 @@ impl Dispatch<'_> {
             }
             Freshness::Stale | Freshness::LacksOwnWrite => ReplicaRead::Forward,
         }
+    }
+
+    /// Forwards an `mg` that a replica would serve if it has a refresh to claim. Otherwise makes it
+    /// a plain read.
+    pub(super) fn route_claim(&self, plan: &mut Plan<'_>) -> Option<Elsewhere> {
+        let Plan::Key { shard, key, op, .. } = plan else { return None };
+        if !self.has_readable_replica(key.group()) || !may_claim(op) {
+            return None;
+        }
+        let metadata = self.node.lock(*shard).map(|mut locked| locked.store().metadata(key));
+        if metadata.is_none_or(|it| it.is_stale && !it.is_claimed) {
+            return Some(Elsewhere::Forward(Scope::Group(key.group())));
+        }
+        if let KeyOp::Memcached(op) = op {
+            op.drop_claim();
+        }
+        None
+    }
+
+    /// Whether a command may run on a group that this node does not serve as primary. Counts it.
+    #[inline(never)]
+    pub(super) fn begins_replica_read(
+        &self,
+        (spec, op): (&Spec, &KeyOp<'_>),
+        shard: &ShardGuard<'_>,
+        group: Group,
+    ) -> bool {
+        // The group may have moved away since the command was routed.
+        let is_allowed = self.duty(spec.is_write() || may_claim(op)).allows(shard, group);
+        if is_allowed {
+            self.count_replica_read();
+        }
+        is_allowed
     }
 
     /// Whether the caller may read replicas, and this node has one of the group.

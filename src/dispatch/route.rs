@@ -86,7 +86,7 @@ impl Dispatch<'_> {
             }
             Plan::Session { .. } | Plan::Refused(_) | Plan::Elsewhere { .. } => None,
         };
-        if let Some(elsewhere) = elsewhere {
+        if let Some(elsewhere) = elsewhere.or_else(|| self.route_claim(plan)) {
             *plan = Plan::Elsewhere { spec, args, elsewhere };
         }
     }

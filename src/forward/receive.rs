@@ -18,7 +18,7 @@ impl Exchange {
     /// If the rest of a reply is missing whose beginning was already returned.
     pub async fn go_on(&self, course: &mut Course) -> Option<Result<Bytes, BrokenOff>> {
         let replies = self.step(course).await?;
-        self.server.node().replicas.note_forwarded(&course.commands.caller, &course.commands);
+        self.server.node().note_forwarded_writes(&course.commands.caller, &course.commands);
         Some(replies)
     }
 

@@ -160,6 +160,22 @@ fn subscribers_and_clients_of_other_nodes_count_after_the_last_upgrade() {
 }
 
 #[test]
+fn local_listener_reads_from_primaries_while_a_node_is_older() {
+    let port = ports::free_port();
+    let listener = format!("server.listeners=near 127.0.0.1:{port} forward local");
+    let nodes = Nodes::prepare(3, &["cluster.replication_factor=3"], (1, &listener));
+    let mut world = World { nodes, running: BTreeMap::new() };
+    for (number, max) in [(1, 14), (2, 14), (3, 13)] {
+        world.start(number, 1, max);
+    }
+    world.until_well(13);
+    let mut client = testkit::Client::connect(port);
+    keys().take(50).for_each(|key| check_answered(&mut client, &["EXISTS", &key], ":0\r\n"));
+    assert!(client.text(&["INFO", "everything"]).contains("\r\nreplica_reads:0\r\n"));
+    (1..=3).for_each(|number| world.nodes.client(number).send_command(&["SHUTDOWN", "NOSAVE"]));
+}
+
+#[test]
 fn event_streams_are_refused_while_a_node_is_older() {
     let port = ports::free_port();
     let nodes = Nodes::prepare(3, &[], (1, &format!("api.port={port}")));

@@ -145,6 +145,17 @@ fn node_reads_its_own_writes() {
         memcached::check(client, &format!("set {key} 0 0 1|{i}|get {key}"), &replies);
     }
 
+    // Only the primary can grant the refresh of a stale item, and it does so once.
+    let meta = format!("mg {key}");
+    memcached::check(client, &format!("md {key} I"), "HD");
+    cluster.until_local(&mut cluster.spread(), &key);
+    memcached::check(client, &meta, "HD X W");
+    let before = cluster.counter(SERVED);
+    eventually("an mg that the replica serves", || {
+        memcached::check(client, &meta, "HD Z X");
+        cluster.counter(SERVED) > before
+    });
+
     // A write to a pinned database does not keep its other keys from being read locally.
     let client = &mut cluster.pinned();
     let before = cluster.counter(SERVED);
@@ -221,6 +232,31 @@ fn replica_behind_a_slow_link_serves_nothing_older_than_the_bound() {
     reader.check(&["CONFIG", "SET", "cluster.replica_staleness_max", "300ms"], "+OK\r\n");
     slow.way.bytes_per_ms.store(0, Ordering::Relaxed);
     cluster.until_local(&mut reader, &key);
+}
+
+#[test]
+fn values_cached_from_a_replica_are_invalidated_without_replication() {
+    const INVALIDATE: &str = ">2\r\n$10\r\ninvalidate\r\n";
+    let mut cluster = Cluster::prepare(&[]);
+    let mut ports = cluster.nodes.reach_by(HOST);
+    let (link, _others) = (Relay::start(&[ports.remove(1)], 0), Relay::start(&ports, 0));
+    let cluster = cluster.start();
+    let key = cluster.key_of(2);
+    let [own, other] = ["own", "other"].map(|name| format!("{key}{name}"));
+    let mut reader = cluster.spread();
+    cluster.until_local(&mut reader, &key);
+    last(&mut reader, "HELLO 3|CLIENT TRACKING ON");
+    cluster.until_local(&mut reader, &own);
+    cluster.until_local(&mut reader, &other);
+
+    // This write has no record, so the invalidation cannot come from the replica.
+    cluster.nodes.plain(1).check(&["DEL", &own], ":0\r\n");
+    reader.expect(format!("{INVALIDATE}*1\r\n${}\r\n{own}\r\n", own.len()));
+
+    // The replica is cut off, and leaves the in-sync set.
+    link.way.lost_percent.store(100, Ordering::Relaxed);
+    cluster.nodes.client(2).check(&["SET", &other, "new"], "+OK\r\n");
+    reader.expect(INVALIDATE);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use super::{Tracker, Trackers, Tracking, Who, Writer};
 use bytes::Bytes;
 use cluster::database::Database;
+use cluster::group_set::GroupSet;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Trackers {
@@ -27,6 +28,22 @@ impl Tracking {
         for tracker in self.unregister(&trackers, database, key, Writer::Client(writer)) {
             tracker.forget_keys(database, &[key], 0);
         }
+    }
+
+    /// Invalidates a key for the clients that read replicas, before its replica repeats a change.
+    /// The primary does not know that they have read it.
+    pub(crate) fn forget_replica_key(&self, database: Database, key: &[u8]) {
+        if self.keys() > 0 {
+            let trackers = self.trackers.read();
+            for tracker in self.unregister(&trackers, database, key, Writer::Primary) {
+                tracker.forget_keys(database, &[key], 0);
+            }
+        }
+    }
+
+    /// Invalidates all keys of these groups for the clients that read replicas.
+    pub(crate) fn forget_replicas(&self, groups: &GroupSet) {
+        self.invalidate_groups(groups.iter(), Writer::Primary);
     }
 
     /// The prefixes for which clients in BCAST mode need the changes of other nodes.

@@ -147,7 +147,8 @@ impl Glue {
             let topologies = (view.topology(), &*published.topology);
             self.handovers.borrow_mut().note(self.me, topologies, was_taken)
         });
-        let moved = self.shared.views.get().map(|view| moved(view.topology(), &published.topology));
+        let previous = self.shared.views.get();
+        let moved = previous.as_ref().map(|view| moved(view.topology(), &published.topology));
         // Record takeovers first, so that anyone who learns of one, or wrote just before it, finds
         // it.
         let survivors = note().then(|| crate::worker::Survivors::find(&self.shared));
@@ -158,6 +159,11 @@ impl Glue {
         }
         // Copies of values that the new primary does not know of.
         self.shared.tracking.forget_groups(moved.into_iter().flatten());
+        // A replica that has left the in-sync set may never report another change.
+        if let Some((previous, view)) = previous.zip(self.shared.views.get()) {
+            let replicas = previous.keeps().difference(previous.primary_of());
+            self.shared.tracking.forget_replicas(&replicas.difference(view.keeps()));
+        }
         if let Some(me) = published.me {
             self.worlds.send_replace(Some(World { me, state: state.clone() }));
         }

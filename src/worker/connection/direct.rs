@@ -122,7 +122,7 @@ impl Connection {
             DirectReplies::Unusual => Break(self.wait_as_usual(direct)),
             DirectReplies::Ready(replies) => {
                 direct.sent.iter_mut().for_each(|sent| sent.tag = None);
-                worker.shared.replicas.note_forwarded(&direct.caller, &direct.commands);
+                worker.shared.note_forwarded_writes(&direct.caller, &direct.commands);
                 worker.recycle(direct);
                 self.stop_timer();
                 // The latter two update their state also when there is no further command.
