@@ -97,7 +97,7 @@ impl<'a> Dispatch<'a> {
             let group = key.group();
             if op.grows() && locked.needs_room(key, op, self.now)
                 || self.view.is_some()
-                    && (!locked.serves(group) && !self.begins_replica_read((spec, op), locked, group)
+                    && (!locked.serves(group) && !self.begins_replica_read(spec, op, locked, group)
                         // Such a command may have several effects.
                         || matches!(op, KeyOp::Typed(_)) && self.is_sync(group) && spec.is_write())
             {
@@ -147,7 +147,7 @@ impl<'a> Dispatch<'a> {
         let mut locked = node.lock(shard).ok_or(Retry::Paused)?;
         if self.view.is_some()
             && !locked.serves(group)
-            && !self.begins_replica_read((spec, op), &locked, group)
+            && !self.begins_replica_read(spec, op, &locked, group)
         {
             return Err(Retry::Unserved);
         }

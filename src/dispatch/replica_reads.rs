@@ -132,7 +132,8 @@ impl Dispatch<'_> {
     #[inline(never)]
     pub(super) fn begins_replica_read(
         &self,
-        (spec, op): (&Spec, &KeyOp<'_>),
+        spec: &Spec,
+        op: &KeyOp<'_>,
         shard: &ShardGuard<'_>,
         group: Group,
     ) -> bool {
