@@ -222,11 +222,11 @@ fn replica_behind_a_slow_link_serves_nothing_older_than_the_bound() {
         assert!(reply != Reply::bulk("old") || age <= BOUND_NANOS, "stale for {age} ns");
         matches!(reply, Reply::Error(text) if text.starts_with("MOVED "))
     });
-    assert!(cluster.counter(SENT_ON) > sent_on);
+    // A stalled machine may have taken the replica out of the in-sync set.
+    assert!(cluster.counter(SENT_ON) > sent_on || !cluster.nodes.is_well(1));
 
     reader.check(&["CONFIG", "SET", "cluster.replica_staleness_max", "0s"], "+OK\r\n");
     let reply = reader.run(&["GET", &key]);
-    // A stalled machine may have taken the replica out of the in-sync set.
     assert!(reply == Reply::bulk("old") || !cluster.nodes.is_well(1), "{reply:?}");
 
     reader.check(&["CONFIG", "SET", "cluster.replica_staleness_max", "300ms"], "+OK\r\n");
@@ -262,7 +262,9 @@ fn values_cached_from_a_replica_are_invalidated_without_replication() {
 #[test]
 fn keys_that_are_read_at_a_replica_are_not_evicted() {
     const KEYS: usize = 100;
-    let cluster = Cluster::prepare(&["memory.max_memory=16MiB", "memory.shards=1"]).start();
+    const REPORT_INTERVAL_NANOS: u64 = 100_000_000;
+    let sets = ["memory.max_memory=16MiB", "memory.shards=1", "cluster.replica_staleness_max=0s"];
+    let cluster = Cluster::prepare(&sets).start();
     let value = "v".repeat(4000);
     let mut primary = cluster.nodes.client(2);
     let [read, untouched] =
@@ -270,22 +272,26 @@ fn keys_that_are_read_at_a_replica_are_not_evicted() {
     primary.run_all(&Vec::from_iter(read.iter().chain(&untouched).map(|it| ["SET", it, &value])));
     let mut readers = [cluster.spread(), cluster.spread()];
     readers[1].check(&["CLIENT", "NO-TOUCH", "ON"], "+OK\r\n");
-    let mut remaining =
-        |keys: &[String]| keys.iter().map(|key| primary.number(&["EXISTS", key])).sum::<u64>();
+    cluster.until_local(&mut readers[0], &read[0]);
+    let mut remaining = |keys: &[String]| {
+        let replies = primary.run_all(&Vec::from_iter(keys.iter().map(|key| ["EXISTS", key])));
+        replies.iter().filter(|reply| **reply == Reply::Integer(1)).count() as u64
+    };
 
     // Other keys, each of which is read twice, displace those that seem unread.
-    let (mut writer, mut next) = (cluster.nodes.plain(2), 0..);
+    let (mut writer, mut next, mut written) = (cluster.nodes.plain(2), 0.., 0);
     eventually("the eviction of the keys that are read with NO-TOUCH", || {
-        let served = cluster.counter(SERVED);
+        // A fast machine must not replace the whole cache between two reports.
+        if monotonic_nanos() < written + REPORT_INTERVAL_NANOS {
+            return false;
+        }
         for (reader, keys) in readers.iter_mut().zip([&read, &untouched]) {
             reader.run_all(&Vec::from_iter(keys.iter().map(|key| ["STRLEN", key])));
         }
-        // Reports are sent with the probes that keep the replica readable.
-        if cluster.counter(SERVED) == served + 2 * KEYS as u64 {
-            for key in next.by_ref().take(100).map(|i| format!("other{i}")) {
-                last(&mut writer, &format!("SET {key} {value}|STRLEN {key}|STRLEN {key}"));
-            }
-        }
+        let others = Vec::from_iter(next.by_ref().take(200).map(|i| format!("other{i}")));
+        writer.run_all(&Vec::from_iter(others.iter().map(|key| ["SET", key, &value])));
+        writer.run_all(&Vec::from_iter(others.iter().chain(&others).map(|key| ["STRLEN", key])));
+        written = monotonic_nanos();
         remaining(&untouched) < KEYS as u64 / 2
     });
     assert!(remaining(&read) >= KEYS as u64 * 9 / 10, "{} are left", remaining(&read));
