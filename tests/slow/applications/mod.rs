@@ -5,6 +5,8 @@
 //! `SENTINEL_PORTS`. Workers append the number and time of each job to `$JOBS_DIR/done`. They and
 //! the command `trickle` are slow until `$JOBS_DIR/hurry` exists.
 
+mod replicas;
+
 use crate::examples::works;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
