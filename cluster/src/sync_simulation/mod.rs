@@ -72,6 +72,20 @@ mod tests {
         assert!(replies > 10 * count);
     }
 
+    /// A seed that is known to catch a bug which few seeds reach. It is tried first, so an outdated
+    /// one only costs time.
+    fn known_seed(bug: Bug) -> Option<u64> {
+        match bug {
+            Bug::Core(Mutant::WaitWithoutEpoch) => Some(1382),
+            Bug::Core(Mutant::NoIncarnationCheck) => Some(619),
+            Bug::Core(Mutant::MarkerRevived) => Some(5772),
+            Bug::Core(Mutant::LostMemberBlocksItsNode) => Some(283),
+            Bug::Core(Mutant::DiscardWhileExpanding) => Some(1256),
+            Bug::ExcessiveDrift => Some(540),
+            _ => None,
+        }
+    }
+
     #[test]
     fn every_mutant_is_caught() {
         let mutants = [
@@ -103,7 +117,7 @@ mod tests {
         let survives = |bug: &Bug| {
             ACTIVE.set(if let Bug::Core(mutant) = *bug { Some(mutant) } else { None });
             let violation = |seed| Some((seed, World::new(seed, Some(*bug)).run().err()?));
-            let caught = (0..10_000).find_map(violation);
+            let caught = known_seed(*bug).into_iter().chain(0..10_000).find_map(violation);
             ACTIVE.set(None);
             println!("{bug:?}: {caught:?}");
             caught.is_none_or(|(seed, _)| World::new(seed, None).run().is_err())
