@@ -37,62 +37,37 @@ impl Databases {
 
 impl Config {
     /// The effective policy of a database. For a pinned one `auto` means `volatile-lru`, which
-    /// evicts cache entries with a TTL but no queued jobs, unless the database is a cache for
-    /// memcached clients.
+    /// evicts cache entries with a TTL but no queued jobs.
     pub fn policy_of(&self, database: Database) -> Policy {
         if !database.is_pinned() {
             return self.memory.policy_in_force();
         }
-        self.chosen_policy(database).unwrap_or_else(|| {
-            let is_cache = self.has_listener(database, true) && self.other_use(database).is_none();
-            if is_cache { Policy::TinyLfu } else { self.memory.automatic_policy(database) }
-        })
+        self.chosen_policy(database).unwrap_or(self.memory.automatic_policy(database))
     }
 
-    /// For each pinned database that has a memcached listener and the policy `auto`, a warning that
-    /// says what is evicted there. Memcached clients expect that every item can be, but a job queue
-    /// in the same database would lose its jobs.
+    /// A warning for each pinned database that has a memcached listener and the policy `auto`.
+    /// Memcached clients expect that every item can be evicted. The listener does not change the
+    /// policy, because Redis clients can select the same database and keep a job queue there.
     #[doc(hidden)]
     pub fn memcached_policy_warnings(&self) -> Vec<String> {
-        let is_open =
-            |it: &Database| self.has_listener(*it, true) && self.chosen_policy(*it).is_none();
-        let warning = |database| {
-            let policy = self.policy_of(database).name();
-            match self.other_use(database) {
-                None => format!(
-                    "database {database} has a memcached listener, so any of its keys can be \
-                     evicted ({policy}), including those of Redis clients: choose its policy in \
-                     databases.policy"
-                ),
-                Some(reason) => format!(
-                    "database {database} has a memcached listener but keeps the policy {policy}, \
-                     because {reason}; items without an expiry time will fill it: give the \
-                     listener another database, or choose a policy in databases.policy"
-                ),
-            }
+        let needs_warning = |database: &Database| {
+            let mut listeners = self.server.listeners.iter();
+            listeners.any(|it| it.memcached && it.service == Service::Standalone(*database))
+                && self.chosen_policy(*database).is_none()
         };
-        Database::all().filter(is_open).map(warning).collect()
+        let warning = |database| {
+            format!(
+                "database {database} has a memcached listener and the policy {}, so items without \
+                 an expiry time are never evicted and can fill the node: if it holds only a cache, \
+                 add \"{database}=allkeys-tinylfu\" to databases.policy",
+                self.policy_of(database).name()
+            )
+        };
+        Database::all().filter(needs_warning).map(warning).collect()
     }
 
     fn chosen_policy(&self, database: Database) -> Option<Policy> {
         self.databases.policy.get(&database).copied().or(self.memory.policy)
-    }
-
-    /// Whether `server.listeners` has one for this pinned database, for memcached or Redis clients.
-    fn has_listener(&self, database: Database, memcached: bool) -> bool {
-        let mut listeners = self.server.listeners.iter();
-        listeners.any(|it| it.service == Service::Standalone(database) && it.memcached == memcached)
-    }
-
-    /// The reason to assume that a pinned database holds more than a memcached cache, if any.
-    fn other_use(&self, database: Database) -> Option<&'static str> {
-        if database == Database::STANDALONE {
-            Some("it is database 0 of the standalone port")
-        } else if self.has_listener(database, false) {
-            Some("it has a listener for Redis clients too")
-        } else {
-            self.memory.synchronous.contains(database).then_some("it is synchronous")
-        }
     }
 
     /// Turns a change of `memory.policy`, which was `before`, into a change of one pinned database
@@ -249,26 +224,17 @@ mod tests {
     }
 
     #[test]
-    fn only_a_database_for_memcached_alone_evicts_everything() {
+    fn memcached_listener_warns_about_the_policy_but_does_not_change_it() {
         let listeners = "server.listeners=a 127.0.0.1:1 database 2 memcached,\
-            b unix:b.sock database 4 memcached,c 127.0.0.1:2 database 5 memcached,\
-            d 127.0.0.1:3 database 5,e 127.0.0.1:4 database 16 memcached,f 127.0.0.1:5 memcached";
-        let check = |more: &[&str], expected: [Policy; 5], warnings: usize| {
-            let config = load(&[&[listeners], more].concat()).expect("valid");
-            let policy = |number| config.policy_of(Database::new(number).expect("a database"));
-            assert_eq!([1, 2, 4, 5, 16].map(policy), expected, "{more:?}");
-            assert_eq!(config.memcached_policy_warnings().len(), warnings, "{more:?}");
-        };
-        let (all, volatile, none) = (Policy::TinyLfu, Policy::VolatileLru, Policy::NoEviction);
-        check(&[], [volatile, all, all, volatile, volatile], 4);
-        check(
-            &["databases.policy=2=volatile-lru"],
-            [volatile, volatile, all, volatile, volatile],
-            3,
-        );
-        check(&["memory.policy=noeviction"], [none; 5], 0);
-        let mut config = load(&[listeners]).expect("valid");
-        config.memory.synchronous = ::cluster::database::DatabaseSet::ALL;
-        assert_eq!(config.policy_of(Database::new(2).expect("a database")), none);
+            b 127.0.0.1:2 database 5,c 127.0.0.1:3 memcached";
+        for (setting, policy, warnings) in [
+            ("memory.policy=auto", Policy::VolatileLru, 1),
+            ("memory.policy=noeviction", Policy::NoEviction, 0),
+            ("databases.policy=2=allkeys-tinylfu", Policy::TinyLfu, 0),
+        ] {
+            let config = load(&[listeners, setting]).expect("valid");
+            assert_eq!(config.policy_of(Database::new(2).expect("a database")), policy);
+            assert_eq!(config.memcached_policy_warnings().len(), warnings, "{setting}");
+        }
     }
 }
