@@ -101,12 +101,9 @@ impl ClientTls {
 }
 
 /// A common name as a `cert:` rule writes it. Rules cannot contain spaces, so those become `%20`.
-/// No two names have the same result.
+/// Nothing else is escaped, so that a name without spaces is always written as it is.
 fn as_rule_word(name: &str) -> String {
-    match [" ", "%20", "%25"].iter().any(|text| name.contains(text)) {
-        true => name.replace('%', "%25").replace(' ', "%20"),
-        false => name.to_owned(),
-    }
+    name.replace(' ', "%20")
 }
 
 impl Texts {
@@ -190,6 +187,6 @@ mod tests {
     #[test]
     fn spaces_in_common_names_are_escaped() {
         let words = ["app", "50%", "a b", "a%20b", "5% off"].map(super::as_rule_word);
-        assert_eq!(words, ["app", "50%", "a%20b", "a%2520b", "5%25%20off"]);
+        assert_eq!(words, ["app", "50%", "a%20b", "a%20b", "5%%20off"]);
     }
 }
