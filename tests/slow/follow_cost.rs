@@ -2,7 +2,7 @@
 //! keys again for small writes.
 
 use crate::follow::{DISKLESS, Follow};
-use crate::follow_source::has_run;
+use crate::follow_source::{has_run, replica_of};
 use crate::rollback::{assert_equal, contents};
 use crabcache::clock;
 use testkit::import::{Connection, migrate, noise, start_node};
@@ -31,7 +31,7 @@ fn traffic_since(server: &mut Connection, before: [u64; 2]) -> [u64; 2] {
 }
 
 #[test]
-fn source_that_needs_replicas_for_writes_is_followed_only_with_the_flag() {
+fn source_that_lacks_replicas_for_writes_is_followed_only_with_the_flag() {
     let (_node, to, _) = start_node(&[]);
     for program in Redis::all_programs() {
         let redis = Redis::start_program(&program, DISKLESS);
@@ -57,6 +57,22 @@ fn source_that_needs_replicas_for_writes_is_followed_only_with_the_flag() {
         source.run(["ACL SETUSER default -info"]);
         Follow::start(&redis.address, &to, &["--replace"])
             .until(&["not checked: whether", "min-replicas-to-write"]);
+    }
+}
+
+#[test]
+fn source_is_followed_while_it_has_the_replicas_that_it_needs() {
+    let (_node, to, _) = start_node(&[]);
+    for program in Redis::all_programs() {
+        let redis = Redis::start_program(&program, DISKLESS);
+        let replica = replica_of(&program, &redis);
+        let mut source = redis.connect();
+        source.run(["CONFIG SET min-replicas-to-write 1 min-replicas-max-lag 1000"]);
+        let mut follow = Follow::start(&redis.address, &to, &["--replace"]);
+        follow.until(&["in sync"]);
+        drop(replica);
+        assert_eq!(follow.exit_code(), Some(1));
+        assert!(follow.output().contains("--count-as-replica"));
     }
 }
 

@@ -7,7 +7,7 @@ use testkit::import::{Connection, migrate, noise, start_node};
 use testkit::nodes::Nodes;
 use testkit::{Redis, Running, eventually, ports};
 
-fn replica_of(program: &str, primary: &Redis) -> Redis {
+pub(crate) fn replica_of(program: &str, primary: &Redis) -> Redis {
     let options = format!("{DISKLESS} --replicaof 127.0.0.1 {}", primary.port);
     let (replica, mut connection) = (Redis::start_program(program, &options), primary.connect());
     eventually("the link", || replica.connect().get::<String>("INFO").contains("link_status:up"));

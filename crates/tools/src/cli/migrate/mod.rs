@@ -77,8 +77,8 @@ pub(super) struct MigrateOptions {
     /// Attach to a Redis or Valkey as a replica, and keep applying its writes until Ctrl-C.
     #[arg(long)]
     follow: bool,
-    /// Follow a source that has min-replicas-to-write set, although it counts this command as one
-    /// of those replicas.
+    /// Follow a source that has too few replicas for its min-replicas-to-write, although it counts
+    /// this command as one of them.
     #[arg(long, requires = "follow")]
     count_as_replica: bool,
     /// Overwrite keys that already exist on the target. With --follow, first delete the keys of the

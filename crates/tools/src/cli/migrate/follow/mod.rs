@@ -159,7 +159,8 @@ fn prepare(options: &MigrateOptions) -> Result<(Run<'_>, Vec<Shard>), MigrateErr
             let reason = "--follow needs Redis 7 or newer: run migrate without it for a plain copy";
             return Err(MigrateError::Usage(reason.into()));
         }
-        if !options.count_as_replica && MinReplicas::default().is_set(&mut server)? == Some(true) {
+        if !options.count_as_replica && MinReplicas::default().is_unmet(&mut server)? == Some(true)
+        {
             return Err(MigrateError::Usage(min_replicas::refusal(&server)));
         }
         if shift_ms != 0 {
@@ -196,7 +197,7 @@ impl Run<'_> {
         if self.selection.options.count_as_replica {
             return Ok(());
         }
-        match setting.is_set(primary) {
+        match setting.is_unmet(primary) {
             Ok(Some(true)) => return Err(MigrateError::Fatal(min_replicas::refusal(primary))),
             Ok(None) => self.console.warn_once([min_replicas::warning(primary)].into_iter()),
             // A primary that is only busy keeps its link, and is asked again at the next check.
