@@ -100,6 +100,8 @@ pub struct Client {
     pub(super) wrote: OnceLock<Box<[AtomicU64; GroupSet::WORDS]>>,
     /// Monotonic nanoseconds of the first write to one of these groups; 0 if there are none.
     pub(super) wrote_nanos: AtomicU64,
+    /// Groups that it wrote to before its last successful WAIT.
+    pub(super) wrote_earlier: Mutex<Option<Box<GroupSet>>>,
 }
 
 /// Values that change while a connection is served, on a cache line of their own. With thousands of
@@ -212,6 +214,7 @@ impl Client {
             translation: Mutex::default(),
             wrote: OnceLock::new(),
             wrote_nanos: AtomicU64::new(0),
+            wrote_earlier: Mutex::default(),
         }
     }
 
@@ -238,6 +241,11 @@ impl Client {
 
     /// Enough replicas have everything that the connection wrote.
     pub(super) fn forget_writes(&self) {
+        if let Some(groups) = self.written_groups() {
+            let mut earlier = self.wrote_earlier.lock();
+            let earlier = earlier.get_or_insert_default();
+            **earlier = earlier.union(&groups);
+        }
         let words = self.wrote.get().into_iter().flat_map(|words| words.iter());
         words.for_each(|word| word.store(0, Ordering::Relaxed));
         self.wrote_nanos.store(0, Ordering::Relaxed);

@@ -277,6 +277,12 @@ impl Session {
         self.client.written_groups()
     }
 
+    /// Groups written before [`Session::forget_writes`]. A later WAIT may ask for more replicas of
+    /// these writes, and WAITAOF for copies on disk.
+    pub(crate) fn wrote_earlier(&self) -> GroupSet {
+        self.client.wrote_earlier.lock().as_deref().cloned().unwrap_or_default()
+    }
+
     /// Enough replicas have everything that the connection wrote.
     pub fn forget_writes(&mut self) {
         self.client.forget_writes();

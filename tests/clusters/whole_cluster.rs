@@ -7,11 +7,12 @@ use testkit::replies::Reply;
 
 #[test]
 fn forwarding_port_reports_on_the_whole_cluster() {
-    let nodes = Nodes::start(3, &["wal.policy=async", "cluster.replication_factor=2"]);
+    let mut nodes = Nodes::start(3, &["wal.policy=async", "cluster.replication_factor=2"]);
     info_counts_each_key_once(&nodes);
     waitaof_counts_primaries_and_replicas(&nodes);
     backups_contain_the_pinned_databases_of_their_nodes(&nodes);
     different_policies_are_a_finding(&nodes);
+    writes_in_other_databases_still_count_after_a_wait(&mut nodes);
 }
 
 fn info_counts_each_key_once(nodes: &Nodes) {
@@ -98,6 +99,28 @@ fn waitaof_counts_primaries_and_replicas(nodes: &Nodes) {
         client.send_command(&["EVAL", "return redis.call('WAIT', 2, 0)", "0"]);
         client.line() == ":1"
     });
+}
+
+/// Kills the node without a copy of database 3, so that only groups of database 0 lose a replica.
+fn writes_in_other_databases_still_count_after_a_wait(nodes: &mut Nodes) {
+    let database = &nodes.status(1).expect("a status")["databases"][0];
+    let [primary, replica] = [&database["primary"], &database["replicas"][0]]
+        .map(|node| node.as_u64().expect("a node") as u16);
+    let (mut writer, mut other) = (nodes.plain(primary), nodes.plain(primary));
+    let keys: Vec<String> = (0..200).map(|number| format!("k{number}")).collect();
+    let pairs = keys.iter().flat_map(|key| [key.as_str(), "1"]);
+    check_answered(&mut writer, &["MSET"].into_iter().chain(pairs).collect::<Vec<_>>(), "+OK\r\n");
+    writer.check(&["WAIT", "1", "0"], ":1\r\n");
+    nodes.kill(6 - primary - replica);
+
+    writer.check(&["SELECT", "3"], "+OK\r\n");
+    other.check(&["SELECT", "3"], "+OK\r\n");
+    eventually("groups without a replica", || writer.number(&["WAIT", "1", "50"]) == 0);
+    other.check(&["WAIT", "1", "0"], ":1\r\n");
+    other.check(&["WAITAOF", "1", "1", "0"], "*2\r\n:1\r\n:1\r\n");
+    writer.send_command(&["WAITAOF", "1", "1", "300"]);
+    writer.skip(2);
+    assert_eq!(writer.line(), ":0");
 }
 
 #[test]

@@ -9,7 +9,6 @@ use crate::command::reply::{ReplyWriter, errors};
 use crate::dispatch::{Answer, ClusterView, encoded};
 use crate::limits;
 use crate::worker::{Call, Pause, Session, Shared};
-use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::record::Seq;
 use cluster::slot::Group;
@@ -63,8 +62,7 @@ impl Server {
         }
         let until_nanos = clock::monotonic_nanos().saturating_add(nanos);
         let wanted = u32::try_from(wanted.max(0)).unwrap_or(u32::MAX);
-        let wrote = session.wrote().map(|groups| (groups, session.wrote_nanos()));
-        let wait = Wait::new(&self.shared, wrote, session.database, wanted, until_nanos);
+        let wait = Wait::new(&self.shared, session, wanted, until_nanos);
         if wait.is_taken() {
             // The error is returned once, for the writes up to now.
             session.forget_writes();
@@ -101,30 +99,27 @@ fn replicas_now(shared: &Shared, session: &Session) -> Option<u32> {
         view.primary_of().contains(group).then(|| known.copies(group, seq))
     };
     // `None` is less than any number.
-    wrote.unwrap_or_else(|| unwritten_scope(&view, session.database)).iter().map(replicas).min()?
+    wrote.unwrap_or_else(|| unwritten_scope(&view, session)).iter().map(replicas).min()?
 }
 
 /// What WAIT covers on a connection without unconfirmed writes: the groups that INFO describes, and
-/// of those only the ones that this node leads, if there are any.
-fn unwritten_scope(view: &ClusterView, database: Database) -> GroupSet {
-    let scope = groups_in_scope(view, database);
+/// of those only the ones that this node leads, if there are any. It also covers the groups on this
+/// node that the connection wrote to earlier, in any database.
+fn unwritten_scope(view: &ClusterView, session: &Session) -> GroupSet {
+    let scope = groups_in_scope(view, session.database);
     let led = scope.intersection(view.primary_of());
-    if led.is_empty() { scope } else { led }
+    let scope = if led.is_empty() { scope } else { led };
+    scope.union(&session.wrote_earlier().intersection(view.primary_of()))
 }
 
 impl Wait {
-    /// Waits for writes to these groups, or, without any, for the [`unwritten_scope`].
-    fn new(
-        shared: &Arc<Shared>,
-        wrote: Option<(GroupSet, u64)>,
-        database: Database,
-        wanted: u32,
-        until_nanos: u64,
-    ) -> Wait {
+    /// Waits for the session's unconfirmed writes, or, without any, for the [`unwritten_scope`].
+    fn new(shared: &Arc<Shared>, session: &Session, wanted: u32, until_nanos: u64) -> Wait {
+        let wrote = session.wrote().map(|groups| (groups, session.wrote_nanos()));
         let (mut records, mut elsewhere) = (Vec::new(), GroupSet::default());
         if let Some(view) = shared.views.get() {
             let written = wrote.as_ref().map(|(groups, _)| groups.clone());
-            let groups = written.unwrap_or_else(|| unwritten_scope(&view, database));
+            let groups = written.unwrap_or_else(|| unwritten_scope(&view, session));
             let led = groups.intersection(view.primary_of());
             records.extend(led.iter().map(|group| (group, OnceLock::new())));
             elsewhere = groups.difference(&led);

@@ -152,7 +152,7 @@ fn covered_groups(shared: &Shared, session: &Session) -> BTreeSet<u16> {
     let Some(view) = shared.views.get() else {
         return Group::with_pinned().map(Group::number).collect();
     };
-    let scope = groups_in_scope(&view, session.database);
+    let scope = groups_in_scope(&view, session.database).union(&session.wrote_earlier());
     scope.union(&session.wrote().unwrap_or_default()).iter().map(Group::number).collect()
 }
 
