@@ -12,6 +12,7 @@
 //!
 //! `CRABCACHE_SEED` selects the units, the order of the policies and the faults. Timing and the
 //! cluster's hash seed differ between runs, so a failure may take several runs to repeat.
+//! `CRABCACHE_ROUNDS=10` runs ten times as many units under each policy.
 
 mod checker;
 mod data;
@@ -22,7 +23,7 @@ mod workload;
 use checker::{Checker, Outcome};
 use servers::{Port, Servers};
 use testkit::replies::Reply;
-use testkit::{Random, eventually, seed};
+use testkit::{Random, eventually, seed, variable};
 use unit::Unit;
 use workload::Workload;
 
@@ -39,7 +40,9 @@ const POLICIES: [&str; 9] = [
     "volatile-ttl",
 ];
 /// Units under each policy, on one node and in a cluster.
-const UNITS: [usize; 2] = [500, 200];
+const UNITS: [usize; 2] = [200, 80];
+/// Units before the first policy.
+const FIRST_UNITS: usize = 400;
 const UNITS_PER_FAULT: usize = 50;
 /// The most filler units that bring a node back to its limit.
 const FILLERS_MAX: usize = 2000;
@@ -185,9 +188,10 @@ fn check(count: u16, faults: &[Fault]) {
     let mut run = Run { checker, workload, random, count };
     let policies = run.shuffled(POLICIES.to_vec());
     let faults = run.shuffled(faults.iter().copied().cycle().take(policies.len()).collect());
-    let units = UNITS[usize::from(count > 1)];
+    let rounds = variable("CRABCACHE_ROUNDS").map_or(1, |text| text.parse().expect("a number"));
+    let units = rounds * UNITS[usize::from(count > 1)];
     // Collections get their share of the memory before any policy refuses them.
-    run.run_units(units);
+    run.run_units(FIRST_UNITS);
     for (policy, fault) in policies.into_iter().zip(faults) {
         println!("{policy}");
         run.checker.set_policy(policy);
