@@ -21,12 +21,11 @@ pub(in crate::config) struct FileMode;
 
 const ENDPOINT: &str = "a host, or host:port, such as \"cache1.example\" or \"127.0.0.1:7001\"";
 const FILE_MODE: &str = "a string with octal permissions up to \"777\", such as \"770\"";
-const LISTENER: &str = "strings such as \"outer 0.0.0.0:17001 advertise localhost:17001\" (name, \
-    address and port; optionally advertise and host:port; optionally one of forward, sentinel, \
-    or database and a number from 1 to 16; optionally memcached, except with sentinel; \
-    optionally local or replicated; optionally tls; optionally proxy) or \
-    \"local /run/crabcache/local.sock\" (a Unix socket takes only the options forward, database, \
-    memcached and local)";
+const LISTENER: &str = "strings such as \"outer 0.0.0.0:17001 advertise localhost:17001\": a name, \
+    an address and port or the path of a Unix socket, and options";
+const PLACE: &str = "an IP address and port, or the path of a Unix socket, after its name";
+const OPTIONS: &str =
+    "advertise HOST:PORT, forward, database N, sentinel, memcached, local, replicated, tls, proxy";
 
 /// Whether the text can be announced as a host name or address.
 fn is_host(text: &str) -> bool {
@@ -62,45 +61,67 @@ impl fmt::Display for Advertised {
 }
 
 impl Listener {
-    pub(super) fn parse(text: &str) -> Option<Listener> {
+    /// On failure, returns what was expected.
+    pub(super) fn parse(text: &str) -> Result<Listener, Expected> {
         let mut words = text.split_ascii_whitespace();
-        let name = words.next().filter(|name| {
-            let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-            name.len() <= limits::LISTENER_NAME_BYTES_MAX && name.chars().all(plain)
-        })?;
-        let (place, setting) = (words.next()?, "server.listeners");
+        let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+        let is_name =
+            |name: &&str| name.len() <= limits::LISTENER_NAME_BYTES_MAX && name.chars().all(plain);
+        let (name, place) = words.next().filter(is_name).zip(words.next()).ok_or(LISTENER)?;
+        let expected = |what: &str| format!("that listener \"{name}\" has {what}");
         let path = place.strip_prefix(UNIX_PREFIX).or(place.starts_with('/').then_some(place));
-        let mut listener = match path {
-            Some(path) if path.contains(char::is_control) => return None,
-            Some(path) => Listener::on_path(name, Path::new(path), setting)?,
-            None => Listener::plain(name, place.parse().ok()?, setting),
+        let setting = "server.listeners";
+        let listener = match path {
+            Some(path) if path.contains(char::is_control) => None,
+            Some(path) => Listener::on_path(name, Path::new(path), setting),
+            None => place.parse().ok().map(|address| Listener::plain(name, address, setting)),
         };
+        let mut listener = listener.ok_or_else(|| expected(PLACE))?;
         while let Some(word) = words.next() {
-            let is_plain = listener.service == Service::Cluster;
-            match word {
-                "sentinel" | "advertise" | "tls" | "proxy" if path.is_some() => return None,
-                "database" if is_plain => {
-                    listener.service = Service::Standalone(pinned_database(words.next()?)?);
-                }
-                "sentinel" if is_plain => listener.service = Service::Sentinel,
-                "advertise" => listener.advertise = Advertised::parse(words.next()?)?,
-                "forward" => listener.forward = true,
-                "memcached" => listener.memcached = true,
-                "local" => listener.local = true,
-                "replicated" => listener.replicated = true,
-                "tls" => listener.tls = true,
-                "proxy" => listener.proxy = true,
-                _ => return None,
-            }
+            listener.add_option(word, &mut words).map_err(|what| expected(&what))?;
         }
         listener.forward |= listener.service != Service::Cluster || listener.memcached;
-        (!listener.memcached || listener.service != Service::Sentinel).then_some(listener)
+        listener.conflict().map_or(Ok(listener), |what| Err(expected(what)))
     }
 
-    /// What to write instead, if `local` or `replicated` conflicts with another option.
+    /// Applies an option, which may take the next word. On failure, returns what was expected.
+    fn add_option<'w>(
+        &mut self,
+        option: &str,
+        words: &mut impl Iterator<Item = &'w str>,
+    ) -> Result<(), Expected> {
+        match option {
+            "sentinel" | "advertise" | "tls" | "proxy" if self.path.is_some() => {
+                return Err(format!("a TCP address if it has the option {option}"));
+            }
+            "database" | "sentinel" if self.service != Service::Cluster => {
+                return Err("only one of the options database and sentinel".into());
+            }
+            "database" => {
+                let database = words.next().and_then(pinned_database);
+                self.service =
+                    Service::Standalone(database.ok_or("a number from 1 to 16 after database")?);
+            }
+            "sentinel" => self.service = Service::Sentinel,
+            "advertise" => {
+                let address = words.next().and_then(Advertised::parse);
+                self.advertise = address.ok_or("a host, or host:port, after advertise")?;
+            }
+            "forward" => self.forward = true,
+            "memcached" => self.memcached = true,
+            "local" => self.local = true,
+            "replicated" => self.replicated = true,
+            "tls" => self.tls = true,
+            "proxy" => self.proxy = true,
+            _ => return Err(format!("no option {option:?}; the options are {OPTIONS}")),
+        }
+        Ok(())
+    }
+
+    /// What to write instead, if two options conflict.
     fn conflict(&self) -> Option<&'static str> {
-        if self.service == Service::Sentinel && (self.local || self.replicated) {
-            Some("a sentinel listener that is neither local nor replicated, as it serves no data")
+        if self.service == Service::Sentinel && (self.local || self.replicated || self.memcached) {
+            Some("sentinel without local, replicated and memcached, as a Sentinel serves no data")
         } else if !self.replicated {
             None
         } else if self.local {
@@ -162,14 +183,7 @@ impl Kind<Vec<Listener>> for Listeners {
         if list.len() > limits::LISTENERS_MAX {
             return Err(format!("at most {} {LISTENER}", limits::LISTENERS_MAX));
         }
-        let read_one = |text: &str| {
-            let listener = Listener::parse(text).ok_or(LISTENER)?;
-            match listener.conflict() {
-                Some(instead) => Err(format!("for listener \"{}\", {instead}", listener.name)),
-                None => Ok(listener),
-            }
-        };
-        list.iter().map(|text| read_one(text)).collect()
+        list.iter().map(|text| Listener::parse(text)).collect()
     }
 
     fn show(value: &Vec<Listener>) -> Setting {
@@ -202,7 +216,7 @@ mod tests {
     use super::{Advertised, Kind, Listener, Listeners, Raw};
 
     fn shown(text: &str) -> Option<String> {
-        Listener::parse(text).map(|listener| listener.to_string())
+        Listener::parse(text).ok().map(|listener| listener.to_string())
     }
 
     #[test]
@@ -241,11 +255,15 @@ mod tests {
     }
 
     #[test]
-    fn conflicting_options_are_explained() {
+    fn mistakes_are_explained() {
         for (text, reason) in [
+            ("a 1.2.3.4:1 forward locl", "no option \"locl\""),
+            ("a localhost:1", "an IP address"),
+            ("a 1.2.3.4:1 database 17", "from 1 to 16"),
+            ("a 1.2.3.4:1 memcached sentinel", "serves no data"),
             ("a 1.2.3.4:1 local replicated", "local or replicated"),
-            ("a 1.2.3.4:1 sentinel local", "neither local nor replicated"),
-            ("a 1.2.3.4:1 replicated sentinel", "neither local nor replicated"),
+            ("a 1.2.3.4:1 sentinel local", "serves no data"),
+            ("a 1.2.3.4:1 replicated sentinel", "serves no data"),
             ("a 1.2.3.4:1 forward replicated", "without forward"),
             ("a 1.2.3.4:1 database 3 memcached replicated", "without memcached"),
             ("a /run/a.sock database 3 replicated", "Unix socket"),
