@@ -310,6 +310,12 @@ impl ClusterView {
         self.parts.entrances.get(usize::from(entrance)).is_some_and(|it| it.is_local)
     }
 
+    /// The listener of a member that has this registered name.
+    pub fn listener_named(&self, node: NodeId, name: &str) -> Option<&ClientAddress> {
+        let member = self.state().nodes.get(&node).filter(|node| node.is_member())?;
+        member.addresses.clients.iter().find(|address| listener_name(address) == name)
+    }
+
     /// The listener of this node with this index.
     #[inline]
     pub fn entrance(&self, entrance: u8) -> Option<&Entrance> {

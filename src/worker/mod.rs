@@ -41,7 +41,7 @@ pub use meter::Meter;
 pub use pipeline::pause::Pause;
 pub use pipeline::transaction::Transaction;
 pub(crate) use pipeline::transaction::delays_exec;
-pub use roles::{acts_as_primary, follow_roles};
+pub use roles::{acts_as_primary, follow_roles, replicated_database, writable_node};
 pub use scheduler::demand::DemandMeter;
 pub use scheduler::handover::Inboxes;
 pub use scheduler::load::{Elastic, Load};

@@ -132,7 +132,7 @@ impl Session {
         let numbering = listener.map(|listener| listener.numbering).unwrap_or_default();
         client.set_closes_in_outage(numbering.zero.is_pinned());
         client.set_sentinel(listener.is_some_and(|listener| listener.is_sentinel));
-        client.role.assume(listener, shared);
+        client.role.assume(entrance, shared);
         client.set_always_forwards(always);
         client.set_prefers_forwarding(always || shared.status.settings().forwards);
         if listener.is_some_and(|listener| listener.is_memcached) {

@@ -14,7 +14,7 @@ pub(super) use replica_set::{Located, ReplicaSet};
 
 use super::Server;
 use crate::dispatch::{ClusterView, Entrance, Reached};
-use crate::worker::{Session, acts_as_primary};
+use crate::worker::{Session, acts_as_primary, replicated_database};
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
@@ -112,7 +112,7 @@ impl Deployment {
         let Some((index, listener)) = self.replicated_listener() else { return Role::Primary };
         let Some(view) = self.view.as_deref() else { return Role::Replica(None) };
         let primary = match self.replica_set() {
-            Some(_) if acts_as_primary(view, listener.numbering.zero) => return Role::Primary,
+            Some(_) if acts_as_primary(view, listener) => return Role::Primary,
             // A primary without a lease may have been replaced, but cannot know by which node.
             Some(set) => set.primary().filter(|(node, _)| *node != view.me()).map(reached),
             None => view.listener_map(index).own_master().map(|(node, at)| (node, at.clone())),
@@ -152,8 +152,8 @@ impl Deployment {
     /// The database whose replication is reported: that of a `replicated` database listener, or
     /// else the selected one.
     pub(super) fn replicated_database(&self) -> Database {
-        let own = self.replicated_listener().map(|(_, listener)| listener.numbering.zero);
-        own.filter(|database| database.is_pinned()).unwrap_or(self.database)
+        let own = self.replicated_listener().and_then(|(_, it)| replicated_database(it));
+        own.unwrap_or(self.database)
     }
 
     /// Whether the listener is a replica that serves reads from a copy on this node.

@@ -2,8 +2,8 @@
 //! primary with replicas. Pure.
 
 use super::live_replicas;
-use crate::config::listener_name;
 use crate::dispatch::ClusterView;
+use crate::worker::writable_node;
 use cluster::database::Database;
 use cluster::node::{ClientAddress, NodeId};
 use cluster::slot::Group;
@@ -29,14 +29,14 @@ impl<'a> ReplicaSet<'a> {
         Some(ReplicaSet { view, name, group: database.group()? })
     }
 
-    /// The listener of the database's primary, which may be down.
+    /// The listener that accepts writes, which may be down.
     pub(in crate::server) fn primary(self) -> Option<Located<'a>> {
-        self.listener_of(self.view.topology().owner(self.group)?)
+        self.listener_of(writable_node(self.view, self.name, self.group)?)
     }
 
     /// The listeners of all other nodes, which may be down or have no copy of the database.
     pub(in crate::server) fn replicas(self) -> impl Iterator<Item = Located<'a>> {
-        let primary = self.view.topology().owner(self.group);
+        let primary = writable_node(self.view, self.name, self.group);
         let others = self.view.state().nodes.keys().filter(move |node| Some(**node) != primary);
         others.filter_map(move |node| self.listener_of(*node))
     }
@@ -47,8 +47,6 @@ impl<'a> ReplicaSet<'a> {
     }
 
     fn listener_of(self, node: NodeId) -> Option<Located<'a>> {
-        let member = self.view.state().nodes.get(&node).filter(|node| node.is_member())?;
-        let mut all = member.addresses.clients.iter();
-        Some((node, all.find(|address| listener_name(address) == self.name)?))
+        Some((node, self.view.listener_named(node, self.name)?))
     }
 }
