@@ -122,12 +122,40 @@ fn crabcache_serves_replica_reads_only_on_its_cluster_port() {
 }
 
 #[test]
+fn client_follows_the_primary_of_replicated_listeners() {
+    let (mut nodes, ports) = (Nodes::prepare(3, &[], (0, "")), [(); 2].map(|()| free_port()));
+    for (number, port) in (1..).zip(ports) {
+        let listener = format!("server.listeners=ha 127.0.0.1:{port} database 16 replicated");
+        nodes.start_with_more(number, &[listener]);
+    }
+    // While this node is the primary, another node's listener has to accept the writes.
+    nodes.start_one(3);
+    nodes.until_well();
+    run(async {
+        let cache = connect(&url(ports[0])).await?.cache::<u8, u8>("c").ttl(hours(1)).build();
+        for primary in [2, 1, 2, 3] {
+            nodes.operate(1, &["move", "--db", "16", "--to", &primary.to_string()]);
+            until("a write to the new primary", async || {
+                cache.set(&0, primary).await;
+                cache.get(&0).await == Some(primary)
+            })
+            .await;
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn crabcache_serves_caches_through_replicated_and_local_listeners() {
-    let (listeners, local) = ("server.listeners=copies 127.0.0.1:0 replicated", free_port());
+    let listeners =
+        "server.listeners=a 127.0.0.1:0 replicated,b 127.0.0.1:0 database 16 replicated";
+    let local = free_port();
     let first = format!("{listeners},near 127.0.0.1:{local} local");
     let nodes = Nodes::start_with(3, &[listeners], (1, &first));
     run(async {
         change_replicated_values(&url(nodes.port(1)), || ()).await?;
+        let sentinel = format!("redis+sentinel://127.0.0.1:{}/mymaster", nodes.sentinel_port(1));
+        change_replicated_values(&sentinel, || ()).await?;
         let cache =
             prefer_replica(&url(local)).await?.cache::<u8, u8>("near").ttl(hours(1)).build();
         for key in KEYS {

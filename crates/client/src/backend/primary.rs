@@ -15,6 +15,8 @@ use std::sync::{Arc, Weak};
 pub(super) struct Primary {
     /// Until the client has seen a primary, its URL may name a replica on purpose.
     was_seen: AtomicBool,
+    /// Whether an address that the client wanted to write to has been a replica.
+    has_met_replica: AtomicBool,
     /// Whether a write was refused with READONLY since the last search for a first primary.
     is_needed: AtomicBool,
     /// The local time before which that search is not repeated.
@@ -32,8 +34,13 @@ impl Primary {
         // A replica in a cluster redirects its clients.
         let is_usable = field("role") != Some("replica") || field("mode") == Some("cluster");
         let was_seen = self.was_seen.fetch_or(is_usable, Relaxed);
+        self.has_met_replica.fetch_or(!is_usable, Relaxed);
         node.set_role(!is_usable, was_seen);
         is_usable
+    }
+
+    pub(super) fn has_met_replica(&self) -> bool {
+        self.has_met_replica.load(Relaxed)
     }
 
     pub(super) fn note_refused_write(&self) {

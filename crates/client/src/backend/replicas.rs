@@ -104,7 +104,7 @@ impl Replicas {
     }
 
     async fn check(&self, router: &Router) {
-        if router.has_single_primary() {
+        if !router.is_cluster.load(Relaxed) {
             self.update(replicas_of(router, &router.default_node()).await.as_slice());
         }
         let replicas: Vec<_> = self.map.read().by_address.values().cloned().collect();
@@ -133,8 +133,12 @@ impl Replica {
         // CrabCache replicates each group of slots on its own, so a node has no single position.
         if router.is_crabcache.load(Relaxed) {
             // A node that is cut off from its cluster still serves reads.
-            let info = router.ask_optional(&self.node, "CLUSTER INFO").await.ok()??;
-            info.as_str()?.contains("cluster_state:ok").then_some(())?;
+            let (command, healthy) = match router.is_cluster.load(Relaxed) {
+                true => ("CLUSTER INFO", "cluster_state:ok"),
+                false => ("INFO replication", "master_link_status:up"),
+            };
+            let info = router.ask_optional(&self.node, command).await.ok()??;
+            info.as_str()?.contains(healthy).then_some(())?;
             let complete_ms = now_ms.saturating_sub(UNMEASURED_LAG_MS);
             return Some(Progress { complete_ms, usable_until_ms: now_ms + REPLICA_LAG_MS });
         }

@@ -112,8 +112,10 @@ impl Router {
     }
 
     /// Whether the servers neither redirect nor forward, so that the client must find the primary.
+    /// CrabCache forwards, except on listeners that call themselves replicas.
     pub(super) fn has_single_primary(&self) -> bool {
-        !self.is_cluster.load(Relaxed) && !self.is_crabcache.load(Relaxed)
+        !self.is_cluster.load(Relaxed)
+            && (!self.is_crabcache.load(Relaxed) || self.primary.has_met_replica())
     }
 
     pub(crate) async fn send(&self, request: Request<'_>) -> Result<Value> {
