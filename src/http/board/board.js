@@ -401,6 +401,8 @@ async function draw() {
   }
   try {
     await admin.refreshSession();
+    // A page that was left meanwhile must not put its arguments into the new page's state.
+    if (mine !== round) return;
     const kids = await (PAGES[page] ?? PAGES[''])(...rest);
     if (mine !== round) return;
     show(...kids);
