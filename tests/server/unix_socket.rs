@@ -204,9 +204,9 @@ fn unusable_paths_and_options_are_refused() {
         ("server.unix_socket_mode=778".into(), "octal permissions"),
         ("server.unix_socket_mode=1777".into(), "octal permissions"),
         (listener(""), "is configured twice"),
-        (listener("tls"), "a Unix socket takes only"),
-        (listener("sentinel"), "a Unix socket takes only"),
-        (listener("advertise localhost"), "a Unix socket takes only"),
+        (listener("tls"), "a TCP address"),
+        (listener("sentinel"), "a TCP address"),
+        (listener("advertise localhost"), "a TCP address"),
         // The first socket is open by the time that the second fails.
         (format!("server.listeners=a {}", file.display()), "(server.listeners)"),
     ] {
