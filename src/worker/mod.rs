@@ -133,7 +133,7 @@ impl Shared {
     /// all nodes with `counts_all`, and otherwise those of this one.
     pub fn publish(&self, kind: Kind, channel: &[u8], value: Value<'_>, counts_all: bool) -> usize {
         let elsewhere = self.others.messenger.get().map_or(0, |messenger| {
-            // Count first, so that nobody is counted who has subscribed after the message arrived.
+            // Count first, to leave out clients that subscribe after the message has arrived.
             let count = if counts_all { messenger.subscribers(kind, channel) } else { 0 };
             messenger.publish(kind, channel, value.bytes());
             count

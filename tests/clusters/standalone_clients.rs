@@ -97,7 +97,7 @@ fn every_way_to_publish_counts_all_nodes(cluster: &Cluster) {
     }
     check(&mut cluster.nodes.client(1), "PUBLISH adder sum", ":1");
 
-    // Nobody waits for a subscription on the cluster port, or for a connection that closes.
+    // Subscriptions on the cluster port, and connections that close, are reported with a delay.
     let mut direct = cluster.nodes.client(2);
     change(&mut direct, "subscribe", "adder", 1);
     drop(adders);

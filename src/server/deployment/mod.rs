@@ -21,7 +21,7 @@ use cluster::node::NodeId;
 use cluster::slot::Group;
 use std::sync::Arc;
 
-/// What one connection is told about the deployment. Its methods are pure.
+/// The deployment as it is reported to one connection. Its methods are pure.
 #[derive(Clone, Debug)]
 pub(super) struct Deployment {
     /// `None` without a cluster, and until the node has joined it.

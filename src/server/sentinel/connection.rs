@@ -128,7 +128,7 @@ impl Server {
 }
 
 /// Whether a client may see the node's statistics and its other Sentinel clients. Users' rules do
-/// not apply on this port, so that takes a login as a user who has all rights.
+/// not apply on this port, so the client must be logged in as a user with all rights.
 fn sees_node(session: &Session) -> bool {
     session.authenticated && session.client.user().is_none_or(|user| user.is_unrestricted())
 }
