@@ -91,7 +91,7 @@ fn clients_get_the_files_that_the_rest_does_not_need() {
         let page = get(http, "/metrics");
         assert!(page.contains(&format!("\nredis_config_maxclients {most}\n")), "{page}");
         assert!(page.contains("\nredis_rejected_connections_total 3\n"), "{page}");
-        drop(others.pop());
+        drop(first);
         eventually("there is room for another", || is_served(&node));
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering::SeqCst};
 use testkit::nodes::Nodes;
 use testkit::ports::free_port;
-use testkit::{Node, PATIENCE, Redis, Running, eventually};
+use testkit::{Node, PATIENCE, Redis, Running, eventually, resp};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -25,8 +25,15 @@ pub(super) fn replicated(program: &str) -> [Redis; 2] {
     [primary, replica]
 }
 
+/// Whether a reply has this line. Sentinel disconnects all clients of a server that it promotes.
+fn replies_with(server: &Redis, command: &[&str], line: &str) -> bool {
+    let mut client = server.client();
+    client.send([resp(command), resp(&["QUIT"])].concat());
+    String::from_utf8_lossy(&client.rest()).lines().any(|it| it == line)
+}
+
 fn is_primary(server: &Redis) -> bool {
-    server.client().text(&["INFO", "replication"]).contains("role:master")
+    replies_with(server, &["INFO", "replication"], "role:master")
 }
 
 /// Returns its port. Its password is `watch`.
@@ -63,7 +70,7 @@ async fn follow_failover(clients: &[Client; 2], new: &Redis, trigger: impl FnOnc
         let key = 1000 + began.elapsed().as_millis() as u32;
         is_primary(new)
             && writer.try_set(&key, 1).await.is_ok()
-            && new.client().number(&["EXISTS", &format!("app:c:{key}")]) == 1
+            && replies_with(new, &["EXISTS", &format!("app:c:{key}")], ":1")
     });
     // Until the writer has repeated its latest removals, the reader may still see those values.
     let read = until("the end of the writes", async || {
