@@ -14,10 +14,10 @@ pub(crate) fn contents(server: &mut Connection, databases: &[u8]) -> Contents {
     let mut all = Contents::new();
     for database in databases.iter().rev() {
         server.run([format!("SELECT {database}")]);
-        for key in server.get::<Vec<String>>("KEYS *") {
-            let item = (server.value(&key), server.get(&format!("PEXPIRETIME {key}")));
-            all.insert((*database, key), item);
-        }
+        let keys = server.get::<Vec<String>>("KEYS *");
+        let times = server.get_all(keys.iter().map(|key| format!("PEXPIRETIME {key}")));
+        let items = server.values(&keys).into_iter().zip(times);
+        all.extend(keys.into_iter().map(|key| (*database, key)).zip(items));
     }
     all
 }

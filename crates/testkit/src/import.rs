@@ -40,13 +40,25 @@ impl Connection {
     /// Runs such commands in one pipeline.
     #[track_caller]
     pub fn run(&mut self, lines: impl IntoIterator<Item = impl AsRef<str>>) {
+        self.get_all::<Value>(lines);
+    }
+
+    /// The same, and returns their replies.
+    #[track_caller]
+    pub fn get_all<T: FromRedisValue>(
+        &mut self,
+        lines: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> Vec<T> {
         let mut pipeline = redis::pipe();
         for line in lines {
             let mut command = redis::Cmd::new();
             command.arg(line.as_ref().split(' ').collect::<Vec<_>>());
             pipeline.add_command(command);
         }
-        pipeline.query::<Value>(&mut self.0).expect("commands that succeed");
+        if pipeline.is_empty() {
+            return Vec::new();
+        }
+        pipeline.query(&mut self.0).expect("commands that succeed")
     }
 
     /// A number of INFO.
@@ -56,15 +68,14 @@ impl Connection {
 
     /// The value of a key, without the times that a stream's groups record.
     pub fn value(&mut self, key: &str) -> rdb::Value {
-        let mut value = rdb::load(&self.get::<Vec<u8>>(&format!("DUMP {key}"))).expect(key);
-        value.sort();
-        if let rdb::Value::Stream(stream) = &mut value {
-            for group in &mut stream.groups {
-                group.pending.iter_mut().for_each(|entry| entry.delivered_ms = 0);
-                group.consumers.iter_mut().for_each(|one| (one.seen_ms, one.active_ms) = (0, None));
-            }
-        }
-        value
+        self.values(&[key]).remove(0)
+    }
+
+    /// The values of several keys, which are read in one pipeline.
+    pub fn values(&mut self, keys: &[impl AsRef<str>]) -> Vec<rdb::Value> {
+        let keys = keys.iter().map(AsRef::as_ref);
+        let dumps = self.get_all::<Vec<u8>>(keys.clone().map(|key| format!("DUMP {key}")));
+        keys.zip(dumps).map(|(key, dump)| comparable(rdb::load(&dump).expect(key))).collect()
     }
 
     /// Asserts that both servers have the same keys with the same values.
@@ -75,8 +86,22 @@ impl Connection {
         keys.sort();
         others.sort();
         assert_eq!(keys, others);
-        keys.iter().for_each(|key| assert!(self.value(key) == other.value(key), "{key} differs"));
+        let pairs = self.values(&keys).into_iter().zip(other.values(&keys));
+        keys.iter()
+            .zip(pairs)
+            .for_each(|(key, (own, other))| assert!(own == other, "{key} differs"));
     }
+}
+
+fn comparable(mut value: rdb::Value) -> rdb::Value {
+    value.sort();
+    if let rdb::Value::Stream(stream) = &mut value {
+        for group in &mut stream.groups {
+            group.pending.iter_mut().for_each(|entry| entry.delivered_ms = 0);
+            group.consumers.iter_mut().for_each(|one| (one.seen_ms, one.active_ms) = (0, None));
+        }
+    }
+    value
 }
 
 /// Bytes that do not compress.

@@ -3,7 +3,6 @@
 
 use crate::resp_stream;
 
-use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::Bytes;
@@ -145,7 +144,7 @@ proptest! {
     #[test]
     fn outputs_send_what_was_written(actions in vec(action(), 0..60)) {
         let mut out = Output::new();
-        let mut model = VecDeque::new();
+        let mut model = Vec::new();
         for action in actions {
             act(&action, &mut out, &mut model)?;
         }
@@ -221,16 +220,18 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-fn act(action: &Action, out: &mut Output, model: &mut VecDeque<u8>) -> Result<(), TestCaseError> {
-    let bytes = |n: usize| (0..n).map(|i| (i % 251) as u8).collect::<Vec<u8>>();
+fn act(action: &Action, out: &mut Output, model: &mut Vec<u8>) -> Result<(), TestCaseError> {
+    // Tests are not optimised, so this handles whole slices and not single bytes.
+    let period: Vec<u8> = (0..251).collect();
+    let bytes = |n: usize| period.repeat(n.div_ceil(period.len()))[..n].to_vec();
     match action {
         Action::Raw(n) => {
             out.raw(&bytes(*n));
-            model.extend(bytes(*n));
+            model.extend_from_slice(&bytes(*n));
         }
         Action::Splice(n) => {
             out.splice(Bytes::from(bytes(*n)));
-            model.extend(bytes(*n));
+            model.extend_from_slice(&bytes(*n));
         }
         Action::Send(share, count) => {
             let mut slices = vec![IoSlice::new(&[]); *count];
@@ -238,8 +239,8 @@ fn act(action: &Action, out: &mut Output, model: &mut VecDeque<u8>) -> Result<()
             let offered = join(&slices[..count]);
             prop_assert!(!offered.is_empty() || model.is_empty());
             let n = share.index(offered.len() + 1);
-            let expected: Vec<u8> = model.drain(..n).collect();
-            prop_assert!(offered[..n] == expected);
+            prop_assert!(offered[..n] == model[..n]);
+            *model = model.split_off(n);
             out.advance(n);
         }
         Action::Rollback(raw, large) => {
@@ -258,7 +259,7 @@ fn act(action: &Action, out: &mut Output, model: &mut VecDeque<u8>) -> Result<()
     }
     prop_assert_eq!(out.len(), model.len());
     prop_assert_eq!(out.is_empty(), model.is_empty());
-    prop_assert!(model.iter().copied().eq(collect(out)));
+    prop_assert!(*model == collect(out));
     Ok(())
 }
 
@@ -274,7 +275,7 @@ fn collect(out: &Output) -> Vec<u8> {
 }
 
 fn join(slices: &[IoSlice<'_>]) -> Vec<u8> {
-    slices.iter().flat_map(|slice| slice.iter().copied()).collect()
+    slices.iter().map(|slice| &slice[..]).collect::<Vec<_>>().concat()
 }
 
 /// Reads a reply with the test kit's parser, which shares no code with the encoder.

@@ -269,9 +269,10 @@ struct Flood<'a> {
 
 impl Flood<'_> {
     fn fill(&self, round: u32) {
+        let mut command = words(&format!("set key {round:01000}"));
         for i in 0..600 {
-            let value = format!("{round:01000}");
-            run(self.engine, &words(&format!("set {{t}}:{i} {value}")), Time(START_MS));
+            command[1] = format!("{{t}}:{i}").into_bytes();
+            run(self.engine, &command, Time(START_MS));
         }
     }
 }
