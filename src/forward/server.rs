@@ -96,22 +96,24 @@ impl ForwardServer {
     fn answer_call(self: Arc<ForwardServer>, from: Option<NodeId>, body: Bytes) -> peer::Answer {
         Box::pin(async move {
             self.prefetch(std::iter::once(body.clone()));
-            self.serve(from, body).await.map(Bytes::from)
+            self.serve(from, body, Vec::new()).await.map(Bytes::from)
         })
     }
 
-    /// Executes the messages of a call, and returns its reply. It usually finishes at once.
+    /// Executes the messages of a call, and returns its reply in the empty buffer `out`. It usually
+    /// finishes at once.
     pub(super) async fn serve(
         self: &Arc<ForwardServer>,
         from: Option<NodeId>,
         mut body: Bytes,
+        mut out: Vec<u8>,
     ) -> Option<Vec<u8>> {
         let feed = from.zip(self.feeds.get());
         let position = || feed.map(|(node, feeds)| feeds.position(node));
         let (before, mut has_reads) = (position(), false);
         let log_has_space = self.wait_for_log_space().await;
         let mut turn = clock::monotonic_nanos();
-        let (mut out, mut condition) = (Vec::new(), ReplyCondition::new(turn));
+        let mut condition = ReplyCondition::new(turn);
         let (mut budget, began) = (WakeupBudget::default(), turn);
         // They end with the reply.
         let mut spans = Vec::new();

@@ -199,7 +199,8 @@ impl<'a> Message<'a> {
 
     /// Encodes the message into a new buffer.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let mut out = Vec::new();
+        // Enough for an acknowledgement of a few groups, the most frequent message.
+        let mut out = Vec::with_capacity(64);
         self.encode(&mut out);
         out
     }

@@ -9,13 +9,14 @@ use crate::forward::ForwardServer;
 use crate::forward::server::put;
 use crate::limits::{
     AHEAD_CONNECTIONS_MAX, FORWARD_CHANNEL_QUEUE_BYTES_MAX, FORWARD_FRAME_BYTES_MAX,
-    FORWARD_LONG_REPLIES_MAX, FORWARD_TURN_NANOS_MAX,
+    FORWARD_LONG_REPLIES_MAX, FORWARD_SPARE_BYTES_MAX, FORWARD_TURN_NANOS_MAX,
 };
 use crate::peer::{Channel, ChannelHandler, Driver, Lanes};
 use bytes::Bytes;
 use cluster::message::{Forwarded, Message, Undone};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -25,6 +26,11 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 const TAG_BYTES: usize = size_of::<u64>();
+
+thread_local! {
+    /// The memory of this thread's last reply.
+    static SPARE_REPLY: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// The channels from one lane of another node.
 struct Requester {
@@ -196,10 +202,15 @@ impl Requester {
 
     async fn serve(self: Arc<Requester>, mut frame: Bytes) {
         let tag = frame.split_to(TAG_BYTES);
-        let reply = self.server.serve(Some(self.channel.node()), frame).await.unwrap_or_default();
+        let reply = self.server.serve(Some(self.channel.node()), frame, SPARE_REPLY.take());
+        let mut reply = reply.await.unwrap_or_default();
         // If a channel is closed, the other node reports that the outcome is unknown.
         if reply.len() <= FORWARD_FRAME_BYTES_MAX {
             let _ = self.channel.send(&[&tag, &reply]);
+            if reply.capacity() <= FORWARD_SPARE_BYTES_MAX {
+                reply.clear();
+                SPARE_REPLY.set(reply);
+            }
         } else {
             self.send_long(&[tag, self.server.held.until_dropped(reply)]);
         }
