@@ -96,7 +96,7 @@ impl Shared {
         let Some(claim) = self.claim(origin, &mut records, applier)? else {
             return Ok(Progress::Blocked);
         };
-        let outcome = self.follow(frame, records, applier);
+        let outcome = self.follow(frame, &records, applier);
         let (mut state, now) = (self.lock(), now());
         let core = state.core.as_mut().ok_or(Invalid)?;
         core.end_claim(claim, outcome.applied);
@@ -167,13 +167,13 @@ impl Shared {
         }
     }
 
-    fn follow(&self, frame: &Bytes, records: Vec<Record<'_>>, applier: Applier) -> Outcome {
+    fn follow(&self, frame: &Bytes, records: &[Record<'_>], applier: Applier) -> Outcome {
         let (engine, time) = (&*self.engine, clock::now());
         let wait = if applier == Applier::Driver { INLINE_SHARD_WAIT } else { SHARD_WAIT };
         let mut outcome =
             Outcome { applied: Vec::with_capacity(records.len()), ..Outcome::default() };
         let deadline = clock::tick() + INLINE_APPLY_NANOS_MAX;
-        for Record { header, payload } in prefetched(engine, records.into_iter()) {
+        for &Record { header, payload } in prefetched(engine, records) {
             if applier == Applier::Driver && clock::tick() > deadline {
                 outcome.progress = Progress::Blocked;
                 break;

@@ -3,7 +3,6 @@
 use crate::command::effect::Effect;
 use crate::engine::{Engine, Prefetcher};
 use cluster::record::Record;
-use std::collections::VecDeque;
 
 /// Number of records whose keys are prefetched together.
 const RECORDS_MAX: usize = 32;
@@ -11,17 +10,16 @@ const RECORDS_MAX: usize = 32;
 const PAYLOAD_BYTES_MAX: usize = 2048;
 
 /// Yields the same records, each after the key of its first effect was prefetched.
-pub(super) fn prefetched<'a>(
+pub(super) fn prefetched<'a, 'r>(
     engine: &Engine,
-    mut records: impl Iterator<Item = Record<'a>>,
-) -> impl Iterator<Item = Record<'a>> {
-    let mut batch = VecDeque::with_capacity(RECORDS_MAX);
+    records: &'a [Record<'r>],
+) -> impl Iterator<Item = &'a Record<'r>> {
     let mut prefetcher = Prefetcher::new(engine);
-    std::iter::from_fn(move || {
-        if batch.is_empty() {
-            batch.extend(records.by_ref().take(RECORDS_MAX));
+    records.iter().enumerate().map(move |(index, record)| {
+        // A single record has nothing to overlap with.
+        if index % RECORDS_MAX == 0 && index + 1 < records.len() {
             prefetcher = Prefetcher::new(engine);
-            for Record { header, payload } in &batch {
+            for Record { header, payload } in records[index..].iter().take(RECORDS_MAX) {
                 if let Some(name) = first_key(payload) {
                     prefetcher.add_in_group(header.group, name, payload.len());
                 }
@@ -29,7 +27,7 @@ pub(super) fn prefetched<'a>(
             prefetcher.start();
         }
         prefetcher.advance();
-        batch.pop_front()
+        record
     })
 }
 

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
 use cluster::replication::{Digest, Digester};
 use cluster::slot::Group;
+use smallvec::SmallVec;
 use std::time::Duration;
 use values::{Collection, Large, View};
 
@@ -295,8 +296,8 @@ impl Engine {
     }
 
     /// Decodes a payload and copies its large values to buffers, without a lock.
-    fn read<'p>(&self, group: Group, payload: &'p [u8]) -> Result<Vec<Ready<'p>>, FollowError> {
-        let (mut rest, mut effects) = (payload, Vec::with_capacity(1));
+    fn read<'p>(&self, group: Group, payload: &'p [u8]) -> Result<Effects<'p>, FollowError> {
+        let (mut rest, mut effects) = (payload, Effects::new());
         while !rest.is_empty() {
             let bad = |error| FollowError::Payload(ApplyError::Effect(error));
             let effect = Effect::decode(&mut rest).map_err(bad)?;
@@ -329,7 +330,7 @@ impl Engine {
     }
 
     /// Replaces the parts of each large collection with one effect that has the whole of it.
-    fn prebuild_collections(effects: &mut Vec<Ready<'_>>, seed: impl Fn() -> Option<u64>) {
+    fn prebuild_collections(effects: &mut Effects<'_>, seed: impl Fn() -> Option<u64>) {
         let (mut next, mut kept) = (0, 0);
         while next < effects.len() {
             let built = prebuild(effects[next..].iter().map(|ready| &ready.effect), &seed);
@@ -397,6 +398,9 @@ fn digest_elements(
         digest.add(by.item(key, &bytes, None));
     }
 }
+
+/// The effects of a record. Most records have one, which then needs no allocation.
+type Effects<'p> = SmallVec<[Ready<'p>; 1]>;
 
 /// An effect, with its value if that is large.
 struct Ready<'p> {
