@@ -18,8 +18,9 @@ use std::sync::{Arc, Weak};
 pub(super) struct Source {
     log: Option<Arc<Log>>,
     rounds: Option<Arc<Listener>>,
-    /// Keeps the pieces of several collectors in order if there is no log to do that.
-    collecting: Mutex<()>,
+    /// Without a log, the empty pieces into which the shards record next. The lock also keeps the
+    /// pieces of several collectors in order.
+    spare: Mutex<Vec<LogPiece>>,
     /// Since when the log has had no space for records of other nodes, or 0.
     full_since_ms: AtomicU64,
 }
@@ -34,7 +35,7 @@ impl Source {
             }));
             rounds
         });
-        Source { log, rounds, collecting: Mutex::new(()), full_since_ms: AtomicU64::new(0) }
+        Source { log, rounds, spare: Mutex::default(), full_since_ms: AtomicU64::new(0) }
     }
 
     /// See [`Log::is_stuck`].
@@ -83,8 +84,9 @@ impl Shared {
         if let Some(log) = &self.source.log {
             return log.collect(mode);
         }
-        let (_collecting, mut pieces) = (mode.lock(&self.source.collecting)?, Vec::new());
-        let held = self.engine.collect_log(mode, &mut Vec::new(), &mut pieces);
+        let (mut spare, mut pieces) = (mode.lock(&self.source.spare)?, Vec::new());
+        let held = self.engine.collect_log(mode, &mut spare, &mut pieces);
+        LogPiece::merge_small(&mut pieces, 0, &mut spare);
         self.collected(pieces, &held);
         Some(held)
     }

@@ -29,6 +29,11 @@ pub trait Piece {
 
     /// Its frames, in order.
     fn frames(&self) -> impl Iterator<Item = FrameParts<'_, Self::Value>>;
+
+    /// Like [`Piece::frames`], but may leave out frames without records of these flows.
+    fn frames_of(&self, _flows: Flows) -> impl Iterator<Item = FrameParts<'_, Self::Value>> {
+        self.frames()
+    }
 }
 
 /// The records of one group in a piece: all from `first` to `last`.
@@ -89,6 +94,10 @@ impl<T: Piece> Piece for Arc<T> {
     fn frames(&self) -> impl Iterator<Item = FrameParts<'_, T::Value>> {
         (**self).frames()
     }
+
+    fn frames_of(&self, flows: Flows) -> impl Iterator<Item = FrameParts<'_, T::Value>> {
+        (**self).frames_of(flows)
+    }
 }
 
 impl<P: Piece> Backlog<P> {
@@ -110,8 +119,17 @@ impl<P: Piece> Backlog<P> {
 
     /// Adds the newest piece. Call [`Backlog::trim`] afterwards.
     pub fn push(&mut self, piece: P) {
+        self.push_needed(piece, |_| true);
+    }
+
+    /// Like [`Backlog::push`], but forgets the groups whose records will never be sent.
+    pub(super) fn push_needed(&mut self, piece: P, is_needed: impl Fn(Group) -> bool) {
         let number = self.end();
         for mark in piece.marks() {
+            if !is_needed(mark.group) {
+                self.forget(mark.group);
+                continue;
+            }
             let index = usize::from(mark.group.number());
             if self.places[index].back().is_some_and(|place| place.last.next() != mark.first) {
                 self.forget(mark.group);

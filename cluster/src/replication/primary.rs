@@ -46,7 +46,9 @@ impl<P: Piece> Replication<P> {
         {
             self.times.push_back((self.backlog.end(), executed));
         }
-        self.backlog.push(piece);
+        // Records that arrived as a replica are sent on only after a synchronous group's promotion.
+        let is_needed = |group| self.led.get(group).is_some() || self.sync_groups.contains(group);
+        self.backlog.push_needed(piece, is_needed);
         while self.backlog.bytes() > self.acked_bytes_max
             && self.backlog.get(self.backlog.start()).is_some_and(|piece| self.is_acked(piece))
         {

@@ -57,7 +57,7 @@ impl<P: Piece> Replication<P> {
                 }
                 is_new
             };
-            for parts in piece.frames().take_while(|_| has_news) {
+            for parts in piece.frames_of(flows).take_while(|_| has_news) {
                 if out.len() - begin_len >= APPEND_BYTES_MAX {
                     break 'pieces;
                 }

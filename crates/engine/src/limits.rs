@@ -98,6 +98,10 @@ pub const LOG_EXPIRED_MS: u64 = 1000;
 pub const LOG_POSTPONED_BYTES: u64 = 4 * 1024 * 1024;
 /// Memory that a shard keeps for its next records.
 pub const LOG_PIECE_KEPT_BYTES_MAX: usize = 256 * 1024;
+/// The records of several shards are merged into one piece if each shard has at most this much, …
+pub(crate) const LOG_SMALL_PIECE_BYTES_MAX: usize = 4 * 1024;
+/// … up to this size. A lagging group retains whole pieces, including the records of other groups.
+pub(crate) const LOG_MERGED_BYTES_MAX: usize = 16 * 1024;
 /// Changes that wait for the next step of a walk; with more, the walk starts again.
 pub const WALK_FORWARD_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// While large collections are copied, changes may take one in so many of their bytes, if that is

@@ -1,6 +1,7 @@
 //! Passes log records from the engine to the log. All shards' pieces are collected together and
 //! form a consistent cut. Knows no file; whoever collects a piece seals its frames.
 
+mod merge;
 mod take;
 
 pub use take::Collect;
@@ -13,14 +14,14 @@ use cluster::database::DatabaseSet;
 use cluster::record::frame::{HEAD_BYTES, OpenFrame, seal};
 use cluster::record::select::{FrameParts, between};
 use cluster::record::{Epoch, GroupTime, Salt, Seq};
-use cluster::replication::{Mark, Piece};
+use cluster::replication::{Flows, Mark, Piece};
 use cluster::slot::Group;
 use std::fmt;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// Complete frames of one shard, not yet sealed. Large values are shared with the store.
+/// Complete frames, usually of one shard, not yet sealed. Large values are shared with the store.
 #[derive(Clone, Debug, Default)]
 pub struct LogPiece {
     pub(super) bytes: Vec<u8>,
@@ -39,6 +40,14 @@ struct FrameSpan {
     bytes: Range<usize>,
     splices: Range<usize>,
     total_bytes: usize,
+    /// The flows that may have records in it.
+    flows: Flows,
+}
+
+impl FrameSpan {
+    fn new(bytes: Range<usize>, splices: Range<usize>, total_bytes: usize) -> FrameSpan {
+        FrameSpan { bytes, splices, total_bytes, flows: Flows::ALL }
+    }
 }
 
 /// A frame with a large collection, which [`Engine::take_log`] writes after it has released the
@@ -167,7 +176,7 @@ impl LogPiece {
     pub(super) fn end_frame(&mut self, start: usize, total_bytes: usize) {
         let splices_from = self.frames.last().map_or(0, |f| f.splices.end);
         let splices = splices_from..self.splices.len();
-        self.frames.push(FrameSpan { bytes: start..self.bytes.len(), splices, total_bytes });
+        self.frames.push(FrameSpan::new(start..self.bytes.len(), splices, total_bytes));
     }
 
     /// Adds a frame that is written later.
@@ -196,7 +205,7 @@ impl LogPiece {
                 let total_bytes =
                     open.close(&mut self.bytes).expect("a record fits an empty frame");
                 let (bytes, splices) = (open.start()..self.bytes.len(), first..self.splices.len());
-                self.frames.insert(place, FrameSpan { bytes, splices, total_bytes });
+                self.frames.insert(place, FrameSpan::new(bytes, splices, total_bytes));
                 place += 1;
             }
         }
@@ -265,7 +274,12 @@ impl Piece for LogPiece {
     }
 
     fn frames(&self) -> impl Iterator<Item = FrameParts<'_, Bytes>> {
-        self.frames.iter().map(|frame| FrameParts {
+        self.frames_of(Flows::ALL)
+    }
+
+    fn frames_of(&self, flows: Flows) -> impl Iterator<Item = FrameParts<'_, Bytes>> {
+        let frames = self.frames.iter().filter(move |frame| frame.flows.intersects(flows));
+        frames.map(|frame| FrameParts {
             bytes: &self.bytes[frame.bytes.clone()],
             values: &self.splices[frame.splices.clone()],
             offset: frame.bytes.start,
