@@ -162,7 +162,7 @@ impl ForwardServer {
             }
         }
         let is_delayed = condition.must_wait() || condition.is_throttled(self.node());
-        let _held = is_delayed.then(|| self.held.add(out.len()));
+        let _held = is_delayed.then(|| self.held.add(out.capacity()));
         if !condition.wait(self.node()).await {
             return None;
         }
