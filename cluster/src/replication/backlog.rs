@@ -3,7 +3,7 @@
 //! groups. Knows neither the receivers nor the contents of records.
 //!
 //! The *window* holds the newest pieces without gaps. A piece that leaves it is *retained* until
-//! each of its groups has released it, so one lagging group does not hold the records of others.
+//! each of its groups has released it, so a lagging group retains only the pieces that it is in.
 
 use super::Flows;
 use crate::group_set::GroupSet;
@@ -291,5 +291,39 @@ impl<P: Piece> Backlog<P> {
     /// Most memory of the window.
     pub fn bytes_max(&self) -> u64 {
         self.bytes_max
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Backlog, FrameParts, Group, Mark, Piece, Seq};
+
+    impl Piece for [Mark; 2] {
+        type Value = Vec<u8>;
+
+        fn bytes(&self) -> usize {
+            1
+        }
+
+        fn marks(&self) -> &[Mark] {
+            self
+        }
+
+        fn frames(&self) -> impl Iterator<Item = FrameParts<'_, Vec<u8>>> {
+            std::iter::empty()
+        }
+    }
+
+    #[test]
+    fn a_skipped_group_also_loses_its_earlier_records() {
+        let groups @ [led, deposed] = [1, 2].map(|number| Group::new(number).unwrap());
+        let piece = |seq| groups.map(|group| Mark { group, first: Seq(seq), last: Seq(seq) });
+        let mut backlog = Backlog::new(100);
+        backlog.push(piece(1));
+        // The new primary reuses sequence number 1 for another record.
+        backlog.push_needed(piece(1), |group| group == led);
+        backlog.push(piece(2));
+        let found = |group| [1, 2].map(|seq| backlog.find(group, Seq(seq)));
+        assert_eq!((found(led), found(deposed)), ([Some(1), Some(2)], [None, Some(2)]));
     }
 }

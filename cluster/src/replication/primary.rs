@@ -46,7 +46,7 @@ impl<P: Piece> Replication<P> {
         {
             self.times.push_back((self.backlog.end(), executed));
         }
-        // Records that arrived as a replica are sent on only after a synchronous group's promotion.
+        // A promoted replica resends only the records that arrived while its group was synchronous.
         let is_needed = |group| self.led.get(group).is_some() || self.sync_groups.contains(group);
         self.backlog.push_needed(piece, is_needed);
         while self.backlog.bytes() > self.acked_bytes_max

@@ -6,8 +6,8 @@ use crate::limits::{LOG_MERGED_BYTES_MAX, LOG_SMALL_PIECE_BYTES_MAX};
 use cluster::replication::Flows;
 
 impl LogPiece {
-    /// Appends each small piece in `pieces[from..]` to its predecessor, and moves its memory to
-    /// `spare`. The order of frames and marks stays the same.
+    /// Combines consecutive small pieces in `pieces[from..]` up to a size limit, and moves the
+    /// emptied ones to `spare`. The order of frames and marks stays the same.
     #[doc(hidden)]
     pub fn merge_small(pieces: &mut Vec<LogPiece>, from: usize, spare: &mut Vec<LogPiece>) {
         let mut has_space = false;
