@@ -41,6 +41,7 @@ mod reply_budget;
 mod route;
 mod script;
 mod slot_maps;
+pub(crate) mod spare_buffers;
 mod stats;
 mod transaction;
 mod view;

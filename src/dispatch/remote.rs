@@ -13,7 +13,7 @@ use super::caller::NOT_FORWARDED;
 use super::{
     Admission, Answer, Caller, ClientSession, Dispatch, Elsewhere, ExecutedAt, HeldBytes,
     NodeContext, NotExecuted, Origin, Plan, Queue, ReplyCondition, Retry, Rules, Tally, Wakeup,
-    WorkerParts, exec_aborted, has_woken_clients,
+    WorkerParts, exec_aborted, has_woken_clients, spare_buffers,
 };
 use crate::clock;
 use crate::command::parse::parse;
@@ -113,7 +113,7 @@ impl RemoteRequest<'_> {
         }
         let mut scratch = SCRATCH.take().unwrap_or_default();
         let mut executed = self.execute_with(&mut scratch, node, worker, client)?;
-        executed.condition.held = held.map(|held| Box::new(held.add(executed.replies.len())));
+        executed.condition.held = held.map(|held| Box::new(held.add(executed.replies.capacity())));
         if self.commands.len().max(executed.replies.len()) <= FORWARD_SPARE_BYTES_MAX {
             scratch.args.clear();
             scratch.ends.clear();
@@ -166,7 +166,7 @@ impl RemoteRequest<'_> {
         };
         let lacks_replicas = dispatch.lacks_replicas.get();
         executed.map_err(|retry| if lacks_replicas { Undone::NoReplicas } else { retry.into() })?;
-        let mut replies = Vec::new();
+        let mut replies = spare_buffers::take();
         output.move_to(&mut replies);
         let ended = clock::monotonic_nanos();
         let (condition, nanos) = (dispatch.commit(ended), ended.saturating_sub(began));

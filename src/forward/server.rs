@@ -13,7 +13,7 @@ use super::{ClusterAccess, channels};
 use crate::acl::UserId;
 use crate::dispatch::{
     Caller, HeldBytes, NoSession, NodeContext, Origin, RemoteReplies, RemoteRequest,
-    ReplyCondition, WakeupBudget, needs_worker, primary_wait_ms,
+    ReplyCondition, WakeupBudget, needs_worker, primary_wait_ms, spare_buffers,
 };
 use crate::engine::Prefetcher;
 use crate::limits::{
@@ -349,6 +349,7 @@ fn put_replies(mut replies: Vec<u8>, slow_nanos: Option<u64>, out: &mut Vec<u8>)
     }
     out.reserve(replies.len() + 16);
     put(&Message::Forwarded(Forwarded::Reply(&replies)), out);
+    spare_buffers::keep(replies);
 }
 
 /// Takes the next message from the front.

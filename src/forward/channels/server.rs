@@ -4,18 +4,19 @@
 
 use super::{LONG_REPLIES, PRIORITY, REQUESTS};
 use crate::clock;
-use crate::dispatch::Held;
+use crate::dispatch::{Held, spare_buffers};
 use crate::forward::ForwardServer;
 use crate::forward::server::put;
 use crate::limits::{
     AHEAD_CONNECTIONS_MAX, FORWARD_CHANNEL_QUEUE_BYTES_MAX, FORWARD_FRAME_BYTES_MAX,
-    FORWARD_LONG_REPLIES_MAX, FORWARD_SPARE_BYTES_MAX, FORWARD_TURN_NANOS_MAX,
+    FORWARD_LONG_REPLIES_MAX, FORWARD_TURN_NANOS_MAX,
 };
 use crate::peer::{Channel, ChannelHandler, Driver, Lanes};
 use bytes::Bytes;
 use cluster::message::{Forwarded, Message, Undone};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use std::any::Any;
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -28,8 +29,9 @@ use tokio::runtime::Handle;
 const TAG_BYTES: usize = size_of::<u64>();
 
 thread_local! {
-    /// The memory of this thread's last reply.
-    static SPARE_REPLY: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    /// The memory of this thread's last request: an `Option<Pin<Box<F>>>` for the future of
+    /// [`Requester::serve`], whose type has no name.
+    static SPARE_REQUEST: Cell<Option<Box<dyn Any>>> = const { Cell::new(None) };
 }
 
 /// The channels from one lane of another node.
@@ -126,7 +128,7 @@ impl Requester {
     fn turn(self: &Arc<Requester>) {
         let (began, woken) = (clock::monotonic_nanos(), self.woken.lock().len());
         std::iter::from_fn(|| self.woken.lock().pop_front()).take(woken).for_each(Task::poll);
-        let (mut spare, mut may_have_more) = (None, true);
+        let mut may_have_more = true;
         while self.has_space_for_long_replies() {
             let mut prefetched = self.prefetched.lock();
             if prefetched.is_empty() && may_have_more {
@@ -140,19 +142,19 @@ impl Requester {
             if self.server.held.is_full() {
                 self.refuse(&frame);
             } else {
-                self.run(frame.len(), self.clone().serve(frame), &mut spare);
+                self.run(frame.len(), self.clone().serve(frame));
             }
         }
     }
 
-    /// Runs a request of this size. One that finishes at once leaves its allocation in `spare`.
+    /// Runs a request of this size. One that finishes at once leaves its memory to the next.
     #[inline]
-    fn run<F: Future<Output = ()> + Send + 'static>(
-        self: &Arc<Requester>,
-        bytes: usize,
-        request: F,
-        spare: &mut Option<Pin<Box<F>>>,
-    ) {
+    fn run<F>(self: &Arc<Requester>, bytes: usize, request: F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let mut spare: Box<Option<Pin<Box<F>>>> =
+            SPARE_REQUEST.take().and_then(|it| it.downcast().ok()).unwrap_or_default();
         let mut request = match spare.take() {
             Some(mut memory) => {
                 memory.set(request);
@@ -162,11 +164,12 @@ impl Requester {
         };
         if request.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready() {
             *spare = Some(request);
-            return;
+        } else {
+            let held = self.server.held.add(bytes + size_of::<F>());
+            let request = Mutex::new(Some((request as BoxFuture<_>, held)));
+            Arc::new(Task { requester: self.clone(), request }).poll();
         }
-        let held = self.server.held.add(bytes + size_of::<F>());
-        Arc::new(Task { requester: self.clone(), request: Mutex::new(Some((request, held))) })
-            .poll();
+        SPARE_REQUEST.set(Some(spare));
     }
 
     fn has_space_for_long_replies(&self) -> bool {
@@ -202,15 +205,12 @@ impl Requester {
 
     async fn serve(self: Arc<Requester>, mut frame: Bytes) {
         let tag = frame.split_to(TAG_BYTES);
-        let reply = self.server.serve(Some(self.channel.node()), frame, SPARE_REPLY.take());
-        let mut reply = reply.await.unwrap_or_default();
+        let reply = self.server.serve(Some(self.channel.node()), frame, spare_buffers::take());
+        let reply = reply.await.unwrap_or_default();
         // If a channel is closed, the other node reports that the outcome is unknown.
         if reply.len() <= FORWARD_FRAME_BYTES_MAX {
             let _ = self.channel.send(&[&tag, &reply]);
-            if reply.capacity() <= FORWARD_SPARE_BYTES_MAX {
-                reply.clear();
-                SPARE_REPLY.set(reply);
-            }
+            spare_buffers::keep(reply);
         } else {
             self.send_long(&[tag, self.server.held.until_dropped(reply)]);
         }
