@@ -22,14 +22,14 @@ pub const RESYNC_CHUNK_BYTES: usize = 16 * 1024;
 pub const RESYNC_PIECE_BYTES: usize = 256 * 1024;
 /// On a busy node, walking groups for full syncs takes one part in this many of the machine's
 /// processors. Sending and receiving them takes several times as much.
-pub const RESYNC_PART: u64 = 128;
+pub const RESYNC_PART: u64 = 256;
 /// Commands per second and core from which a node counts as busy.
 pub const RESYNC_BUSY_COMMANDS: u64 = 500;
 /// Bytes of client traffic per second and core from which a node counts as busy.
 pub const RESYNC_BUSY_BYTES: u64 = 4 * 1024 * 1024;
 /// Large values are sent by reference, so walking them takes no time. This many of their bytes
 /// count as one nanosecond of walking, which allows a busy node about 30 MiB/s per core.
-pub const RESYNC_BYTES_PER_NS: u64 = 4;
+pub const RESYNC_BYTES_PER_NS: u64 = 8;
 /// The token buckets of full syncs hold the tokens of this many milliseconds, which makes up for
 /// late timers.
 pub const RESYNC_BURST_MS: u64 = 10;

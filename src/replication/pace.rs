@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(wait_after_work(2, busy(2)), limited);
         let traffic = Traffic { bytes: 2 * RESYNC_BUSY_BYTES, ..Traffic::default() };
         assert_eq!(wait_after_work(2, Conditions { traffic, ..idle() }), limited);
-        assert_eq!(wait_after_work(256, busy(256)), 200 * MS - BURST_NS, "half of one core");
+        assert_eq!(wait_after_work(512, busy(512)), 200 * MS - BURST_NS, "half of one core");
         assert_eq!(wait_after_work(2, Conditions { rate: 0, ..busy(2) }), 0);
     }
 
