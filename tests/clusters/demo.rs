@@ -159,6 +159,8 @@ fn demo_stops_with_its_shell_unless_it_runs_under_nohup() {
             let node = info.lines().find_map(|line| line.strip_prefix("process_id:")).unwrap();
             assert!(Command::new("kill").args(["-9", node.trim()]).status().unwrap().success());
             demo.expect("node 1 exited");
+        } else {
+            demo.expect("Use nohup");
         }
         demo.expect("stopping");
         assert_eq!(demo.1.by_ref().count(), 0);

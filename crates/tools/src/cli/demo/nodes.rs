@@ -59,7 +59,11 @@ impl Ending {
                 () = tokio::time::sleep(Duration::from_millis(ms)) => false,
             }
         });
-        came || !self.stays && parent_id() != self.parent
+        let is_orphan = !self.stays && parent_id() != self.parent;
+        if is_orphan && !came {
+            print("The process that started the demo has exited. Use nohup to keep it running.\n");
+        }
+        came || is_orphan
     }
 }
 
