@@ -22,7 +22,7 @@ from compare_load import (
     fill,
 )
 from compare_report import Table
-from compare_servers import FORWARD_OFFSET, OURS, STANDALONE_OFFSET, Server
+from compare_servers import FORWARD_OFFSET, OURS, OURS_BASELINE, STANDALONE_OFFSET, Server
 
 # The synchronous case is last, because it changes the cluster's settings.
 CASES = ("local-get", "forwarded-get", "forwarded-set", "replicated-set", "sync-set")
@@ -190,7 +190,8 @@ def compare(
                     loads = {it.name: Load(clients, it.plan, it.operation, connections) for it in targets}
                     for target in turns(targets):
                         report.sample(row, target, loads[target.name], seconds)
-                    for target in targets:
+                    # Tracing slows an earlier release so much that it may drop connections.
+                    for target in (it for it in targets if it.name != OURS_BASELINE):
                         count(report.system_calls, row, target, loads[target.name], system_calls)
                         count(report.allocations, row, target, loads[target.name], allocations.get(target.name))
     return report.tables(selection.with_threads)
