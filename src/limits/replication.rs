@@ -17,6 +17,8 @@ pub const REPLICATION_REOPEN_MS: u64 = 100;
 /// Bytes in a part of a copy, unless a single item is larger. The receiver does nothing else
 /// meanwhile.
 pub const RESYNC_CHUNK_BYTES: usize = 16 * 1024;
+/// CPU time after which a copy lets other work run, even if its next part is not complete.
+pub(crate) const RESYNC_TURN_NANOS_MAX: u64 = 500_000;
 /// Large values of a copy are sent in pieces of this many bytes, so that other data for the same
 /// node can pass in between.
 pub const RESYNC_PIECE_BYTES: usize = 256 * 1024;

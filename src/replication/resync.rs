@@ -85,9 +85,9 @@ async fn walk(
     drive.shard_turn(group).await;
     let walk = Walk { id: engine.begin_walk(group), engine: engine.clone() };
     engine.meter_walk(walk.id, unsent_bytes_max(&engine), waiting.clone());
-    let (mut chunk, mut chunk_bytes) = (WalkChunk::default(), 0);
+    let (mut chunk, mut took_ns, mut chunk_bytes) = (WalkChunk::default(), 0, 0);
     loop {
-        // All waiting copies wake together. The first one must pay for its step before it yields,
+        // All waiting copies wake together. The first one must pay for its chunk before it yields,
         // or the others would pass too, and their chunks would reach the receiver in one burst.
         if chunk.is_empty() {
             drive.resync_turn(resync).await;
@@ -106,12 +106,13 @@ async fn walk(
         if let WalkStep::End { seq, .. } = step {
             drive.resync_walked(resync, seq);
         }
-        drive.resync_spent(resync, clock::thread_nanos() - begun, 0);
+        took_ns += clock::thread_nanos() - begun;
         if step == WalkStep::Overrun {
             return Err(Failed::Overrun);
         }
         let is_end = matches!(step, WalkStep::End { .. });
         if is_end || chunk.len() >= chunk_bytes {
+            drive.resync_spent(resync, std::mem::take(&mut took_ns), 0);
             send_chunk(drive, &sender, resync, &chunk).await?;
             chunk.clear();
         }
@@ -128,7 +129,9 @@ async fn walk(
             say(&sender, &Message::ResyncEnd(end)).await?;
             return Ok(sender);
         }
-        tokio::task::yield_now().await;
+        if chunk.is_empty() || took_ns > limits::RESYNC_TURN_NANOS_MAX {
+            tokio::task::yield_now().await;
+        }
     }
 }
 
