@@ -179,7 +179,9 @@ def compare(
 ) -> list[Table]:
     report, clusters = Report(), [CrabCache(stack, program, name) for name, program in builds.items()]
     system_calls = counters.system_call_event() if selection.with_counts else None
-    allocations = {name: counters.allocation_event(stack, it) for name, it in builds.items() if system_calls}
+    # Tracing slows an earlier release so much that it may drop connections.
+    counted = {name: it for name, it in builds.items() if system_calls and name != OURS_BASELINE}
+    allocations = {name: counters.allocation_event(stack, it) for name, it in counted.items()}
     for case in sorted(set(selection.cases), key=CASES.index):
         with ExitStack() as servers:
             targets = [*(cluster.target(case) for cluster in clusters), valkey_target(servers, valkey, case)]
@@ -190,7 +192,6 @@ def compare(
                     loads = {it.name: Load(clients, it.plan, it.operation, connections) for it in targets}
                     for target in turns(targets):
                         report.sample(row, target, loads[target.name], seconds)
-                    # Tracing slows an earlier release so much that it may drop connections.
                     for target in (it for it in targets if it.name != OURS_BASELINE):
                         count(report.system_calls, row, target, loads[target.name], system_calls)
                         count(report.allocations, row, target, loads[target.name], allocations.get(target.name))

@@ -160,7 +160,7 @@ fn demo_stops_with_its_shell_unless_it_runs_under_nohup() {
             assert!(Command::new("kill").args(["-9", node.trim()]).status().unwrap().success());
             demo.expect("node 1 exited");
         } else {
-            demo.expect("Use nohup");
+            demo.expect("ends with its parent process");
         }
         demo.expect("stopping");
         assert_eq!(demo.1.by_ref().count(), 0);

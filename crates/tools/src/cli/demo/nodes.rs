@@ -61,7 +61,7 @@ impl Ending {
         });
         let is_orphan = !self.stays && parent_id() != self.parent;
         if is_orphan && !came {
-            print("The process that started the demo has exited. Use nohup to keep it running.\n");
+            print("The demo ends with its parent process, unless you start it with nohup.\n");
         }
         came || is_orphan
     }
