@@ -1,5 +1,7 @@
 """The cost of a request on each path through a cluster, beside Valkey with a proxy, replicas and WAIT."""
 
+import os
+import signal
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -59,6 +61,9 @@ class CrabCache:
 
     def __init__(self, stack: ExitStack, program: str, name: str) -> None:
         self.server, self.cluster = start.crabcache_cluster(stack, program, name)
+        # The demo's own process polls the cluster's status, which would distort the counts.
+        os.kill(self.cluster.pid, signal.SIGSTOP)
+        stack.callback(os.kill, self.cluster.pid, signal.SIGCONT)
         self.cluster.run("cluster config set balance=off")
         self.local: Plan = {}
         start.wait_until("a primary for every key", self.fill)
