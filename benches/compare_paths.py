@@ -24,7 +24,13 @@ from compare_load import (
     fill,
 )
 from compare_report import Table
-from compare_servers import FORWARD_OFFSET, OURS, OURS_BASELINE, STANDALONE_OFFSET, Server
+from compare_servers import (
+    FORWARD_OFFSET,
+    OURS,
+    OURS_BASELINE,
+    STANDALONE_OFFSET,
+    Server,
+)
 
 # The synchronous case is last, because it changes the cluster's settings.
 CASES = ("local-get", "forwarded-get", "forwarded-set", "replicated-set", "sync-set")
