@@ -69,6 +69,8 @@ pub mod script;
 pub mod server;
 mod spare;
 #[doc(hidden)]
+pub mod standby;
+#[doc(hidden)]
 pub mod trace;
 #[doc(hidden)]
 pub mod worker;

@@ -24,6 +24,7 @@ mod replication;
 mod room;
 pub mod scale;
 mod scripts;
+pub mod standby;
 pub mod streams;
 pub mod trace;
 pub mod waiters;

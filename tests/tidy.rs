@@ -99,11 +99,28 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "standby",
+        &[
+            "worker",
+            "dispatch",
+            "replication",
+            "wal",
+            "security",
+            "config",
+            "engine",
+            "resp",
+            "command",
+            "metrics",
+            "clock",
+            "limits",
+        ],
+    ),
+    (
         "server",
         &[
-            "insight", "trace", "acl", "audit", "worker", "dispatch", "wal", "security", "config",
-            "messages", "engine", "resp", "command", "vitals", "metrics", "clock", "limits",
-            "guard",
+            "standby", "insight", "trace", "acl", "audit", "worker", "dispatch", "wal", "security",
+            "config", "messages", "engine", "resp", "command", "vitals", "metrics", "clock",
+            "limits", "guard",
         ],
     ),
     (
@@ -131,6 +148,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "node",
         &[
+            "standby",
             "insight",
             "trace",
             "acl",

@@ -43,9 +43,11 @@ pub const SHARED_SETTINGS_PROTOCOL: u16 = 13;
 pub const SUBSCRIBERS_PROTOCOL: u16 = 14;
 /// Freshness probes and access reports of replicas, and the positions of forwarded writes.
 pub const REPLICA_READS_PROTOCOL: u16 = 14;
+/// Pairing with a standby cluster, and the effect Upstream in replicated records.
+pub const STANDBY_PROTOCOL: u16 = 15;
 
 /// The versions that this release supports.
-pub const PROTOCOLS: Protocols = Protocols { min: 1, max: REPLICA_READS_PROTOCOL };
+pub const PROTOCOLS: Protocols = Protocols { min: 1, max: STANDBY_PROTOCOL };
 
 #[cfg(test)]
 mod tests {
@@ -70,6 +72,7 @@ mod tests {
         assert_eq!(super::SHARED_SETTINGS_PROTOCOL, 13);
         assert_eq!(super::SUBSCRIBERS_PROTOCOL, 14);
         assert_eq!(super::REPLICA_READS_PROTOCOL, 14);
-        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 14));
+        assert_eq!(super::STANDBY_PROTOCOL, 15);
+        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 15));
     }
 }

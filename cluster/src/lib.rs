@@ -22,6 +22,8 @@ pub mod replication;
 pub mod ring;
 pub mod slot;
 pub mod slot_map;
+#[doc(hidden)]
+pub mod standby;
 #[cfg(test)]
 mod sync_simulation;
 pub mod time;

@@ -1,5 +1,6 @@
-//! Deliberate bugs, one for each safety rule of synchronous replication. The simulation turns them
-//! on to show that it would notice. Outside this crate's unit tests they are compiled out.
+//! Deliberate bugs, one for each safety rule of synchronous replication and of standby clusters.
+//! The simulations turn them on to show that they would notice. Outside this crate's unit tests
+//! they are compiled out.
 
 /// A way to break a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +29,12 @@ pub(crate) enum Mutant {
     DiscardWhileExpanding,
     ReassignWhileApplying,
     AckWhileApplying,
+    ActivateBeforeYield,
+    IgnoredHistory,
+    IgnoredRecreation,
+    ResumePartialGroup,
+    AnySealResumes,
+    CopyWhileDraining,
 }
 
 #[cfg(test)]

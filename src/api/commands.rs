@@ -6,7 +6,9 @@ use super::render::{Array, CommandResult};
 use super::reply::{Commands, Replies, Reply};
 use super::request::Request;
 use super::response::Response;
-use crate::command::session::{BackupOp, ClientOp, ClusterOp, ConnectionOp, MessageOp, SessionOp};
+use crate::command::session::{
+    BackupOp, ClientOp, ClusterOp, ConnectionOp, MessageOp, SessionOp, StandbyOp,
+};
 use crate::command::spec::{self, Flag, Spec};
 use crate::limits::api::{ARGUMENT_BYTES, BLOCK_MS_MAX, JSON_BYTES_MAX};
 use axum::http::StatusCode;
@@ -117,6 +119,7 @@ fn alternative(spec: &Spec) -> Option<&'static str> {
         | SessionOp::Client(_)
         | SessionOp::Message(MessageOp::Monitor)
         | SessionOp::Backup(BackupOp::Start | BackupOp::Read | BackupOp::End | BackupOp::Done)
+        | SessionOp::Standby(StandbyOp::Read)
         | SessionOp::Cluster(ClusterOp::ReadOnly | ClusterOp::ReadWrite | ClusterOp::Asking) => {
             STATE
         }

@@ -9,6 +9,9 @@ use std::borrow::Cow;
 
 /// The error for a write to an address that acts as a replica.
 pub(super) const REPLICA_ADDRESS: &str = "READONLY You can't write against a read only replica.";
+/// The error for a write to a standby cluster.
+pub(super) const STANDBY: &str =
+    "READONLY You can't write against a read only replica. This cluster is a standby.";
 
 /// Whether a command may be executed now.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +50,8 @@ pub(super) struct NodeState {
     pub(super) is_held: bool,
     /// Whether the node delays writes, because too many changes wait for replicas.
     pub(super) is_backlogged: bool,
+    /// Whether its cluster refuses writes, because another one is active.
+    pub(super) is_standby: bool,
     /// Why the log cannot be written, if writes are refused because of it.
     pub(super) log_failure: Option<String>,
 }
@@ -106,6 +111,11 @@ pub(super) fn admission(
     let is_redirected = !caller.forwards && place == ExecutedAt::Nowhere;
     if caller.is_replica && spec.is_write() && !is_script && !is_redirected {
         return Admission::Refuse(REPLICA_ADDRESS.into());
+    }
+    // Each cluster of a pair has its own function libraries.
+    let is_library = matches!(spec.session_op(), Some(SessionOp::Function(_)));
+    if node.is_standby && spec.is_write() && !is_script && !is_library {
+        return Admission::Refuse(STANDBY.into());
     }
     let waits = match place {
         ExecutedAt::Nowhere => false,
@@ -213,6 +223,19 @@ mod tests {
                 assert_eq!(decide(&node, command, asker), "READONLY");
             }
             for command in ["get", "xread", "eval", "exec", "publish", "script|load"] {
+                assert_eq!(decide(&node, command, asker), "run");
+            }
+        }
+    }
+
+    #[test]
+    fn a_standby_refuses_writes_from_anywhere() {
+        let node = NodeState { is_standby: true, ..NodeState::default() };
+        for asker in [CLIENT, PEER, client(ExecutedAt::Forwarded), client(ExecutedAt::Nowhere)] {
+            for command in ["set", "blpop", "getex", "flushall", "migrate", "xreadgroup"] {
+                assert_eq!(decide(&node, command, asker), "READONLY");
+            }
+            for command in ["get", "xread", "eval", "exec", "publish", "function|load"] {
                 assert_eq!(decide(&node, command, asker), "run");
             }
         }

@@ -1,7 +1,7 @@
 //! Decides whether a command may run. Every command passes through [`Dispatch::check_rules`],
 //! whether it comes from a pipeline, a transaction, a script or another node.
 
-use super::admission::{Admission, ExecutedAt, REPLICA_ADDRESS, admission};
+use super::admission::{Admission, ExecutedAt, NodeState, REPLICA_ADDRESS, STANDBY, admission};
 use super::{Dispatch, EXEC, Elsewhere, NodeContext, NodeFlags};
 use crate::acl::Denial;
 use crate::clock;
@@ -273,6 +273,9 @@ impl Dispatch<'_> {
         if self.caller.is_replica && spec.is_write() {
             return Some(REPLICA_ADDRESS);
         }
+        if spec.is_write() && self.is_standby() {
+            return Some(STANDBY);
+        }
         // Only the first write is checked, so that a script is not stopped halfway.
         if !spec.is_write() || run.transaction.is_admitted() {
             return None;
@@ -321,11 +324,21 @@ impl Dispatch<'_> {
             _ if is_paused_reader() => (spec::by_id(EVAL_RO), ExecutedAt::Here),
             _ => (spec, ExecutedAt::Here),
         };
-        match admission(&self.node.state(self.rules.flags), row, &self.caller, place) {
+        match admission(&self.node_state(), row, &self.caller, place) {
             Admission::Run => {}
             Admission::Wait => *plan = Plan::Elsewhere { spec, args, elsewhere: Elsewhere::Paused },
             Admission::Refuse(text) => *plan = refused(Some(spec), text),
         }
+    }
+
+    /// Whether the cluster was a standby when the batch began. No write of the batch runs then.
+    #[inline]
+    pub(super) fn is_standby(&self) -> bool {
+        self.view.is_some_and(|view| view.is_standby)
+    }
+
+    fn node_state(&self) -> NodeState {
+        NodeState { is_standby: self.is_standby(), ..self.node.state(self.rules.flags) }
     }
 
     /// Whether a script from a replica's address might reach a primary that is too old to refuse
@@ -345,7 +358,7 @@ impl Dispatch<'_> {
         if !self.is_restricted {
             return Admission::Run;
         }
-        let state = self.node.state(self.rules.flags);
+        let state = self.node_state();
         let row = |args| {
             let spec = parse::parse(args, self.now, 0).ok()?.spec;
             (!self.is_read_only_script(spec, args)).then_some(spec)

@@ -97,7 +97,7 @@ impl<'a> Dispatch<'a> {
             let group = key.group();
             if op.grows() && locked.needs_room(key, op, self.now)
                 || self.view.is_some()
-                    && (!locked.serves(group) && !self.begins_replica_read(spec, op, locked, group)
+                    && (!locked.accepts_writes(group) && !self.begins_replica_read(spec, op, locked, group)
                         // Such a command may have several effects.
                         || matches!(op, KeyOp::Typed(_)) && self.is_sync(group) && spec.is_write())
             {
@@ -146,7 +146,7 @@ impl<'a> Dispatch<'a> {
         let room = op.may_need_room().then(|| self.engine.make_room_for(shard, key, op, self.now));
         let mut locked = node.lock(shard).ok_or(Retry::Paused)?;
         if self.view.is_some()
-            && !locked.serves(group)
+            && !locked.accepts_writes(group)
             && !self.begins_replica_read(spec, op, &locked, group)
         {
             return Err(Retry::Unserved);
@@ -263,7 +263,9 @@ impl<'a> Dispatch<'a> {
     pub(super) fn duty(&self, writes: bool) -> Duty {
         match self.view {
             None => Duty::Any,
-            Some(_) if self.caller.readonly && !writes => Duty::Copy,
+            // A script counts as a write, but on a standby it is stopped before it makes one.
+            Some(view) if view.is_standby => Duty::Copy,
+            Some(view) if !writes && (self.caller.readonly || view.is_draining()) => Duty::Copy,
             Some(_) => Duty::Primary,
         }
     }

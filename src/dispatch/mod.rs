@@ -158,7 +158,9 @@ impl<'a> Dispatch<'a> {
         tally: &'a mut Tally,
         began: u64,
     ) -> Dispatch<'a> {
-        let is_restricted = rules.flags.restricts_commands() || caller.is_restricted();
+        let is_restricted = rules.flags.restricts_commands()
+            || caller.is_restricted()
+            || view.is_some_and(|view| view.is_standby);
         let is_leased = view.is_none_or(|view| view.is_leased_at(began));
         Dispatch {
             node,

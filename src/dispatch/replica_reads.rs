@@ -139,7 +139,7 @@ impl Dispatch<'_> {
     ) -> bool {
         // The group may have moved away since the command was routed.
         let is_allowed = self.duty(spec.is_write() || may_claim(op)).allows(shard, group);
-        if is_allowed {
+        if is_allowed && !shard.serves(group) {
             self.count_replica_read();
         }
         is_allowed

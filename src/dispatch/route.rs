@@ -6,7 +6,7 @@ use super::slot_maps::Assignment;
 use super::{ClusterView, Dispatch, ExecutedAt, NOT_UPGRADED, Origin, Plan, Queue};
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NO_REPLICAS, NOT_SERVED};
 use crate::command::session::SessionOp;
-use crate::command::spec::Spec;
+use crate::command::spec::{Flag, Spec};
 use crate::command::types::{SeveralOp, Take};
 use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp};
 use crate::resp::Scope;
@@ -20,6 +20,7 @@ pub(crate) const NOT_IN_CLUSTER: &str =
     "ERR Commands on the whole keyspace are not allowed inside a transaction in cluster mode";
 const MIXED: &str = "ERR a node of this cluster runs an older version that does not support \
     collections: upgrade it first";
+const COPYING: &str = "LOADING This standby is copying the slot from the active cluster";
 const REMOVED: &str = "CLUSTERDOWN This node was removed from its cluster";
 
 /// What happens to a command that does not run here and now.
@@ -72,6 +73,12 @@ impl Dispatch<'_> {
             {
                 self.send_to_master(view, spec, args)
             }
+            // Jobs stop before other writes do, so that their consumers can still record them.
+            Plan::Data { .. }
+                if writes && spec.flags.contains(Flag::Blocking) && view.is_draining() =>
+            {
+                Some(Elsewhere::NoPrimary(HANDED_OVER))
+            }
             Plan::Key { key, .. } => self.route_use(SlotUse::of(spec, args, key.bytes), key.slot),
             Plan::Data { command: Command::Key(key, _), .. } => {
                 self.route_use(SlotUse::of(spec, args, key), self.caller.database.slot_of(key))
@@ -119,7 +126,7 @@ impl Dispatch<'_> {
             _ => self.replica_read(view, slot, usage),
         };
         if replica_read == ReplicaRead::Serve {
-            return None;
+            return self.route_copying(view, group);
         }
         if group.is_pinned() && !view.has_databases() {
             return refused(NOT_UPGRADED);
@@ -170,10 +177,16 @@ impl Dispatch<'_> {
     #[inline]
     fn route_led(&self, view: &ClusterView, group: Group) -> Option<Elsewhere> {
         if !self.is_sync(group) || self.node.is_open(view, group, self.began) {
-            return None;
+            return self.route_copying(view, group);
         }
         self.lacks_replicas.set(true);
         Some(Elsewhere::NoPrimary(NO_REPLICAS))
+    }
+
+    /// Refuses a command on a group of which a standby has only a part.
+    #[inline]
+    fn route_copying(&self, view: &ClusterView, group: Group) -> Option<Elsewhere> {
+        (view.is_standby && self.node.engine.is_copying(group)).then(|| refused(COPYING))?
     }
 
     /// What happens to a transaction that watches keys of this slot; `None` if it runs here.

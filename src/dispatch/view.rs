@@ -18,6 +18,7 @@ use cluster::group_set::GroupSet;
 use cluster::node::{ClientAddress, Node, NodeId};
 use cluster::published::Published;
 use cluster::slot::Group;
+use cluster::standby::Role;
 use cluster::topology::Topology;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -89,9 +90,11 @@ pub struct ClusterView {
     parts: ViewParts,
     /// Groups that this node leads.
     primary_of: GroupSet,
-    /// Those of them that are asynchronous.
+    /// Those of them that are asynchronous; none unless the cluster is active.
     pub(super) async_primary_of: GroupSet,
     synchronous: DatabaseSet,
+    /// Whether the cluster refuses writes, because another one is active.
+    pub(super) is_standby: bool,
     /// Groups of which this node has a complete copy, as primary or replica.
     keeps: GroupSet,
     /// Addresses by node, then by listener of this node; `None` if its clients cannot reach the
@@ -223,7 +226,9 @@ impl ClusterView {
         let state = &parts.published.state;
         ClusterView {
             synchronous: state.settings.synchronous(),
+            is_standby: !state.pairing.role.is_source(),
             async_primary_of: Group::with_pinned()
+                .filter(|_| state.pairing.role == Role::Active)
                 .filter(|it| is_primary(it) && !state.is_sync(*it))
                 .collect(),
             primary_of: Group::with_pinned().filter(is_primary).collect(),
@@ -249,6 +254,11 @@ impl ClusterView {
     #[inline]
     pub fn synchronous(&self) -> DatabaseSet {
         self.synchronous
+    }
+
+    /// Whether the cluster is handing its role over to its standby.
+    pub(super) fn is_draining(&self) -> bool {
+        self.state().pairing.role.switchover().is_some()
     }
 
     /// State of the control log.

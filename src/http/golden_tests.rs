@@ -7,7 +7,7 @@ use crate::insight::{Counts, Totals};
 use crate::metrics::{
     AccessFacts, CommandIndex, Commands, Failure, FollowerFacts, Groups, LoadFacts, LogFacts,
     LogHealth, Metrics, NodeFacts, Process, Rates, Reading, RecoveryFacts, SaveFacts, SeenCluster,
-    SyncFacts, WriteAges,
+    StandbyFacts, StandbyGroups, SyncFacts, WriteAges,
 };
 use cluster::database::Database;
 use prometheus::TextEncoder;
@@ -169,6 +169,14 @@ fn facts() -> NodeFacts {
             lag_ms: 2500,
         }],
         seen: Some(seen()),
+        standby: Some(StandbyFacts {
+            role: "standby".into(),
+            groups: StandbyGroups { following: 6101, diverged: 6102, ..StandbyGroups::default() },
+            lag_ms: 125,
+            backlog_bytes: 6103,
+            copies: 6104,
+            ..StandbyFacts::default()
+        }),
         findings: vec![("node_down".into(), "bad")],
         access: AccessFacts {
             denied: 7001,

@@ -16,6 +16,11 @@ pub(super) struct Health {
     workers: usize,
     stalled_workers: Vec<usize>,
     loading: bool,
+    /// The cluster's role, if it is part of a pair.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    role: Option<String>,
+    #[serde(skip)]
+    is_active: bool,
     log: Log,
     /// Codes of what operators should know; see docs/operate/playbooks.md.
     findings: Vec<String>,
@@ -86,6 +91,8 @@ impl Health {
             workers: metrics.worker_count(),
             stalled_workers,
             loading: facts.loading,
+            role: facts.standby.as_ref().map(|standby| standby.role.clone()),
+            is_active: facts.is_active,
             log: Log::new(facts),
             findings: facts.findings.iter().map(|(code, _)| code.clone()).collect(),
         }
@@ -99,6 +106,16 @@ impl Health {
     /// Whether a load balancer should send clients.
     pub(super) fn is_ready(&self) -> bool {
         self.ready
+    }
+
+    /// Whether writes belong in the node's cluster.
+    pub(super) fn is_active(&self) -> bool {
+        self.is_active
+    }
+
+    /// Whether the node's cluster is a standby.
+    pub(super) fn is_standby(&self) -> bool {
+        self.role.as_deref() == Some("standby")
     }
 
     /// Whether the next node may be restarted.

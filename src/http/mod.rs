@@ -22,7 +22,7 @@ use crate::engine::StatsReader;
 use crate::metrics::{Metrics, NodeFacts};
 use crate::vitals::Board;
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -102,9 +102,18 @@ async fn health(State(pages): State<Pages>) -> Response {
     answer(health.is_healthy(), &health)
 }
 
-async fn ready(State(pages): State<Pages>) -> Response {
-    let health = pages.state.health();
-    answer(health.is_ready(), &health)
+/// With `role=active` or `role=standby`, the node's cluster must also have that role.
+async fn ready(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Response {
+    let (health, query) = (pages.state.health(), query.unwrap_or_default());
+    let has_role = match query.split('&').find_map(|pair| pair.strip_prefix("role=")) {
+        None => true,
+        Some("active") => health.is_active(),
+        Some("standby") => health.is_standby(),
+        Some(_) => {
+            return (StatusCode::BAD_REQUEST, "role must be active or standby\n").into_response();
+        }
+    };
+    answer(health.is_ready() && has_role, &health)
 }
 
 async fn settled(State(pages): State<Pages>) -> Response {

@@ -27,10 +27,11 @@ use crate::forward::ForwardServer;
 use crate::limits;
 use crate::peer::{self, Plane};
 use crate::replication::{
-    Calls, Followers, Replicator, ReplicatorOptions, SaveCopy, Traffic, World,
+    Calls, Followers, Replicator, ReplicatorOptions, SaveCopy, StandbyBacklog, Traffic, World,
 };
 use crate::security::{Certificates, Identity, JoinToken};
 use crate::server::Server;
+use crate::standby::Standby;
 use crate::trace::ClusterSpans;
 use crate::wal::log::LogState;
 use crate::wal::snapshotter::{Purpose, Snapshotter};
@@ -63,6 +64,8 @@ pub(super) struct Cluster {
     /// Why the cluster refuses this node, if it does.
     refused: Arc<OnceLock<String>>,
     glue: JoinHandle<()>,
+    /// The thread that links the cluster with another one.
+    pair: Option<JoinHandle<()>>,
 }
 
 /// What a node of a cluster needs in addition to its settings.
@@ -147,6 +150,7 @@ impl Cluster {
         let told = (followers.clone(), heard.clone());
         let call_thread = Arc::new(CallThread::start("forwarded", here.clone())?);
         let forwarded = (here.clone(), call_thread.clone());
+        let standby = standby(config, shared, followers.clone(), &server);
         let replicator = Replicator::start(ReplicatorOptions {
             endpoint: data_endpoint(config, shared.load.workers()),
             identity: membership.identity,
@@ -157,13 +161,12 @@ impl Cluster {
             propose: proposing(propose),
             on_roles: Box::new(move || notified.views.notify_changed()),
             save_copy: save_copy(shared, snapshots),
-            on_copied: Box::new(move || {
-                // If a snapshot is being written, another one will follow.
-                let _ = asked.as_ref().map(|snapshots| snapshots.begin(Purpose::Rewrite));
-            }),
+            // If a snapshot is being written, another one will follow.
+            on_copied: Box::new(move || asked.iter().for_each(|it| _ = it.begin(Purpose::Rewrite))),
             calls: calls(&control, forwarded, shared, told, (post.clone(), &functions), &server),
             on_endpoint: opening(shared.clone(), (here, call_thread.clone()), post),
             backlog_bytes: backlog_bytes(config),
+            standby: standby.backlog(),
             damaged,
             followers: followers.clone(),
             commits: shared.commits.clone(),
@@ -180,6 +183,7 @@ impl Cluster {
         }
         let (refused, (stop, stopped)) = (Arc::<OnceLock<_>>::default(), watch::channel(false));
         functions.start(replicator.endpoint().clone(), stopped.clone())?;
+        let pair = standby.start(stopped.clone()).map_err(NodeError::System)?;
         let glue = Glue {
             me,
             control: control.clone(),
@@ -199,16 +203,18 @@ impl Cluster {
             spans: RefCell::default(),
             withdrawal: RefCell::default(),
             history: membership.history,
+            standby,
         };
         let glue = glue.start(proposals, stopped)?;
-        Ok(Cluster { control, replicator: Arc::new(replicator), call_thread, stop, refused, glue })
+        let replicator = Arc::new(replicator);
+        Ok(Cluster { control, replicator, call_thread, stop, refused, glue, pair })
     }
 
     /// Ends everything that changes data, and begins to end the rest.
     pub(super) fn stop_data(self) -> Parted {
         let _ = self.stop.send(true);
-        if self.glue.join().is_err() {
-            tracing::error!("the cluster thread panicked");
+        if self.pair.into_iter().chain([self.glue]).any(|thread| thread.join().is_err()) {
+            tracing::error!("a thread of the cluster panicked");
         }
         self.replicator.shutdown();
         self.call_thread.stop();
@@ -229,6 +235,21 @@ impl Parted {
         self.control.shutdown();
         self.refused
     }
+}
+
+/// Creates the node's part in a pair of clusters, and the backlog that replication fills for it.
+fn standby(
+    config: &Config,
+    shared: &Arc<Shared>,
+    followers: Arc<Followers>,
+    server: &Server,
+) -> Arc<Standby> {
+    let bytes = Some(config.standby.backlog).filter(|bytes| *bytes > 0);
+    let backlog = Arc::new(StandbyBacklog::new(bytes.unwrap_or_else(|| backlog_bytes(config))));
+    let standby =
+        Arc::new(Standby::new(shared.clone(), config.standby.clone(), followers, backlog));
+    server.set_standby(standby.clone());
+    standby
 }
 
 /// Adds changes of groups to a queue. If it is full, they will be proposed again.
@@ -444,6 +465,7 @@ struct Glue {
     spans: RefCell<ClusterSpans>,
     withdrawal: RefCell<Withdrawal>,
     history: Option<Arc<DataHistory>>,
+    standby: Arc<Standby>,
 }
 
 /// The settings with which this node would form a cluster.

@@ -81,6 +81,7 @@ impl Drive {
             followers: options.followers,
             synchronous: DatabaseSet::default(),
             on_modes: options.on_modes,
+            pairing: Default::default(),
             busy: BusyShards::default(),
             looked: None,
             leaving: false,
@@ -117,6 +118,7 @@ impl Drive {
         let partners = state.partners(world.me.node);
         shared.lock().streams.set_partners(&partners);
         inner.apply_modes(state.settings.synchronous());
+        inner.follow_pairing(state.pairing);
         let before = inner.world.replace(world).map(|world| world.state);
         for node in inner.followers.ending() {
             if before.as_ref().is_some_and(|before| before.member(node) != state.member(node)) {
@@ -206,6 +208,7 @@ impl Drive {
         shared.commits.end_round();
         inner.look_at_lags();
         inner.check_memory();
+        inner.tick_pairing();
         inner.fail_resyncs(|_, resync| resync.is_stalled());
         let now = now();
         if inner.copied.is_some_and(|at| now.since(at) >= limits::RESYNC_SNAPSHOT_MS) {

@@ -55,6 +55,13 @@ impl Followers {
         u32::try_from(self.nodes.read().values().filter(has).count()).unwrap_or(u32::MAX)
     }
 
+    /// The last record of a group that a node has acknowledged, or 0.
+    pub fn acknowledged(&self, node: NodeId, group: Group) -> Seq {
+        let word =
+            self.nodes.read().get(&node).map(|of| of.0[index(group)].load(Ordering::Acquire));
+        Seq(word.unwrap_or(0).saturating_sub(1))
+    }
+
     /// Whether any of these groups was taken over, not handed over, since this time of
     /// [`crate::clock::monotonic_nanos`]. Writes that no replica had by then are lost.
     pub fn took(&self, groups: &GroupSet, since_nanos: u64) -> bool {

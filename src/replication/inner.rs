@@ -10,6 +10,7 @@ use super::outlets::Outlets;
 use super::pace::{Conditions, Pace, Traffic};
 use super::shared::{Core, Shared, State, now};
 use super::staging::Staging;
+use super::standby::AppliedPairing;
 use super::{Followers, Lags, SaveCopy, World};
 use crate::clock;
 use crate::engine::{Collect, Engine, Role};
@@ -62,6 +63,7 @@ pub(super) struct Inner {
     pub(super) followers: Arc<Followers>,
     pub(super) synchronous: DatabaseSet,
     pub(super) on_modes: Box<dyn Fn(DatabaseSet) + Send>,
+    pub(super) pairing: AppliedPairing,
     pub(super) busy: BusyShards,
     /// When the lag of the replicas was last computed.
     pub(super) looked: Option<Millis>,
@@ -256,6 +258,7 @@ impl Inner {
                     self.begin_empty(group);
                 }
                 self.shared.note_acked([group].into_iter());
+                self.prepare_lead(group, epoch);
                 self.engine.become_primary(group, epoch, clock::now());
                 self.set_role(group, Role::Primary);
             }

@@ -27,6 +27,7 @@ mod resync;
 mod shared;
 mod source;
 mod staging;
+mod standby;
 mod streams;
 mod unsent;
 
@@ -50,6 +51,7 @@ pub use pace::Traffic;
 use parking_lot::Mutex;
 use shared::{Shared, State};
 use source::Source;
+pub use standby::StandbyBacklog;
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc as std_mpsc;
@@ -102,6 +104,8 @@ pub struct ReplicatorOptions {
     pub on_endpoint: Box<dyn FnOnce(Endpoint) + Send>,
     /// Most memory for records that replicas may still ask for.
     pub backlog_bytes: u64,
+    /// Receives the records for a standby cluster.
+    pub standby: Arc<StandbyBacklog>,
     /// Groups of which the disk held damaged data that was given up.
     pub damaged: GroupSet,
     /// Receives how far replicas are.
@@ -256,6 +260,7 @@ impl Replicator {
             lanes: endpoint.lanes().cloned(),
             followers: options.followers.clone(),
             commits: options.commits.clone(),
+            standby: options.standby.clone(),
             pool: data.handle().clone(),
             wire: wire.handle().clone(),
             events,

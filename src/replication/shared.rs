@@ -4,11 +4,11 @@
 //! Locks are taken in this order: the collector's, this mutex, a lane's. No thread waits for a
 //! shard while it holds this mutex.
 
-use super::Followers;
 use super::batching::Batching;
 use super::failures::ResyncFailures;
 use super::source::Source;
 use super::streams::AllStreams;
+use super::{Followers, StandbyBacklog};
 use crate::clock;
 use crate::engine::{Engine, LogPiece};
 use crate::peer::{Batch, Lanes};
@@ -40,6 +40,7 @@ pub(super) struct Shared {
     pub(super) lanes: Option<Lanes>,
     pub(super) followers: Arc<Followers>,
     pub(super) commits: Arc<Commits>,
+    pub(super) standby: Arc<StandbyBacklog>,
     /// The data thread's runtime, whose blocking pool serves [`Shared::run_in_pool`].
     pub(super) pool: Handle,
     /// The runtime of the thread `data-wire`.

@@ -92,6 +92,7 @@ impl Shared {
     }
 
     fn collected(&self, pieces: Vec<LogPiece>, held: &[usize]) {
+        self.standby.add(&pieces);
         let mut state = self.state.lock();
         let now = now();
         let since = self.followers.take_oldest_record().unwrap_or(now);

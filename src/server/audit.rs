@@ -7,7 +7,7 @@ use crate::audit::{Entry, Event, Kind, OK, Via, command_text};
 use crate::command::secrets::{REDACTED, redacted};
 use crate::command::session::{
     AclOp, BackupOp, ClientOp, ConfigOp, CrabcacheOp, FunctionOp, HotKeysOp, LatencyOp, MemoryOp,
-    MessageOp, SaveOp, ScriptOp, SessionOp, SlowlogOp,
+    MessageOp, SaveOp, ScriptOp, SessionOp, SlowlogOp, StandbyOp,
 };
 use crate::command::spec::{self, Flag};
 use crate::config::Config;
@@ -28,6 +28,7 @@ pub(super) fn kind_of(call: &Call<'_>) -> Option<Kind> {
         // These are frequent, or the parts of something that is recorded when it begins.
         SessionOp::Connection(_)
         | SessionOp::Help
+        | SessionOp::Standby(StandbyOp::Read | StandbyOp::State)
         | SessionOp::Backup(BackupOp::Read | BackupOp::Status) => return None,
         SessionOp::Acl(AclOp::SetUser | AclOp::DelUser | AclOp::Load | AclOp::Save)
         | SessionOp::Backup(BackupOp::Start | BackupOp::Done)
@@ -52,7 +53,8 @@ pub(super) fn kind_of(call: &Call<'_>) -> Option<Kind> {
         SessionOp::Acl(AclOp::Log) => call.args.get(2).eq_ignore_ascii_case(b"reset"),
         SessionOp::Crabcache(CrabcacheOp::Status | CrabcacheOp::Plan) => false,
         SessionOp::Crabcache(CrabcacheOp::Settings) => call.args.len() > 3,
-        SessionOp::Crabcache(_) => true,
+        SessionOp::Standby(StandbyOp::Status) => false,
+        SessionOp::Crabcache(_) | SessionOp::Standby(_) => true,
         SessionOp::Debug => is_sub("workers") && call.args.len() > 2,
         SessionOp::Message(MessageOp::Monitor) | SessionOp::Migrate => false,
         // Sentinel clients ask for the primary whenever they connect.

@@ -89,9 +89,11 @@ impl Backups {
 }
 
 impl Server {
-    /// Drops an abandoned backup. Call this regularly, on a thread that may wait for shards.
+    /// Drops an abandoned backup, and abandoned links of a standby. Call this regularly, on a
+    /// thread that may wait for shards.
     pub fn sweep(&self) {
         self.backups.update(clock::monotonic_nanos(), |_| {});
+        self.standby.get().inspect(|standby| standby.sweep());
     }
 
     /// Executes a subcommand of BACKUP; `args` exclude both names.
@@ -175,6 +177,10 @@ fn read(backup: &mut Option<Backup>, args: Args<'_>, nanos: u64, out: &mut Answe
         Err(Interruption::NotPrimary(group)) => {
             *backup = None;
             out.error(&format!("TRYAGAIN this node is not the primary of {}", group_name(group)));
+        }
+        Err(Interruption::Copying(group)) => {
+            *backup = None;
+            out.error(&format!("TRYAGAIN this standby is still copying {}", group_name(group)));
         }
         Err(Interruption::Overrun(group)) => {
             *backup = None;

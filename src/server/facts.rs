@@ -136,7 +136,7 @@ impl Server {
         let monotonic_nanos = clock::monotonic_nanos();
         let since_ms = monotonic_nanos.saturating_sub(identity.started_nanos) / 1_000_000;
         let (seen, findings) = self.seen_last();
-        let saves = self.save_facts();
+        let (saves, standby) = (self.save_facts(), self.standby.get().and_then(|it| it.facts()));
         let config = self.config.lock();
         let latest = self.shared.slowlog.latest(1).pop();
         let (records, followers) = self.followers();
@@ -177,6 +177,8 @@ impl Server {
             followers,
             log: self.log_facts(&config),
             seen,
+            standby,
+            is_active: self.standby.get().is_none_or(|standby| standby.is_active()),
             findings,
             insight: self.shared.insight.totals(),
             write_ages: self.write_ages(),

@@ -35,6 +35,7 @@ mod saving;
 mod sentinel;
 mod settings;
 mod shared_settings;
+mod standby;
 pub mod stats;
 mod tracking;
 
@@ -57,6 +58,7 @@ use crate::limits::commands::INSIGHT_REQUESTS_MAX;
 use crate::limits::migrate::MIGRATE_CONNECTIONS_MAX;
 use crate::metrics::RecoveryFacts;
 use crate::security::Tokens;
+use crate::standby::Standby;
 use crate::vitals::NoisyClients;
 use crate::wal::snapshotter::Snapshotter;
 use crate::worker::{Call, Denied, LaterRefusal, Pause, Session, Sessions, Shared};
@@ -92,6 +94,8 @@ pub struct Server {
     /// `None` if data is kept in memory only.
     snapshots: Option<Arc<Snapshotter>>,
     backups: Backups,
+    /// Set when a node of a cluster has started.
+    standby: OnceLock<Arc<Standby>>,
     /// Held while CLUSTER SLOT-STATS counts keys, so that it takes one thread at most.
     slot_stats_turn: Arc<tokio::sync::Mutex<()>>,
     /// Makes CONFIG SET commands reach other nodes in order.
@@ -153,6 +157,7 @@ impl Server {
             tokens: Tokens::new(&config.server.tokens),
             sentinels: sentinel::Sentinels::new(&config, &shared.entrances),
             backups: Backups::new(&config.data.dir),
+            standby: OnceLock::new(),
             config: Mutex::new(config),
             changing_config: Mutex::default(),
             shared_settings: shared_settings::SharedState::default(),
@@ -253,6 +258,7 @@ impl Server {
                 out.raw(&reply);
             }
             SessionOp::Backup(op) => self.backup(op, args.from(2), out),
+            SessionOp::Standby(op) => return self.standby_command(op, args.from(2), session, out),
             SessionOp::Slowlog(op) => self.slowlog(op, args, session, out),
             SessionOp::Latency(op) => self.latency(op, args.from(2), out),
             SessionOp::Memory(op) => self.memory(op, out),

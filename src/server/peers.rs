@@ -74,6 +74,8 @@ pub(super) enum PeerQuery {
     Insight(insight::Request),
     /// Its clients, for a CLIENT command.
     Clients(ClientQuery),
+    /// Its part in a pair of clusters, with the seals of this switchover.
+    Standby(Option<u64>),
 }
 
 /// Sends queries to the other nodes.
@@ -125,6 +127,7 @@ impl Server {
             }
             PeerQuery::Insight(request) => serde_json::to_vec(&request.report(&self.shared)),
             PeerQuery::Clients(query) => self.answer_client_query(query),
+            PeerQuery::Standby(id) => serde_json::to_vec(&self.standby.get()?.report(*id)),
             PeerQuery::Refusing => {
                 self.refusal_notice.renew();
                 serde_json::to_vec(&())

@@ -21,7 +21,8 @@ fn each(version: u32, check: impl Fn(&mut Client)) {
     let data = folder.path().join("data");
     for (part, file) in [("wal", "wal"), ("snapshots", "snap")] {
         fs::create_dir_all(data.join(part)).expect("a folder");
-        let name = format!("{:020}.{file}", 1);
+        let names = (1..=2).map(|number| format!("{number:020}.{file}"));
+        let name = names.rev().find(|name| Path::new(&from).join(name).exists()).expect("a file");
         let to = data.join(part).join(&name);
         fs::copy(format!("{from}/{name}"), &to).expect("copied");
         if part == "wal" {
@@ -186,6 +187,23 @@ fn what_version_5_stored_opens_whole() {
                 assert_eq!(found.parts, [flags.to_be_bytes().into(), vec![], value.into_bytes()]);
                 assert_eq!(found.cas, cas, "{name}");
             }
+        }
+    });
+}
+
+/// They are from a standby, which was made active before the last write.
+#[test]
+fn what_version_7_stored_opens_whole() {
+    each(7, |client| {
+        for (command, answer) in [
+            ("GET counter", "$2\r\n42\r\n"),
+            ("LRANGE list 0 -1", "*2\r\n$1\r\nb\r\n$1\r\nc\r\n"),
+            ("PEXPIRETIME far", ":4102444800000\r\n"),
+            ("DBSIZE", ":3\r\n"),
+            ("SELECT 1", "+OK\r\n"),
+            ("GET name", "$1\r\n1\r\n"),
+        ] {
+            client.check(&command.split(' ').collect::<Vec<_>>(), answer);
         }
     });
 }

@@ -71,6 +71,7 @@ fn replicator_with(
         on_copied: Box::new(|| ()),
         calls: Arc::new(|_, _, _| Box::pin(async { None })),
         on_endpoint: Box::new(drop),
+        standby: Arc::new(crabcache::replication::StandbyBacklog::new(0)),
         backlog_bytes: 1 << 20,
         damaged: GroupSet::default(),
         followers: Arc::default(),

@@ -12,12 +12,14 @@ use super::users::UsersChange;
 use super::voters::wanted_voters;
 use super::{Health, NODES_MAX, TOKENS_MAX, VOTERS_MAX};
 use crate::features::{
-    DATABASES_PROTOCOL, FUNCTIONS_PROTOCOL, SHARED_SETTINGS_PROTOCOL, SYNC_PROTOCOL, USERS_PROTOCOL,
+    DATABASES_PROTOCOL, FUNCTIONS_PROTOCOL, SHARED_SETTINGS_PROTOCOL, STANDBY_PROTOCOL,
+    SYNC_PROTOCOL, USERS_PROTOCOL,
 };
 use crate::mutant::Mutant;
 use crate::node::{ClusterId, Incarnation, Member, Node, NodeId, Phase, Protocols, Registration};
 use crate::record::Epoch;
 use crate::slot::{GROUPS, Group};
+use crate::standby::Pairing;
 use crate::time::Millis;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -75,6 +77,7 @@ impl ControlState {
                 let settings = settings.as_ref().map(|(it, extended)| with(it, *extended));
                 self.configure(shared, settings, *at)
             }
+            ControlCommand::Pair(pairing) => self.pair(*pairing),
             ControlCommand::AddToken { hash, token } => self.add_token(*hash, *token),
             ControlCommand::RemoveToken(hash) => {
                 let known = self.tokens.remove(hash).is_some();
@@ -113,6 +116,18 @@ impl ControlState {
 
     fn check_revision(&self, at: Option<u64>) -> Result<(), Rejection> {
         at.is_none_or(|at| at == self.revision).then_some(()).ok_or(Rejection::Revision)
+    }
+
+    fn pair(&mut self, next: Pairing) -> Decision {
+        if self.protocol < STANDBY_PROTOCOL {
+            return Err(Rejection::Protocol);
+        }
+        // A proposal may be repeated after its reply was lost.
+        if next != self.pairing && next.version.checked_sub(1) != Some(self.pairing.version) {
+            return Err(Rejection::Revision);
+        }
+        let before = std::mem::replace(&mut self.pairing, next);
+        self.touch(before != next)
     }
 
     pub(super) fn form(

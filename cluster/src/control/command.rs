@@ -7,6 +7,7 @@ use super::shared::SharedChange;
 use super::users::UsersChange;
 use crate::node::{ClusterId, Incarnation, Member, NodeId, Phase, Registration};
 use crate::slot::Group;
+use crate::standby::Pairing;
 use serde::{Deserialize, Serialize};
 
 /// SHA-256 of a one-time token; the token itself is stored nowhere.
@@ -106,6 +107,8 @@ pub enum ControlCommand {
         /// The expected revision, if any.
         at: Option<u64>,
     },
+    /// Replaces the pairing. It is rejected unless it has the next version.
+    Pair(Pairing),
 }
 
 impl ControlCommand {
@@ -298,7 +301,7 @@ pub enum Rejection {
     LastNode,
     /// The settings are refused.
     Settings(SettingsError),
-    /// The settings, a node's phase, the libraries or the users were changed concurrently.
+    /// The settings, a node's phase, the libraries, users or pairing were changed concurrently.
     Revision,
     /// The group has changed meanwhile.
     Version,

@@ -5,6 +5,7 @@ use super::state::ControlState;
 use crate::node::{ClusterId, NodeId};
 use crate::record::{Epoch, Seq};
 use crate::slot::Group;
+use crate::standby::Side;
 use rapidhash::v3::rapidhash_v3;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -149,6 +150,11 @@ impl ControlState {
     pub fn history(&self) -> Option<History> {
         let older = || self.is_formed().then(|| History::of_older_cluster(self.cluster));
         self.stored_history.clone().or_else(older)
+    }
+
+    /// The cluster as the other one of a pair sees it; `None` before it is formed.
+    pub fn side(&self) -> Option<Side> {
+        Some(Side { history: self.history()?.id, pairing: self.pairing, losses: self.groups_lost })
     }
 }
 

@@ -11,6 +11,7 @@ use super::users::Users;
 use crate::node::{ClusterId, Incarnation, Member, Node, NodeId};
 use crate::record::Epoch;
 use crate::slot::{GROUPS, GROUPS_WITH_PINNED, Group};
+use crate::standby::Pairing;
 use crate::topology::{Holders, Topology};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,6 +47,9 @@ pub struct ControlState {
     /// The settings that all nodes share. Encoded apart from the state.
     #[serde(skip)]
     pub shared: Arc<SharedSettings>,
+    /// The cluster's role in a pair with a standby. Encoded apart from the state.
+    #[serde(skip)]
+    pub pairing: Pairing,
     /// `None` if an older release formed the cluster; see [`ControlState::history`]. Encoded apart
     /// from the state.
     #[serde(skip)]
@@ -136,6 +140,7 @@ impl ControlState {
             functions: Arc::default(),
             users: Arc::default(),
             shared: Arc::default(),
+            pairing: Pairing::default(),
             stored_history: None,
             stopped: BTreeMap::new(),
             weights: BTreeMap::new(),

@@ -37,6 +37,81 @@ pub struct OpenSelection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotSelected;
 
+impl<V: Clone + AsRef<[u8]>> FrameParts<'_, V> {
+    /// Passes each record to `visit`, with a copy of its payload that shares the large values.
+    ///
+    /// # Errors
+    /// When this is not a frame.
+    pub fn each_record(
+        &self,
+        mut visit: impl FnMut(&Header, Selection<V>),
+    ) -> Result<(), NotSelected> {
+        let (mut reader, mut expected) = (PayloadReader::new(self)?, ORIGIN);
+        while let Some((header, length)) = reader.next_header(&mut expected)? {
+            let mut payload = Selection::default();
+            reader.read_payload(length, |run, value| {
+                payload.bytes.extend_from_slice(run);
+                payload.values.extend(value.map(|value| (payload.bytes.len(), value.clone())));
+            })?;
+            visit(&header, payload);
+        }
+        Ok(())
+    }
+}
+
+/// Reads the records of a frame whose large values are stored separately.
+struct PayloadReader<'a, V> {
+    rest: &'a [u8],
+    values: &'a [(usize, V)],
+    /// Where the frame ends, on the scale of the offsets in `values`.
+    end: usize,
+}
+
+impl<'a, V: AsRef<[u8]>> PayloadReader<'a, V> {
+    #[inline]
+    fn new(frame: &FrameParts<'a, V>) -> Result<PayloadReader<'a, V>, NotSelected> {
+        let rest = frame.bytes.get(HEAD_BYTES + 1..).ok_or(NotSelected)?;
+        Ok(PayloadReader { rest, values: frame.values, end: frame.offset + frame.bytes.len() })
+    }
+
+    /// The next record's header and the length of its payload; `None` at the end of the frame.
+    #[inline]
+    fn next_header(
+        &mut self,
+        expected: &mut Fields,
+    ) -> Result<Option<(Header, usize)>, NotSelected> {
+        if self.rest.is_empty() {
+            return Ok(None);
+        }
+        let header = take_header(&mut self.rest, expected).map_err(|_| NotSelected)?;
+        *expected = expected_after(&header);
+        let length = varint::take(&mut self.rest).and_then(|n| usize::try_from(n).ok());
+        Ok(Some((header, length.ok_or(NotSelected)?)))
+    }
+
+    /// Passes a payload to `put` as runs of bytes, each with the large value that follows it.
+    #[inline]
+    fn read_payload(
+        &mut self,
+        mut left: usize,
+        mut put: impl FnMut(&[u8], Option<&V>),
+    ) -> Result<(), NotSelected> {
+        while left > 0 {
+            let at = self.end - self.rest.len();
+            let value = self.values.first().filter(|(place, _)| place - at < left);
+            let here = value.map_or(left, |(place, _)| place - at);
+            let (run, behind) = self.rest.split_at_checked(here).ok_or(NotSelected)?;
+            (self.rest, left) = (behind, left - here);
+            if let Some((_, value)) = value {
+                self.values = &self.values[1..];
+                left = left.checked_sub(value.as_ref().len()).ok_or(NotSelected)?;
+            }
+            put(run, value.map(|(_, value)| value));
+        }
+        Ok(())
+    }
+}
+
 impl<V> Default for Selection<V> {
     fn default() -> Selection<V> {
         Selection { bytes: Vec::new(), values: Vec::new() }
@@ -65,6 +140,13 @@ impl<V: Clone + AsRef<[u8]>> Selection<V> {
         between(&self.bytes, 0, &self.values)
     }
 
+    /// Appends the bytes and large values of another selection.
+    pub fn append(&mut self, other: &Selection<V>) {
+        let offset = self.bytes.len();
+        self.bytes.extend_from_slice(&other.bytes);
+        self.values.extend(other.values.iter().map(|(at, value)| (offset + at, value.clone())));
+    }
+
     /// Begins a frame at the end of the selection.
     pub fn begin(&mut self) -> OpenSelection {
         let values_from = self.values.len();
@@ -81,38 +163,21 @@ impl<V: Clone + AsRef<[u8]>> Selection<V> {
         from: &FrameParts<'_, V>,
         mut wanted: impl FnMut(&Header) -> bool,
     ) -> Result<usize, NotSelected> {
-        let (mut taken, mut expected): (usize, Fields) = (0, ORIGIN);
-        let mut values = from.values;
-        let mut rest = from.bytes.get(HEAD_BYTES + 1..).ok_or(NotSelected)?;
-        while !rest.is_empty() {
-            let header = take_header(&mut rest, &expected).map_err(|_| NotSelected)?;
-            expected = expected_after(&header);
-            let length = varint::take(&mut rest).and_then(|n| usize::try_from(n).ok());
-            let mut left = length.ok_or(NotSelected)?;
-            let is_wanted = wanted(&header);
-            if is_wanted {
-                open.frame.push(&mut self.bytes, &header, left).map_err(|_| NotSelected)?;
-                taken += 1;
+        let (mut reader, mut expected, mut taken) = (PayloadReader::new(from)?, ORIGIN, 0);
+        while let Some((header, length)) = reader.next_header(&mut expected)? {
+            if !wanted(&header) {
+                reader.read_payload(length, |_, _| {})?;
+                continue;
             }
-            while left > 0 {
-                let at = from.offset + from.bytes.len() - rest.len();
-                let value = values.first().filter(|(place, _)| place - at < left);
-                let here = value.map_or(left, |(place, _)| place - at);
-                let (run, behind) = rest.split_at_checked(here).ok_or(NotSelected)?;
-                rest = behind;
-                left -= here;
-                if is_wanted {
-                    self.bytes.extend_from_slice(run);
-                }
-                let Some((_, value)) = value else { continue };
-                values = &values[1..];
-                let value_bytes = value.as_ref().len();
-                left = left.checked_sub(value_bytes).ok_or(NotSelected)?;
-                if is_wanted {
+            open.frame.push(&mut self.bytes, &header, length).map_err(|_| NotSelected)?;
+            taken += 1;
+            reader.read_payload(length, |run, value| {
+                self.bytes.extend_from_slice(run);
+                if let Some(value) = value {
                     self.values.push((self.bytes.len(), value.clone()));
-                    open.frame.skip(value_bytes);
+                    open.frame.skip(value.as_ref().len());
                 }
-            }
+            })?;
         }
         Ok(taken)
     }

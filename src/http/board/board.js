@@ -108,12 +108,19 @@ const th = (kind, text) => h('th', { class: kind, scope: 'col' }, text);
 const card = (title, ...kids) => h('section', { class: 'card' }, h('h2', {}, title), ...kids);
 const table = (heads, rows) => h('div', { class: 'scroll' }, h('table', {}, h('thead', {}, row(...heads)), h('tbody', {}, ...rows)));
 
+function pairing({ role, is_paired, lag_ms }) {
+  const lag = `${(lag_ms / 1000).toFixed(2)} s behind`;
+  if (role === 'superseded' || !is_paired) return 'read-only';
+  return role === 'standby' ? `read-only standby, ${lag}` : `${role}, with a standby ${lag}`;
+}
+
 function banner(data) {
   const [worst, ...rest] = data.findings, count = data.nodes.length;
   const about = [data.cluster ? plural(count, 'node', 'nodes') : 'standalone node'];
   if (count > 1) about.push(`replication factor ${data.copies}`);
   if (data.sync) about.push(`synchronous: ${data.sync_databases.length > 16 ? 'all databases' : 'database ' + data.sync_databases.join(', ')}`,
     `${data.sync.in_sync_min} of ${data.sync.replication_factor} copies in sync`, `commit lag ${data.sync.commit_lag_ms} ms`);
+  if (data.standby) about.push(pairing(data.standby));
   const calm = data.state === 'well', more = calm ? data.findings : rest;
   return h('section', { class: 'banner ' + data.state },
     h('h1', {}, calm ? '✔ Healthy' : SIGN[data.state] + ' ' + title(worst)),

@@ -184,6 +184,9 @@ impl Glue {
             announce_replicas: self.announce_replicas,
         }))));
         streams::follow_view(&self.shared);
+        if published.me.is_some() {
+            self.standby.observe(published.state.pairing);
+        }
         self.told_index.set(published.applied_index);
         self.look_at_copies(published);
     }

@@ -40,7 +40,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-const NO_CLUSTER: &str = "ERR this node does not belong to a cluster: cluster.enabled is false";
+pub(super) const NO_CLUSTER: &str =
+    "ERR this node does not belong to a cluster: cluster.enabled is false";
 
 impl Server {
     /// Executes a subcommand of CRABCACHE; the arguments include both names.

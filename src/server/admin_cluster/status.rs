@@ -4,7 +4,7 @@ use super::databases::{self, Reports};
 use crate::clock;
 use crate::config::{Service, host_and_port};
 use crate::limits::operators::ADMIN_MOVES_TOLD_MAX;
-use crate::metrics::{Groups, SyncFacts};
+use crate::metrics::{Groups, StandbyFacts, SyncFacts};
 use crate::server::keyspace::SpreadSize;
 use crate::vitals::{
     ClusterFacts, Finding, Member, NodeUsage, Row, Unavailable, Vitals, impairment_findings,
@@ -196,6 +196,7 @@ pub(super) fn json(seen: &Seen, gathered: &Gathered) -> String {
         "replication_factor": state.settings.factor,
         "sync_databases": super::synchronous::databases(state),
         "sync": sync,
+        "standby": StandbyFacts::sum(reports.iter().filter_map(|it| it.standby.as_ref())),
         "nodes": nodes,
         "gone": gone,
         "expected": expected,

@@ -206,6 +206,7 @@ impl Server {
             memory_max: facts.max_memory_bytes,
             clients_max: facts.max_clients,
             lines: Lines::of(&inner.history),
+            standby: facts.standby.clone(),
             findings,
             swaps: self.balance.lock().swaps.clone(),
         }

@@ -6,7 +6,7 @@ use crate::command::introspect::key_flags;
 use crate::command::memcached::MemcachedOp;
 use crate::command::parse::number;
 use crate::command::session::{
-    ClusterOp, ConfigOp, ConnectionOp, FunctionOp, MessageOp, SessionOp,
+    ClusterOp, ConfigOp, ConnectionOp, FunctionOp, MessageOp, SessionOp, StandbyOp,
 };
 use crate::command::spec::{self, CommandId, Flag, KeyFlag, Spec};
 use crate::command::types::SeveralOp;
@@ -261,7 +261,7 @@ impl Selector {
             (Some(SessionOp::Connection(ConnectionOp::Select)), _) => {
                 number::any_database(args.get(1)).map_or(Ok(()), check_shown)
             }
-            (Some(SessionOp::Backup(_) | SessionOp::Function(FunctionOp::Stats)), _) => {
+            (Some(op), _) if reveals_all_keys(op) || may_delete_all_keys(op) => {
                 Database::pinned().chain([Database::SPREAD]).try_for_each(check)
             }
             (Some(SessionOp::Cluster(ClusterOp::GetKeysInSlot)), _) => {
@@ -302,9 +302,8 @@ impl Selector {
             (_, Some(Command::Space(SpaceOp::Flush | SpaceOp::FlushAll { .. }))) => {
                 all(Access::WRITE)
             }
-            (Some(SessionOp::Backup(_) | SessionOp::Function(FunctionOp::Stats)), _) => {
-                all(Access::READ)
-            }
+            (Some(op), _) if reveals_all_keys(op) => all(Access::READ),
+            (Some(op), _) if may_delete_all_keys(op) => all(Access::WRITE),
             (Some(SessionOp::Cluster(ClusterOp::GetKeysInSlot)), _) => all(Access::ANY),
             (_, Some(Command::Keys(op))) if spec.flags.contains(Flag::MovableKeys) => {
                 self.check_parsed_keys(spec, args, op)
@@ -372,4 +371,19 @@ fn changes_guarded_setting(spec: &Spec, args: Args<'_>) -> bool {
     };
     spec.session_op() == Some(SessionOp::Config(ConfigOp::Set))
         && args.from(2).iter().step_by(2).any(is_guarded)
+}
+
+/// Whether a command may empty any database without naming it.
+fn may_delete_all_keys(op: SessionOp) -> bool {
+    matches!(op, SessionOp::Standby(StandbyOp::Follow | StandbyOp::Promote))
+}
+
+/// Whether a command may return keys of any database without naming them.
+fn reveals_all_keys(op: SessionOp) -> bool {
+    matches!(
+        op,
+        SessionOp::Backup(_)
+            | SessionOp::Standby(StandbyOp::Read)
+            | SessionOp::Function(FunctionOp::Stats)
+    )
 }

@@ -74,6 +74,7 @@ impl Config {
 pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
     config.wal.check(&config.data)?;
     config.cluster.check()?;
+    config.standby.check(config.cluster.enabled)?;
     config.trace.header_map()?;
     config.check_tls()?;
     config.check_guard()?;

@@ -20,6 +20,7 @@ mod secret;
 mod sentinel;
 #[doc(hidden)]
 pub mod shared;
+mod standby;
 mod text;
 mod tls;
 mod trace;
@@ -46,6 +47,7 @@ pub use rates::Rates;
 pub use rewrite::{replace_file, rewrite, rewrite_users};
 pub use secret::Secret;
 pub use sentinel::{Master, Sentinel};
+pub use standby::Standby;
 pub use text::{Text, TextError};
 pub use tls::{CertificateUsers, ClientCertificates, Port, Tls};
 pub use trace::Trace;
@@ -96,6 +98,8 @@ pub struct Config {
     pub wal: Wal,
     /// Section `cluster`: the other nodes.
     pub cluster: Cluster,
+    /// Section `standby`: the cluster in another region.
+    pub standby: Standby,
     /// Section `log`.
     pub log: Log,
     /// Section `trace`.

@@ -76,3 +76,6 @@ pub const DATA_LIMIT_LEAST_PART: u64 = 2;
 pub const DATA_LIMIT_BACK_PART: u64 = 200;
 
 const _: () = assert!(MEMORY_GROUP_PERCENT_WELL < MEMORY_GROUP_PERCENT_MAX);
+
+/// A standby that is this far behind is reported.
+pub const STANDBY_LAG_MS_MAX: u64 = 10_000;

@@ -1,6 +1,6 @@
 //! Facts about a node that are not counters: plain values, shared by INFO, STATS and HTTP.
 
-use super::{LogFacts, SaveFacts, WriteAges};
+use super::{LogFacts, SaveFacts, StandbyFacts, WriteAges};
 use crate::insight;
 use cluster::database::{DATABASES, Database, Numbering};
 use serde::{Deserialize, Serialize};
@@ -241,6 +241,10 @@ pub struct NodeFacts {
     pub audit_dropped: u64,
     /// The cluster at the last look; `None` without one.
     pub seen: Option<SeenCluster>,
+    /// The cluster's pair; `None` if it is active and has no peer.
+    pub standby: Option<StandbyFacts>,
+    /// Whether writes belong here: the cluster is active, as far as this node can tell.
+    pub is_active: bool,
     /// Findings for operators, as codes and levels.
     pub findings: Vec<(String, &'static str)>,
     /// Estimated misses and the configured prefixes of each database; empty if that is disabled.

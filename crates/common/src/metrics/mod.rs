@@ -17,6 +17,7 @@ mod reading;
 mod requests;
 mod script_calls;
 mod snapshot;
+mod standby;
 mod table;
 mod worker;
 
@@ -37,6 +38,7 @@ pub use reading::Reading;
 pub use requests::RequestCounts;
 pub use script_calls::ScriptCalls;
 pub use snapshot::{CommandTotals, LatencyRow, ShardTotals, Snapshot};
+pub use standby::{StandbyFacts, StandbyGroups};
 pub use table::METRICS;
 pub use worker::{Totals, WorkerCounters, WorkerMetrics};
 

@@ -33,7 +33,7 @@ impl Level {
 pub const REPLICAS_DO_NOT_FIT: &str = "replicas_do_not_fit";
 
 /// All codes, each with its level. Causes come before the symptoms that they explain.
-pub const CODES: [(&str, Level); 42] = [
+pub const CODES: [(&str, Level); 47] = [
     ("no_cluster", Level::Bad),
     ("no_majority", Level::Bad),
     ("node_impaired", Level::Bad),
@@ -48,6 +48,8 @@ pub const CODES: [(&str, Level); 42] = [
     ("stalled", Level::Bad),
     ("log_failing", Level::Bad),
     ("node_silent", Level::Bad),
+    ("standby_promoted", Level::Bad),
+    ("standby_diverged", Level::Bad),
     ("connections_refused", Level::Bad),
     ("out_of_memory", Level::Bad),
     ("writes_stalled", Level::Bad),
@@ -65,6 +67,8 @@ pub const CODES: [(&str, Level); 42] = [
     ("files_nearly_full", Level::Attention),
     ("slow", Level::Attention),
     ("copies_behind", Level::Attention),
+    ("standby_full", Level::Attention),
+    ("standby_behind", Level::Attention),
     ("clocks_differ", Level::Attention),
     ("policies_differ", Level::Attention),
     ("one_copy", Level::Attention),
@@ -75,6 +79,7 @@ pub const CODES: [(&str, Level); 42] = [
     ("noisy_client", Level::Notice),
     ("node_recovering", Level::Notice),
     ("moving", Level::Notice),
+    ("standby_copying", Level::Notice),
     ("loading", Level::Notice),
 ];
 

@@ -16,10 +16,11 @@ mod overhead;
 mod question;
 mod signs;
 mod silence;
+mod standby;
 mod startup;
 mod tolerance;
 
-pub use crate::metrics::{Groups, SyncFacts};
+pub use crate::metrics::{Groups, StandbyFacts, SyncFacts};
 pub use balance::{SwapReport, balance_findings};
 pub use cluster::{ClusterFacts, Member, Unavailable, policies_differ, replicas_do_not_fit};
 pub use dashboard::{Board, Refusal, Reply, Request, Visitor};

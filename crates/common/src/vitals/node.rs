@@ -2,7 +2,7 @@
 
 use super::history::rounded;
 use super::{Finding, History, Level, Series, headline};
-use crate::metrics::Groups;
+use crate::metrics::{Groups, StandbyFacts};
 use serde::{Deserialize, Serialize};
 
 /// A node's report about itself. Fields that a node of another version does not send are empty.
@@ -34,6 +34,9 @@ pub struct Vitals {
     pub cpu: Option<f32>,
     /// Lines of the last ten minutes.
     pub lines: Lines,
+    /// Its part in a pair of clusters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbyFacts>,
     /// What it found out about itself.
     pub findings: Vec<Finding>,
 }
@@ -77,6 +80,9 @@ pub struct Overview {
     pub sync_databases: Vec<u8>,
     /// Their groups, if there are any.
     pub sync: Option<super::SyncFacts>,
+    /// The cluster's pair, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbyFacts>,
     /// Whether all is well: `well`, `attention` or `bad`.
     pub state: &'static str,
     /// What operators should know, the most urgent first.
@@ -233,6 +239,7 @@ pub fn overview(mut overview: Overview, reports: &[Vitals]) -> Overview {
         Some(Level::Notice) | None => "well",
     };
     overview.total = total(reports);
+    overview.standby = StandbyFacts::sum(reports.iter().filter_map(|it| it.standby.as_ref()));
     overview.swaps = reports.iter().flat_map(|vitals| vitals.swaps.clone()).collect();
     overview
 }

@@ -72,6 +72,7 @@ impl Signs<'_> {
             self.disk_full(),
             self.memory_pressure(),
             self.slow(),
+            self.facts.standby.as_ref().and_then(|it| super::standby::finding(self.node, it)),
             self.nearly_full(
                 "clients_nearly_full",
                 "clients",

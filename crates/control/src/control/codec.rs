@@ -21,7 +21,9 @@ pub(super) const FORMAT_EXTENDED: u8 = 7;
 pub(super) const FORMAT_HISTORY: u8 = 8;
 /// Format version of what contains shared settings.
 pub(super) const FORMAT_SHARED: u8 = 9;
-const FORMAT_LATEST: u8 = FORMAT_SHARED;
+/// Format version of what contains a pairing with another cluster.
+pub(super) const FORMAT_PAIRING: u8 = 10;
+const FORMAT_LATEST: u8 = FORMAT_PAIRING;
 
 /// Why bytes cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -343,6 +343,7 @@ fn may_propose(state: &ControlState, from: &Caller, command: &ControlCommand) ->
         | ControlCommand::Settings { .. }
         | ControlCommand::SettingsExtended(..)
         | ControlCommand::Configure { .. }
+        | ControlCommand::Pair(_)
         | ControlCommand::AddToken { .. }
         | ControlCommand::RemoveToken(_)
         | ControlCommand::Voters(_)

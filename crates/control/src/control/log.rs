@@ -281,6 +281,7 @@ fn format_of(entry: &Entry) -> u8 {
         EntryPayload::Normal(ControlCommand::Users { .. }) => codec::FORMAT_USERS,
         EntryPayload::Normal(ControlCommand::Found(_)) => codec::FORMAT_HISTORY,
         EntryPayload::Normal(ControlCommand::Configure { .. }) => codec::FORMAT_SHARED,
+        EntryPayload::Normal(ControlCommand::Pair(_)) => codec::FORMAT_PAIRING,
         EntryPayload::Normal(command) if command.is_extended() => codec::FORMAT_EXTENDED,
         EntryPayload::Normal(command) if command.mentions_databases() => codec::FORMAT_DATABASES,
         EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => {

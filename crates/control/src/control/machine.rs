@@ -9,6 +9,7 @@ use super::types::{
 };
 use cluster::control::{ControlState, Functions, SharedSettings};
 use cluster::node::NodeId;
+use cluster::standby::Pairing;
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, ErrorSubject, OptionalSend, RaftSnapshotBuilder};
 use serde::{Deserialize, Serialize};
@@ -188,10 +189,15 @@ pub(super) fn encoded(state: &ControlState) -> Result<Vec<u8>, CodecError> {
         (functions, pinned)
             if state.is_extended()
                 || state.stored_history.is_some()
-                || state.shared.version > 0 =>
+                || state.shared.version > 0
+                || state.pairing.version > 0 =>
         {
             let parts = (state, functions, pinned, &*state.users, state.extension());
             match &state.stored_history {
+                history if state.pairing.version > 0 => {
+                    let all = (parts, history, &*state.shared, state.pairing);
+                    codec::encode_as(codec::FORMAT_PAIRING, &all)
+                }
                 history if state.shared.version > 0 => {
                     codec::encode_as(codec::FORMAT_SHARED, &(parts, history, &*state.shared))
                 }
@@ -227,14 +233,19 @@ pub(super) fn decoded(bytes: &[u8]) -> Result<ControlState, CodecError> {
             state.users = Arc::new(users);
             (state, functions)
         }
-        Some(&format @ codec::FORMAT_EXTENDED..=codec::FORMAT_SHARED) => {
-            let none = SharedSettings::default();
+        Some(&format @ codec::FORMAT_EXTENDED..=codec::FORMAT_PAIRING) => {
+            let (none, mut pairing) = (SharedSettings::default(), Pairing::default());
             let (parts, history, shared) = match format {
                 codec::FORMAT_EXTENDED => (codec::decode(bytes)?, None, none),
                 codec::FORMAT_HISTORY => {
                     codec::decode(bytes).map(|(parts, history)| (parts, Some(history), none))?
                 }
-                _ => codec::decode(bytes)?,
+                codec::FORMAT_SHARED => codec::decode(bytes)?,
+                _ => {
+                    let (parts, history, shared, stored) = codec::decode(bytes)?;
+                    pairing = stored;
+                    (parts, history, shared)
+                }
             };
             let (mut state, functions, pinned, users, extension): (
                 ControlState,
@@ -243,7 +254,7 @@ pub(super) fn decoded(bytes: &[u8]) -> Result<ControlState, CodecError> {
                 _,
                 _,
             ) = parts;
-            state.stored_history = history;
+            (state.stored_history, state.pairing) = (history, pairing);
             state.shared = Arc::new(shared);
             pinned.into_iter().for_each(|pinned| state.restore_pinned(pinned));
             state.users = Arc::new(users);

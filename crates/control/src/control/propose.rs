@@ -13,7 +13,9 @@ use crate::limits::{
     RAFT_FUNCTIONS_BYTES_MAX, RAFT_SILENCE_MS,
 };
 use cluster::control::{ControlCommand, Outcome};
-use cluster::features::{SHARED_SETTINGS_PROTOCOL, SYNC_PROTOCOL, USERS_PROTOCOL};
+use cluster::features::{
+    SHARED_SETTINGS_PROTOCOL, STANDBY_PROTOCOL, SYNC_PROTOCOL, USERS_PROTOCOL,
+};
 use cluster::node::NodeId;
 use openraft::error::{ClientWriteError, RaftError};
 use std::sync::Arc;
@@ -101,6 +103,9 @@ impl Core {
         let configures = matches!(command, ControlCommand::Configure { .. });
         if configures && self.state().protocol < SHARED_SETTINGS_PROTOCOL {
             return Proposed::Refused("not all nodes support shared settings yet".into());
+        }
+        if matches!(command, ControlCommand::Pair(_)) && self.state().protocol < STANDBY_PROTOCOL {
+            return Proposed::Refused("not all nodes support standby clusters yet".into());
         }
         let is_large =
             changes_users || configures || matches!(command, ControlCommand::Functions { .. });

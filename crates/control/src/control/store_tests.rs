@@ -372,6 +372,23 @@ fn shared_settings_have_a_format_of_their_own() {
 }
 
 #[test]
+fn a_pairing_has_a_format_of_its_own() {
+    let mut state = decoded(include_bytes!("../../tests/data/control_state_9.bin")).unwrap();
+    state.pairing = cluster::standby::Pairing {
+        version: 2,
+        role: cluster::standby::Role::Draining { id: 3, timeout_ms: 4 },
+        term: 5,
+        peer: Some(cluster::control::HistoryId::from_random(6)),
+        link: 7,
+        accepted_losses: 8,
+        flush: cluster::database::DatabaseSet::ALL,
+    };
+    let stored = include_bytes!("../../tests/data/control_state_10.bin");
+    assert_eq!((stored[0], decoded(stored).unwrap()), (10, state.clone()));
+    assert_eq!(encoded(&state).unwrap(), stored);
+}
+
+#[test]
 fn a_message_to_a_follower_has_libraries_of_bounded_size() {
     let change = |bytes: usize| {
         FunctionsChange::from([("a".into(), Some(Source(vec![b'x'; bytes].into())))])

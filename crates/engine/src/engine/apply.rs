@@ -7,6 +7,7 @@ use crate::command::effect::{Effect, EffectError};
 use crate::command::{Time, Value};
 use bytes::Bytes;
 use cluster::slot::Group;
+use cluster::standby::Upstream;
 
 /// Why no part of a payload was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -210,6 +211,7 @@ impl Engine {
     pub fn clear_group(&self, group: Group) {
         let shard = self.shard_of_group(group);
         self.lock(shard).store().clear_group(group);
+        self.with_journal(group, |journal| journal.set_upstream(group, Upstream::default()));
         while self.lock(shard).store().free_unused_step() {}
     }
 
@@ -241,6 +243,7 @@ pub(super) fn apply_one(
     let Some(key) = key else {
         match *effect {
             Effect::Flush => store.repeat_flush(group),
+            Effect::Upstream { state } => store.repeat_upstream(group, state),
             // By the clock of the node that wrote it, which may have been wrong.
             Effect::ExpireUpTo { .. } => {}
             Effect::Set { .. }
@@ -272,6 +275,6 @@ pub(super) fn apply_one(
             Ok(())
         }
         Effect::Deadline { deadline, .. } => store.set_deadline(key, deadline, now).map(|_| ()),
-        Effect::ExpireUpTo { .. } | Effect::Flush => Ok(()),
+        Effect::ExpireUpTo { .. } | Effect::Flush | Effect::Upstream { .. } => Ok(()),
     })
 }

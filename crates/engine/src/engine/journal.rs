@@ -4,6 +4,7 @@
 mod followed;
 mod large;
 mod together;
+mod upstreams;
 
 pub(super) use together::RECORD_BYTES_MAX;
 
@@ -20,6 +21,7 @@ use cluster::record::frame::OpenFrame;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
 use cluster::replication::Mark;
 use cluster::slot::Group;
+use cluster::standby::Upstream;
 use std::sync::Arc;
 
 /// The log of a shard's groups.
@@ -51,6 +53,10 @@ pub(in crate::engine) struct Journal {
     /// Number of walks started so far.
     walked: u64,
     expired_recorded: Time,
+    /// Whether records carry the time of another cluster, and never this machine's.
+    is_read_only: bool,
+    /// For each group, or empty if none has any.
+    upstreams: Vec<Upstream>,
     shared: Arc<LogShared>,
 }
 
@@ -140,6 +146,8 @@ impl Journal {
             walks: Vec::new(),
             walked: 0,
             expired_recorded: Time(0),
+            is_read_only: false,
+            upstreams: Vec::new(),
             shared,
         }
     }
@@ -192,6 +200,9 @@ impl Journal {
     #[inline]
     pub(super) fn gives_up(&mut self, local: usize) {
         self.groups[local].is_incomplete |= self.mode == Mode::Off;
+        if self.is_read_only {
+            self.mark_partial(local);
+        }
     }
 
     /// Marks a group as incomplete, because items did not fit while data was loaded.
@@ -217,7 +228,9 @@ impl Journal {
     /// Begins a command: sets the time of its records, and ends the frame if that is long enough.
     #[inline]
     pub(super) fn begin(&mut self, now: Time) {
-        self.time = self.time.max(GroupTime(now.0));
+        if self.time.0 < now.0 && !self.is_read_only {
+            self.time = GroupTime(now.0);
+        }
         if let Some(open) = &self.open
             && open.body_bytes(&self.piece.bytes) >= LOG_FRAME_BYTES
         {
@@ -313,7 +326,7 @@ impl Journal {
     /// Records from time to time which groups had expired items, with one record for each.
     pub(super) fn upkeep(&mut self, now: Time) {
         self.begin(now);
-        if now.0.abs_diff(self.expired_recorded.0) < LOG_EXPIRED_MS {
+        if self.is_read_only || now.0.abs_diff(self.expired_recorded.0) < LOG_EXPIRED_MS {
             return;
         }
         self.expired_recorded = now;

@@ -75,6 +75,10 @@ pub(super) struct LogShared {
     restarts: Box<[AtomicU32]>,
     /// For each group, whether its log has ever restarted.
     has_restarted: Box<[AtomicBool]>,
+    /// For each group, whether it has only a part of a copy from another cluster.
+    pub(super) is_copying: Box<[AtomicBool]>,
+    /// Whether any group has had a position in another cluster's log since the node started.
+    pub(super) has_upstreams: AtomicBool,
     /// See [`Engine::log_whole_values`].
     whole_values: AtomicBool,
     /// Called when there are records to collect after there were none.
@@ -115,6 +119,8 @@ impl LogShared {
             dirty: (0..shards).map(|_| AtomicBool::new(false)).collect(),
             restarts: Group::with_pinned().map(|_| AtomicU32::new(0)).collect(),
             has_restarted: Group::with_pinned().map(|_| AtomicBool::new(false)).collect(),
+            is_copying: Group::with_pinned().map(|_| AtomicBool::new(false)).collect(),
+            has_upstreams: AtomicBool::new(false),
             whole_values: AtomicBool::new(false),
             nudge: OnceLock::new(),
         }

@@ -41,6 +41,7 @@ pub mod sampling;
 mod served;
 mod share;
 mod space;
+mod standby;
 mod store;
 mod transaction;
 mod types;
@@ -71,6 +72,8 @@ pub use published::StatsReader;
 pub use replica::{Count, FollowError, Followed};
 pub use room::{Reservation, Room};
 pub use served::{Duty, Unserved};
+#[doc(hidden)]
+pub use standby::{GroupState, StepError};
 #[doc(hidden)]
 pub use store::prefetch;
 pub use store::{Full, Garbage, Item, ItemValue, Role, Store, StoreStats};
@@ -551,6 +554,13 @@ impl Shard {
     #[inline]
     pub fn serves(&self, group: Group) -> bool {
         self.store.serves(group)
+    }
+
+    /// Like [`Shard::serves`], but false while the cluster is a standby or hands over to one.
+    #[inline]
+    #[doc(hidden)]
+    pub fn accepts_writes(&self, group: Group) -> bool {
+        self.store.accepts_writes(group)
     }
 
     /// Whether this node may answer reads of the group from its replica.

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
 use cluster::replication::{Digest, Digester};
 use cluster::slot::Group;
+use cluster::standby::Upstream;
 use smallvec::SmallVec;
 use std::time::Duration;
 use values::{Collection, Large, View};
@@ -88,6 +89,7 @@ impl Engine {
             journal.begin(now);
             journal.begin_epoch(group, epoch);
         }
+        self.settle(store, group, now);
     }
 
     /// Turns the present content of a group into a replica.
@@ -125,7 +127,9 @@ impl Engine {
 
     /// Pauses or resumes commands on a group; see [`Shard::serves`](super::Shard).
     pub fn set_fenced(&self, group: Group, fenced: bool) {
-        self.lock(self.shard_of_group(group)).store().set_fenced(group, fenced);
+        let mut guard = self.lock(self.shard_of_group(group));
+        guard.store().set_fenced(group, fenced);
+        self.settle(guard.store(), group, Time(0));
     }
 
     /// Carries out a record of another node's primary, if it is the next one of its group here.
@@ -296,7 +300,11 @@ impl Engine {
     }
 
     /// Decodes a payload and copies its large values to buffers, without a lock.
-    fn read<'p>(&self, group: Group, payload: &'p [u8]) -> Result<Effects<'p>, FollowError> {
+    pub(super) fn read<'p>(
+        &self,
+        group: Group,
+        payload: &'p [u8],
+    ) -> Result<Effects<'p>, FollowError> {
         let (mut rest, mut effects) = (payload, Effects::new());
         while !rest.is_empty() {
             let bad = |error| FollowError::Payload(ApplyError::Effect(error));
@@ -322,7 +330,8 @@ impl Engine {
                 | Effect::Delete { .. }
                 | Effect::Deadline { .. }
                 | Effect::ExpireUpTo { .. }
-                | Effect::Flush => None,
+                | Effect::Flush
+                | Effect::Upstream { .. } => None,
             };
             effects.push(Ready { effect, key, large, built: None });
         }
@@ -330,7 +339,7 @@ impl Engine {
     }
 
     /// Replaces the parts of each large collection with one effect that has the whole of it.
-    fn prebuild_collections(effects: &mut Effects<'_>, seed: impl Fn() -> Option<u64>) {
+    pub(super) fn prebuild_collections(effects: &mut Effects<'_>, seed: impl Fn() -> Option<u64>) {
         let (mut next, mut kept) = (0, 0);
         while next < effects.len() {
             let built = prebuild(effects[next..].iter().map(|ready| &ready.effect), &seed);
@@ -343,7 +352,7 @@ impl Engine {
     }
 
     /// Applies effects without recording them.
-    fn replay(
+    pub(super) fn replay(
         store: &mut Store,
         group: Group,
         effects: &mut [Ready<'_>],
@@ -400,11 +409,11 @@ fn digest_elements(
 }
 
 /// The effects of a record. Most records have one, which then needs no allocation.
-type Effects<'p> = SmallVec<[Ready<'p>; 1]>;
+pub(super) type Effects<'p> = SmallVec<[Ready<'p>; 1]>;
 
 /// An effect, with its value if that is large.
-struct Ready<'p> {
-    effect: Effect<'p>,
+pub(super) struct Ready<'p> {
+    pub(super) effect: Effect<'p>,
     key: Option<Key<'p>>,
     large: Option<Bytes>,
     /// For a Put, the collection with the changes that followed it.
@@ -412,7 +421,7 @@ struct Ready<'p> {
 }
 
 /// What time it was for the command of a record: its own may have been a little behind.
-fn replay_now(time: GroupTime) -> Time {
+pub(super) fn replay_now(time: GroupTime) -> Time {
     Time(time.0.saturating_sub(REPLAY_LATE_MS))
 }
 
@@ -426,4 +435,5 @@ fn forget(journal: &mut Journal, group: Group) {
     let old = journal.position(group);
     journal.restart(Kind::Drop, group, old);
     journal.set(group, Epoch(0), Seq(0), GroupTime(0));
+    journal.set_upstream(group, Upstream::default());
 }

@@ -59,7 +59,7 @@ impl Engine {
     }
 
     /// Visits values with the shard of their group, locking each shard once.
-    fn visit_by_shard<T: Copy>(
+    pub(super) fn visit_by_shard<T: Copy>(
         &self,
         values: impl Iterator<Item = (Group, T)>,
         mut visit: impl FnMut(&mut Store, Group, T),

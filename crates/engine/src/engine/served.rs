@@ -13,7 +13,7 @@ pub enum Duty {
     /// Any role, as on a node without a cluster.
     #[default]
     Any,
-    /// Primary, without a handover in progress.
+    /// Primary, without a handover in progress, in a cluster that accepts writes.
     Primary,
     /// Primary, or replica with a complete copy.
     Copy,
@@ -29,7 +29,7 @@ impl Duty {
     pub fn allows(self, shard: &Shard, group: Group) -> bool {
         match self {
             Duty::Any => true,
-            Duty::Primary => shard.serves(group),
+            Duty::Primary => shard.accepts_writes(group),
             Duty::Copy => shard.serves_reads(group),
         }
     }

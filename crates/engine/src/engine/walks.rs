@@ -39,6 +39,8 @@ pub(super) struct Walk {
     meter: Option<Arc<AtomicUsize>>,
     /// Whether all items were visited.
     is_through: bool,
+    /// Whether the output leaves out the group's position in another cluster's log.
+    is_items_only: bool,
 }
 
 /// A large collection that is being copied.
@@ -156,6 +158,7 @@ impl Walk {
             waiting_bytes_max: WALK_FORWARD_BYTES_MAX,
             meter: None,
             is_through: false,
+            is_items_only: false,
         }
     }
 
@@ -285,6 +288,16 @@ impl Engine {
         id
     }
 
+    /// Like [`Engine::begin_walk`], for output that leaves this cluster.
+    #[doc(hidden)]
+    pub fn begin_walk_of_items(&self, group: Group) -> WalkId {
+        let id = self.begin_walk(group);
+        self.with_journal(group, |journal| {
+            journal.walk(id).into_iter().for_each(|walk| walk.is_items_only = true);
+        });
+        id
+    }
+
     /// Lets up to `bytes_max` of changes wait for a walk, and keeps their size in `meter`. This is
     /// for callers that slow the writers down.
     #[doc(hidden)]
@@ -327,7 +340,7 @@ impl Engine {
         if has_collection {
             return WalkStep::More;
         }
-        let (from, is_through) = (walk.next, walk.is_through);
+        let (from, is_through, is_items_only) = (walk.next, walk.is_through, walk.is_items_only);
         let mut larges = Vec::new();
         let each = |key: &[u8], item: Item<'_>, metadata| {
             let large = visit(key, &item, metadata, out);
@@ -354,6 +367,9 @@ impl Engine {
             }
             (None, _) => {
                 journal.end_walk(id);
+                if !is_items_only {
+                    journal.describe_upstream(group, &mut out.bytes);
+                }
                 let (epoch, seq, time) = journal.position(group);
                 WalkStep::End { epoch, seq, time }
             }

@@ -3,6 +3,7 @@
 
 use super::{Metadata, Time};
 use crate::limits::VALUE_BYTES_MAX_RELAXED;
+use cluster::standby::Upstream;
 use values::{Kind, Packed, decode};
 
 /// A deterministic change of one group, applied to exactly the state before it.
@@ -84,6 +85,11 @@ pub enum Effect<'a> {
     },
     /// All keys of the group were deleted.
     Flush,
+    /// The group has a new position in the log of the cluster that it follows. No key changes.
+    Upstream {
+        /// The position, encoded.
+        state: &'a [u8],
+    },
 }
 
 /// Bytes to be written into a string, in order: each time an offset, a length and the bytes. The
@@ -159,6 +165,7 @@ const COPY: u8 = 12;
 /// The metadata precedes the key, so that the kind alone says what follows the value.
 const SET_WITH: u8 = 13;
 const SET_WITH_UNTIL: u8 = 14;
+const UPSTREAM: u8 = 15;
 /// Added to the type of a collection whose key has a deadline.
 const UNTIL: u8 = 0x10;
 
@@ -236,6 +243,10 @@ impl<'a> Effect<'a> {
                 out.extend_from_slice(&up_to.0.to_le_bytes());
             }
             Effect::Flush => out.push(FLUSH),
+            Effect::Upstream { state } => {
+                out.push(UPSTREAM);
+                put_bytes(out, state);
+            }
         }
     }
 
@@ -262,6 +273,7 @@ impl<'a> Effect<'a> {
             }
             Effect::ExpireUpTo { .. } => 9,
             Effect::Flush => 1,
+            Effect::Upstream { state } => 1 + sized(state),
         }
     }
 
@@ -304,7 +316,7 @@ impl<'a> Effect<'a> {
             | Effect::Copy { key, .. }
             | Effect::Delete { key }
             | Effect::Deadline { key, .. } => Some(key),
-            Effect::ExpireUpTo { .. } | Effect::Flush => None,
+            Effect::ExpireUpTo { .. } | Effect::Flush | Effect::Upstream { .. } => None,
         }
     }
 
@@ -338,6 +350,7 @@ impl<'a> Effect<'a> {
             PERSIST => Effect::Deadline { key: take_bytes(bytes)?, deadline: None },
             EXPIRE_UP_TO => Effect::ExpireUpTo { up_to: take_time(bytes)? },
             FLUSH => Effect::Flush,
+            UPSTREAM => take_upstream(bytes)?,
             PUT => take_put(bytes)?,
             CHANGE => take_change(bytes)?,
             PATCH => {
@@ -372,6 +385,12 @@ fn take_metadata(bytes: &mut &[u8]) -> Result<Metadata, EffectError> {
     }
     *bytes = &bytes[Metadata::encoded_bytes(bytes[0])..];
     Ok(metadata)
+}
+
+#[cold]
+fn take_upstream<'a>(bytes: &mut &'a [u8]) -> Result<Effect<'a>, EffectError> {
+    let state = take_bytes(bytes)?;
+    Upstream::decode(state).map(|_| Effect::Upstream { state }).ok_or(EffectError::Truncated)
 }
 
 fn take_kind(bytes: &mut &[u8]) -> Result<(Kind, bool), EffectError> {
@@ -468,6 +487,7 @@ mod tests {
             Effect::Patch { key: b"k", patches },
             Effect::Patch { key: b"k", patches: Patches(&[3, 2, b'x']) },
             Effect::Copy { key: b"a", from: b"a", is_move: true },
+            Effect::Upstream { state: &[0, 7] },
         ] {
             let mut bytes = Vec::new();
             effect.encode(&mut bytes);
@@ -494,6 +514,7 @@ mod tests {
             Effect::Deadline { key: b"k", deadline: None },
             Effect::ExpireUpTo { up_to: Time(77) },
             Effect::Flush,
+            Effect::Upstream { state: &[0, 7, 1, 2] },
         ];
         let mut bytes = Vec::new();
         effects.iter().for_each(|e| e.encode(&mut bytes));

@@ -59,6 +59,8 @@ pub enum SessionOp {
     Insight,
     /// HOTKEYS.
     HotKeys(HotKeysOp),
+    /// STANDBY.
+    Standby(StandbyOp),
 }
 
 impl MessageOp {
@@ -209,6 +211,18 @@ operations! {
         Read: "BACKUP READ.",
         End: "BACKUP END.",
         Done: "BACKUP DONE.",
+    }
+
+    /// Subcommands of STANDBY.
+    StandbyOp {
+        Status: "STANDBY STATUS.",
+        Follow: "STANDBY FOLLOW.",
+        Switchover: "STANDBY SWITCHOVER.",
+        Promote: "STANDBY PROMOTE.",
+        Detach: "STANDBY DETACH.",
+        State: "STANDBY STATE, which the other cluster sends.",
+        Change: "STANDBY CHANGE, which the other cluster sends.",
+        Read: "STANDBY READ, which the other cluster sends.",
     }
 
     /// Subcommands of SLOWLOG.

@@ -12,6 +12,7 @@ mod insight;
 mod migrate;
 mod restore;
 mod shell;
+mod standby;
 mod wal;
 
 pub use backup::{fail, say};
@@ -56,6 +57,9 @@ pub enum Tool {
     /// Create, inspect and change a cluster.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Keep a standby cluster in another region, and switch over to it.
+    #[command(subcommand)]
+    Standby(standby::StandbyCommand),
 }
 
 /// Checks that a node can load a function library. The tools have no Lua runtime of their own.
@@ -79,6 +83,7 @@ impl Tool {
             Tool::Export(options) => export::run(&options),
             Tool::Wal(options) => wal::run(options),
             Tool::Cluster(options) => cluster::run(&options),
+            Tool::Standby(options) => standby::run(&options),
         }
     }
 }

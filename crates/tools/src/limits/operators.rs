@@ -148,3 +148,12 @@ pub const FOLLOW_SETTLE_MS: u64 = 5000;
 pub const FOLLOW_FULL_COPIES_MAX: u32 = 3;
 /// Longest wait for a server's role, slots or counters.
 pub const PROBE_CALL_MS_MAX: u64 = 2000;
+
+/// How long the active cluster waits for its standby in a switchover, by default, …
+pub const SWITCHOVER_MS: u64 = 10_000;
+/// … at least, …
+pub const SWITCHOVER_MS_MIN: u64 = 1000;
+/// … and at most.
+pub const SWITCHOVER_MS_MAX: u64 = 60_000;
+/// Longest wait for a reply to STANDBY, beyond that time. It covers several calls to the peer.
+pub const STANDBY_CALL_MS_MAX: u64 = 40_000;

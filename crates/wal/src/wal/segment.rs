@@ -7,6 +7,7 @@
 //! `crc` is the CRC-32 (IEEE) of all before it. Frames that count carry the salt. A snapshot begins
 //! the same way, with the magic "CRABSNP1", a backup with "CRABBAK1".
 
+use crate::engine::Engine;
 use crate::limits::WAL_BLOCK_BYTES;
 use cluster::record::Salt;
 
@@ -19,6 +20,9 @@ pub const VERSION: u32 = 5;
 /// The version of backups that have an appendix. Their frames are those of version 5.
 pub const VERSION_APPENDIX: u32 = 6;
 const _: () = assert!(VERSION == 5, "the next version must tell whether a backup has an appendix");
+/// The version of segments and snapshots that may contain positions in another cluster's log. Only
+/// nodes that have such positions write it, so that the others can still be downgraded.
+pub const VERSION_UPSTREAM: u32 = 7;
 /// The first version that may contain the groups of pinned databases.
 pub const VERSION_DATABASES: u32 = 4;
 /// The oldest version that this program reads. Version 2 may contain collections.
@@ -63,7 +67,9 @@ pub enum HeaderError {
     #[error("not a WAL file")]
     Magic,
     /// The header is valid, but has another version.
-    #[error("unsupported format version {0}; this version reads {VERSION_MIN} to {VERSION}")]
+    #[error(
+        "unsupported format version {0}; this version reads {VERSION_MIN} to {VERSION_UPSTREAM}"
+    )]
     Version(u32),
     /// The checksum is wrong.
     #[error("the header is damaged")]
@@ -158,13 +164,18 @@ impl Header {
         if crc32fast::hash(&block[..CRC_AT]) != u32_at(CRC_AT) {
             return Err(HeaderError::Checksum);
         }
-        let newest = if kind == FileKind::Backup { VERSION_APPENDIX } else { VERSION };
-        if !(VERSION_MIN..=newest).contains(&u32_at(8)) {
+        let of_kind = if kind == FileKind::Backup { VERSION_APPENDIX } else { VERSION_UPSTREAM };
+        if !(VERSION_MIN..=VERSION).contains(&u32_at(8)) && u32_at(8) != of_kind {
             return Err(HeaderError::Version(u32_at(8)));
         }
         let salt = Salt::new(u32_at(12)).ok_or(HeaderError::Checksum)?;
         Ok(Header { salt, number: u64_at(16), created_ms: u64_at(24) })
     }
+}
+
+/// The version that the segments and snapshots of an engine need now.
+pub(crate) fn version_for(engine: &Engine) -> u32 {
+    if engine.has_upstreams() { VERSION_UPSTREAM } else { VERSION }
 }
 
 /// The format version in a header that [`Header::decode_as`] has accepted.

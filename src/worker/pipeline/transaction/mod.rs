@@ -131,7 +131,8 @@ fn may_be_queued(spec: &Spec, op: SessionOp) -> bool {
         | SessionOp::Save(_)
         | SessionOp::Shutdown
         | SessionOp::Debug
-        | SessionOp::Backup(_) => false,
+        | SessionOp::Backup(_)
+        | SessionOp::Standby(_) => false,
         SessionOp::Help
         | SessionOp::Wait
         | SessionOp::Command(_)

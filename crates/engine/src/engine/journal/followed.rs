@@ -39,10 +39,14 @@ impl Journal {
     /// Records that this node begins an epoch as primary.
     pub(in crate::engine) fn begin_epoch(&mut self, group: Group, epoch: Epoch) {
         let local = self.local(group);
-        (self.groups[local].epoch, self.groups[local].is_incomplete) = (epoch, false);
+        let was_incomplete = std::mem::take(&mut self.groups[local].is_incomplete);
+        self.groups[local].epoch = epoch;
         let header = self.next_header(local, Kind::EpochStart);
         if self.mode == Mode::Record {
             self.write(&header, &Bytes::new());
+        }
+        if was_incomplete {
+            self.mark_partial(local);
         }
     }
 
@@ -66,6 +70,11 @@ impl Journal {
 
     fn write(&mut self, header: &Header, payload: &Bytes) {
         self.push(header, payload.len());
+        self.put_payload(payload);
+    }
+
+    /// Appends bytes to the record that was just begun.
+    pub(super) fn put_payload(&mut self, payload: &Bytes) {
         if payload.len() < LOG_SPLICE_BYTES_MIN {
             self.piece.bytes.extend_from_slice(payload);
         } else {

@@ -466,7 +466,7 @@ pub(super) fn each_edit(kind: Kind, mut edits: &[u8], mut act: impl FnMut(&Edit<
 }
 
 /// Approximate memory that edits need. The account is corrected afterwards.
-fn added_bytes(kind: Kind, edits: &[u8]) -> u64 {
+pub(in crate::engine) fn added_bytes(kind: Kind, edits: &[u8]) -> u64 {
     let mut bytes = 0;
     each_edit(kind, edits, |edit| {
         bytes += match edit {

@@ -446,8 +446,7 @@ impl Store {
                 self.set_hand(region, at + len);
                 continue;
             }
-            let expired = raw.deadline.is_some_and(|d| d <= now);
-            let found = self.locate(offset);
+            let (deadline, found) = (raw.deadline, self.locate(offset));
             if self.roles.is_replica(found.group) {
                 // The item arrived here when this node was primary of its group.
                 if !self.set_aside(&found, now) || self.segments.work().is_enough() {
@@ -455,7 +454,7 @@ impl Store {
                 }
                 continue;
             }
-            if expired {
+            if self.roles.is_due(found.group, deadline, now) {
                 self.expire_item(found.group, &found.at);
                 if self.segments.work().is_enough() {
                     return None;

@@ -106,7 +106,7 @@ impl Store {
     pub(in crate::engine) fn expire_hash(&mut self, key: &Key<'_>, now: Time) {
         let local = self.local(key.group());
         if self.fields.is_due(key.bytes, now)
-            && !self.roles.is_replica(local)
+            && !self.roles.follows_log(local)
             && let Some(len) = self
                 .hash(key, now)
                 .filter(|view| view.expired_len(now.0) == view.len())
@@ -163,7 +163,7 @@ impl Store {
     /// Removes some expired fields of a hash, and returns their number.
     fn remove_expired_fields(&mut self, name: &[u8], now: Time) -> usize {
         let key = self.key(name);
-        if self.roles.is_replica(self.local(key.group())) {
+        if self.follows_log(key.group()) {
             // Its primary removes them.
             self.fields.add(name, Time(now.0 + REPLICA_EXPIRY_MS));
             return 0;

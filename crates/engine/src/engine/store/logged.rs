@@ -6,6 +6,7 @@ use crate::command::{Metadata, Time};
 use crate::engine::journal::{Journal, Scope};
 use crate::engine::{Change, Key};
 use cluster::slot::Group;
+use cluster::standby::Upstream;
 
 impl Store {
     /// Sets or removes the log.
@@ -145,6 +146,13 @@ impl Store {
         if self.index.count(self.local(group)) > 0 {
             self.tell_emptied(group);
             self.repeat_flush(group);
+        }
+    }
+
+    /// Applies [`Effect::Upstream`].
+    pub(in crate::engine) fn repeat_upstream(&mut self, group: Group, state: &[u8]) {
+        if let Some((journal, upstream)) = self.journal().zip(Upstream::decode(state)) {
+            journal.set_upstream(group, upstream);
         }
     }
 

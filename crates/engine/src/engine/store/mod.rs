@@ -49,7 +49,7 @@ pub use stats::StoreStats;
 pub use view::{Item, ItemValue};
 
 pub(super) use arena::Arena;
-pub(super) use elements::Origin;
+pub(super) use elements::{Origin, added_bytes};
 pub(super) use grant::{Debt, Unit};
 pub(super) use larges::LentLarge;
 pub(super) use repay::Source;

@@ -11,6 +11,7 @@ use crate::command::Time;
 use crate::engine::store::item::Draft;
 use crate::limits::{ROLE_CHANGE_MS, ROLE_ITEMS_MAX};
 use cluster::slot::Group;
+use cluster::standby::{self, Pairing};
 
 /// A promoted group's items are moved one by one if they are at most this part of the replicas, …
 const SMALL_GROUP_PART: u64 = 8;
@@ -34,12 +35,15 @@ pub(super) struct Roles {
     groups: Box<[GroupRole]>,
     /// Number of replicas.
     replicas: usize,
+    /// Whether no group accepts writes, because of `pairing`.
+    is_read_only: bool,
     /// Groups whose items may be in the wrong region.
     retags: Vec<Retag>,
     /// The next item to move out of the replicas' region.
     evacuating: Hand,
     /// When a role changed last, by the time of maintenance.
     changed: Option<Time>,
+    pairing: Pairing,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -68,9 +72,11 @@ impl Roles {
         Roles {
             groups: vec![primary; groups].into(),
             replicas: 0,
+            is_read_only: false,
             retags: Vec::new(),
             evacuating: Hand::default(),
             changed: None,
+            pairing: Pairing::default(),
         }
     }
 
@@ -99,9 +105,15 @@ impl Roles {
     /// that, it writes the whole item. The log alone is no clock: it stays ahead once one was.
     #[inline]
     pub(super) fn is_due(&self, local: usize, deadline: Option<Time>, now: Time) -> bool {
-        let is_replica = self.is_replica(local);
-        let now = if is_replica { now.min(self.groups[local].clock) } else { now };
+        let now = if self.follows_log(local) { now.min(self.groups[local].clock) } else { now };
         deadline.is_some_and(|deadline| deadline <= now)
+    }
+
+    /// Whether only another node's log changes the group: that of its primary or, in a standby,
+    /// that of the active cluster.
+    #[inline]
+    pub(super) fn follows_log(&self, local: usize) -> bool {
+        self.is_read_only || self.is_replica(local)
     }
 
     /// Whether the node keeps a copy of the group.
@@ -139,10 +151,35 @@ impl Store {
         group.role == Role::Primary && !group.fenced
     }
 
+    /// Whether commands that write to the group are executed here now.
+    #[inline]
+    pub(in crate::engine) fn accepts_writes(&self, group: Group) -> bool {
+        self.serves(group) && !self.roles.is_read_only
+    }
+
     /// Whether reads can be answered here, by the primary or a complete replica.
     pub(in crate::engine) fn serves_reads(&self, group: Group) -> bool {
         let state = &self.roles.groups[self.local(group)];
-        state.role == Role::Replica && !state.copying || self.serves(group)
+        let lacks_keys = self.roles.is_read_only
+            && self.journal.as_ref().is_some_and(|journal| journal.upstream(group).is_copying);
+        (state.role == Role::Replica && !state.copying || self.serves(group)) && !lacks_keys
+    }
+
+    /// See [`Roles::follows_log`].
+    pub(in crate::engine) fn follows_log(&self, group: Group) -> bool {
+        self.roles.follows_log(self.local(group))
+    }
+
+    /// The cluster's role in its pair, as far as this shard knows it.
+    pub(in crate::engine) fn pairing(&self) -> Pairing {
+        self.roles.pairing
+    }
+
+    /// Changes that role.
+    pub(in crate::engine) fn set_pairing(&mut self, pairing: Pairing) {
+        let is_read_only = pairing.role != standby::Role::Active;
+        (self.roles.pairing, self.roles.is_read_only) = (pairing, is_read_only);
+        self.journal().into_iter().for_each(|journal| journal.set_read_only(is_read_only));
     }
 
     /// Number of items in the groups that the node is the primary of.

@@ -29,8 +29,7 @@ impl Store {
             at = self.evicting.first.at;
         }
         while let Some((offset, raw)) = self.segments.item_at(id, at) {
-            let (len, dead, expired) =
-                (raw.len as u32, raw.is_dead(), raw.deadline.is_some_and(|d| d <= now));
+            let (len, dead, deadline) = (raw.len as u32, raw.is_dead(), raw.deadline);
             at += len;
             self.evicting.first = Hand { segment, at };
             if dead {
@@ -43,7 +42,7 @@ impl Store {
                 }
                 continue;
             }
-            if expired {
+            if self.roles.is_due(found.group, deadline, now) {
                 self.evicting.debt -= found.bytes as i64;
                 self.expire_item(found.group, &found.at);
                 return true;

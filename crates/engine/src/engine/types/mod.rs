@@ -32,7 +32,7 @@ use super::execute::Target;
 use super::keys::Locked;
 use super::listen::Names;
 use super::repeats::TooManyRepeats;
-use super::{Full, Item, Role};
+use super::{Full, Item};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::{SeveralOp, TypedOp};
 use std::collections::HashSet;
@@ -198,7 +198,7 @@ impl Target<'_> {
         }
         let (view, mut edits) = (self.look(Kind::Hash)?, Edits::new());
         let expired = view.expired(self.now.0, usize::MAX);
-        if self.store.role(self.key.group()) == Role::Replica {
+        if self.store.follows_log(self.key.group()) {
             return Ok(!expired.is_empty());
         }
         let count = expired.len();

@@ -30,6 +30,7 @@ mod sorted;
 mod sorted_several;
 mod sorting;
 mod space;
+mod standby;
 mod streams;
 mod strings;
 mod transactions;
@@ -71,6 +72,7 @@ const ROWS: &[&[Spec]] = &[
     scripting::ROWS,
     migrate::ROWS,
     hotkeys::ROWS,
+    standby::ROWS,
 ];
 
 /// Size of the hash table of names: several times the number of commands.

@@ -4,7 +4,7 @@
 use crate::cli::client::{CallError, Target};
 use crate::config::{is_local_listener, is_replicated_listener};
 use crate::vitals::{
-    ClusterFacts, Finding, Groups, Member, NodeUsage, SwapReport, SyncFacts, headline,
+    ClusterFacts, Finding, Groups, Member, NodeUsage, StandbyFacts, SwapReport, SyncFacts, headline,
 };
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -41,6 +41,8 @@ pub(in crate::cli) struct Status {
     #[serde(default)]
     pub(in crate::cli) sync_databases: Vec<u8>,
     pub(in crate::cli) sync: Option<SyncFacts>,
+    /// `None` unless the cluster is part of a pair.
+    pub(in crate::cli) standby: Option<StandbyFacts>,
     /// `None` from earlier versions.
     pub(in crate::cli) database_0: Option<Size>,
     /// The keys of all databases, if that is known.

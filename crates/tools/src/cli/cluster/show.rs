@@ -37,6 +37,9 @@ pub(in crate::cli) fn text(status: &Status) -> String {
     attention(status, &mut text);
     clocks(status, &mut text);
     synchronous(status, &mut text);
+    if let Some(standby) = &status.standby {
+        let _ = writeln!(text, "role: {}", crate::cli::standby::summary(standby));
+    }
     text.push('\n');
     let rows: Vec<Vec<String>> = status.nodes.iter().map(|node| row(node, status)).collect();
     table(&HEAD, &rows, &mut text);

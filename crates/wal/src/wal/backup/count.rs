@@ -55,7 +55,10 @@ impl KeyCount {
             Effect::ExpireUpTo { up_to } => {
                 self.sample.retain(|_, deadline| deadline.is_none_or(|time| time > up_to));
             }
-            Effect::Change { .. } | Effect::Patch { .. } | Effect::Copy { .. } => {}
+            Effect::Change { .. }
+            | Effect::Patch { .. }
+            | Effect::Copy { .. }
+            | Effect::Upstream { .. } => {}
             Effect::Flush => return self.clear(),
         }
         self.removed += ((expected - self.sample.len()) as u64) << self.sample_bits;

@@ -92,7 +92,7 @@ pub(super) fn scan<E: From<BackupError>>(
         }
     }
     let keys_end = stream.offset();
-    let appendix = if version >= segment::VERSION_APPENDIX {
+    let appendix = if version == segment::VERSION_APPENDIX {
         let mut rest = vec![0; (bytes - keys_end).min(BACKUP_APPENDIX_BYTES_MAX + 1) as usize];
         file.read_exact_at(&mut rest, keys_end).map_err(BackupError::io(path))?;
         let appendix = Appendix::decode(&rest);

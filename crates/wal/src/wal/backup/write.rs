@@ -66,6 +66,8 @@ pub enum Interruption {
     Overrun(Group),
     /// The node is not the primary of this group of a part.
     NotPrimary(Group),
+    /// The cluster is a standby, and has only a part of this group.
+    Copying(Group),
 }
 
 impl BackupStream {
@@ -159,6 +161,9 @@ impl BackupStream {
     fn step(&mut self, group: Group, now: Time) -> Result<(), Interruption> {
         let time = GroupTime(now.0.saturating_sub(limits::SNAPSHOT_TIME_MARGIN_MS));
         let engine = self.engine.clone();
+        if engine.is_copying(group) {
+            return Err(Interruption::Copying(group));
+        }
         let is_stored = self.walk.is_some() || engine.is_whole(group);
         let is_served = || is_stored && engine.serves(group);
         if self.last_of_part.is_some() && self.walk.is_none() && !is_served() {
@@ -173,13 +178,16 @@ impl BackupStream {
         let walk = *self.walk.get_or_insert_with(|| {
             let (epoch, _, _) = engine.log_position(group);
             let effects = Header { kind: Kind::Effects, group, epoch, seq: Seq(0), time };
-            Walking { id: engine.begin_walk(group), effects }
+            Walking { id: engine.begin_walk_of_items(group), effects }
         });
         match engine.walk_step(walk.id, now, &mut self.chunk) {
             WalkStep::More => {
                 if self.chunk.len() >= limits::SNAPSHOT_FRAME_BYTES / 2 {
                     self.flush(&walk.effects);
                 }
+            }
+            WalkStep::End { .. } if engine.is_copying(group) => {
+                return Err(Interruption::Copying(group));
             }
             WalkStep::End { epoch, seq, time } => {
                 self.flush(&walk.effects);

@@ -4,7 +4,9 @@
 use super::{LaneError, Operation};
 use crate::limits::WAL_SPARE_SEGMENTS_MAX;
 use crate::wal::files::{AlignedBytes, Files, LogFile};
-use crate::wal::segment::{HEADER_BYTES, Header, file_name, is_spare, number_of, spare_name};
+use crate::wal::segment::{
+    FileKind, HEADER_BYTES, Header, VERSION, file_name, is_spare, number_of, spare_name,
+};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,6 +16,8 @@ pub(super) struct Pool {
     files: Arc<dyn Files>,
     folder: PathBuf,
     segment_bytes: u64,
+    /// The format version of the next segments.
+    pub(super) version: u32,
     /// Spare files of `segment_bytes` each.
     spares: Vec<Spare>,
 }
@@ -51,7 +55,7 @@ impl Pool {
         for spare in listed.iter().filter(|file| is_spare(&file.name)) {
             files.remove(&folder.join(&spare.name)).map_err(failed)?;
         }
-        Ok(Pool { files, folder, segment_bytes, spares: Vec::new() })
+        Ok(Pool { files, folder, segment_bytes, version: VERSION, spares: Vec::new() })
     }
 
     pub(super) fn files(&self) -> &dyn Files {
@@ -77,7 +81,7 @@ impl Pool {
         let path = self.folder.join(file_name(header.number));
         let made = found.and_then(|mut file| {
             let mut block = AlignedBytes::zeroed(HEADER_BYTES);
-            header.encode(&mut block);
+            header.encode_version(FileKind::Segment, self.version, &mut block);
             file.write_at(&block, 0)?;
             file.sync()?;
             self.files.rename(&from, &path)?;

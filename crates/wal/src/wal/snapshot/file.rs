@@ -4,7 +4,7 @@ use crate::limits::{WAL_BLOCK_BYTES, WAL_LANE_BUFFER_BYTES};
 use crate::wal::files::{AlignedBytes, Files, LogFile};
 use crate::wal::segment::{self, FileKind, HEADER_BYTES};
 use cluster::record::frame::{HEAD_BYTES, OpenFrame, seal};
-use cluster::record::{Epoch, GroupTime, Header, Kind, Salt, Seq};
+use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
 use cluster::slot::Group;
 use std::io;
 use std::path::Path;
@@ -12,7 +12,7 @@ use std::path::Path;
 /// A snapshot being written.
 pub(super) struct SnapshotFile {
     file: Box<dyn LogFile>,
-    salt: Salt,
+    header: segment::Header,
     buffer: AlignedBytes,
     /// Offset of the buffer in the file.
     base: u64,
@@ -30,8 +30,20 @@ impl SnapshotFile {
         let file = files.create(path, 0)?;
         let mut buffer = AlignedBytes::zeroed(WAL_LANE_BUFFER_BYTES);
         header.encode_as(FileKind::Snapshot, &mut buffer);
-        let (salt, base, filled, head) = (header.salt, 0, HEADER_BYTES, Vec::new());
-        Ok(SnapshotFile { file, salt, buffer, base, filled, head })
+        let (header, base, filled, head) = (*header, 0, HEADER_BYTES, Vec::new());
+        Ok(SnapshotFile { file, header, buffer, base, filled, head })
+    }
+
+    /// Changes the format version, which is known only when all groups have been written.
+    pub(super) fn set_version(&mut self, version: u32) -> io::Result<()> {
+        if self.base == 0 {
+            self.header.encode_version(FileKind::Snapshot, version, &mut self.buffer);
+        } else if version != segment::VERSION {
+            let mut block = AlignedBytes::zeroed(HEADER_BYTES);
+            self.header.encode_version(FileKind::Snapshot, version, &mut block);
+            self.file.write_at(&block, 0)?;
+        }
+        Ok(())
     }
 
     /// Writes a frame with one record, whose payload consists of these parts. Returns its length.
@@ -46,7 +58,7 @@ impl SnapshotFile {
         let bytes = frame.close(&mut head).unwrap_or(0);
         let (start, rest) = head.split_at_mut(HEAD_BYTES);
         let body = [&*rest].into_iter().chain(parts.iter().copied());
-        seal(start, body, self.salt);
+        seal(start, body, self.header.salt);
         self.append(&head)?;
         parts.iter().try_for_each(|part| self.append(part))?;
         self.head = head;

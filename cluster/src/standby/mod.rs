@@ -1,0 +1,24 @@
+//! The decisions of a pair of clusters in which a standby follows an active one. See
+//! `docs/internals/decisions/0064-standby-clusters.md`.
+//!
+//! - [`Pairing`] is a cluster's role, which its Raft group stores.
+//! - [`Upstream`] is a group's position in the other cluster's log. It is stored with the group's
+//!   data, and in the same record.
+//! - [`Backlog`] keeps recent records, and a [`Subscription`] decides which of them a standby gets.
+//! - [`wire`] encodes what the clusters send each other.
+
+mod backlog;
+mod pairing;
+#[cfg(test)]
+mod simulation;
+mod subscription;
+mod upstream;
+pub mod wire;
+
+pub use backlog::Backlog;
+pub use pairing::{Change, Pairing, Refusal, Role, Side};
+pub use subscription::{Head, Next, Subscription};
+pub use upstream::{Cursor, Seal, Settlement, Step, Upstream};
+
+/// The version of what the two clusters exchange, including the effects in their records.
+pub const LINK_VERSION: u16 = 1;

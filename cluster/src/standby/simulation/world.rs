@@ -1,0 +1,315 @@
+//! Two clusters, the links between them, their clients and their faults.
+
+use super::Bug;
+use super::checks::{Checks, Violation};
+use super::group::{Effect, Items, KEYS, NEVER, SimulatedGroup, encode, live};
+use super::operators::{Proposal, Switchover};
+use crate::control::HistoryId;
+use crate::record::select::Selection;
+use crate::record::{Epoch, GroupTime, Seq};
+use crate::slot::Group;
+use crate::standby::{Cursor, Head, Next, Pairing, Role, Side, Step, Subscription, Upstream};
+use crate::sync_simulation::Random;
+use std::collections::VecDeque;
+
+pub(super) const GROUPS: usize = 2;
+const STEPS: u64 = 3000;
+
+pub(super) struct Cluster {
+    /// The states that its Raft group has committed.
+    pub(super) states: Vec<Side>,
+    pub(super) groups: [SimulatedGroup; GROUPS],
+    /// The subscription of each group to the other cluster.
+    links: [Option<Link>; GROUPS],
+}
+
+struct Link {
+    /// The standby's epoch and state when it subscribed.
+    epoch: Epoch,
+    side: Side,
+    /// `None` once the source has ended it.
+    subscription: Option<Subscription>,
+    /// Steps with their payloads, and the origin of the source's data.
+    in_flight: VecDeque<(Step, Vec<u8>, u64)>,
+}
+
+pub(super) struct World {
+    pub(super) random: Random,
+    pub(super) bug: Option<Bug>,
+    pub(super) now: u64,
+    pub(super) clusters: [Cluster; 2],
+    pub(super) proposals: Vec<Proposal>,
+    pub(super) switchover: Option<Switchover>,
+    pub(super) checks: Checks,
+    /// One in this many steps is a fault.
+    fault_interval: u64,
+    /// Whether records are sent before the replica has them, as when a learner is promoted.
+    sends_unreplicated: bool,
+    backlog_bytes: u64,
+    pub(super) switchovers: u64,
+    pub(super) promotions: u64,
+    pub(super) failures: u64,
+    pub(super) copies: u64,
+}
+
+impl Cluster {
+    fn new(history: u64, origin: u64, backlog_bytes: u64) -> Cluster {
+        let history = HistoryId::from_random(history);
+        let group = |index| Group::new(index as u16).unwrap();
+        let mut groups =
+            std::array::from_fn(|index| SimulatedGroup::new(group(index), origin, backlog_bytes));
+        groups.iter_mut().for_each(|group: &mut SimulatedGroup| group.begin_epoch(Epoch(1)));
+        let states = vec![Side { history, pairing: Pairing::default(), losses: 0 }];
+        Cluster { states, groups, links: Default::default() }
+    }
+
+    pub(super) fn latest(&self) -> Side {
+        self.states[self.states.len() - 1]
+    }
+
+    /// The state that a group's primary obeys.
+    pub(super) fn seen_by(&self, group: usize) -> Side {
+        self.states[self.groups[group].applied]
+    }
+}
+
+impl World {
+    pub(super) fn new(seed: u64, bug: Option<Bug>) -> World {
+        let mut random = Random(seed);
+        let backlog_bytes = [600, 3000, 100_000][random.below(3) as usize];
+        World {
+            fault_interval: [10, 40, 200][random.below(3) as usize],
+            sends_unreplicated: random.one_in(3),
+            random,
+            bug,
+            now: 1,
+            clusters: [10, 20].map(|history| Cluster::new(history, 0, backlog_bytes)),
+            proposals: Vec::new(),
+            switchover: None,
+            checks: Checks::new(),
+            backlog_bytes,
+            switchovers: 0,
+            promotions: 0,
+            failures: 0,
+            copies: 0,
+        }
+    }
+
+    pub(super) fn run(&mut self) -> Result<(), Violation> {
+        (0..2).for_each(|cluster| (0..GROUPS).for_each(|group| self.remember(cluster, group)));
+        self.follow(1);
+        self.commit_all();
+        for _ in 0..STEPS {
+            self.now += 1;
+            let (cluster, group) = (self.pick(2), self.pick(GROUPS));
+            match self.random.one_in(self.fault_interval) {
+                true => self.fail(cluster, group),
+                false => self.step(cluster, group)?,
+            }
+            self.checks.check(&self.clusters, self.now)?;
+        }
+        self.converge()
+    }
+
+    pub(super) fn pick(&mut self, count: usize) -> usize {
+        self.random.below(count as u64) as usize
+    }
+
+    fn step(&mut self, cluster: usize, group: usize) -> Result<(), Violation> {
+        match self.random.below(32) {
+            0..2 => self.write(cluster, group)?,
+            2..6 => {
+                (0..=self.pick(3)).for_each(|_| _ = self.clusters[cluster].groups[group].collect())
+            }
+            6..10 => (0..=self.pick(3))
+                .for_each(|_| _ = self.clusters[cluster].groups[group].replicate()),
+            10..12 => self.catch_up(cluster, group),
+            12..17 => self.serve(cluster, group),
+            17..23 => self.receive(cluster, group)?,
+            23 => self.expire(cluster, group),
+            24 if self.random.one_in(12) => self.evict(cluster, group),
+            _ => self.operate(cluster),
+        }
+        Ok(())
+    }
+
+    fn fail(&mut self, cluster: usize, group: usize) {
+        self.failures += 1;
+        let own = &mut self.clusters[cluster];
+        let epoch = Epoch(own.groups[group].primary.data.position.epoch.0 + 1);
+        match self.random.below(100) {
+            0..30 => return own.links[group] = None,
+            30..97 => own.groups[group].lose_primary(self.random.one_in(4)),
+            97..99 => {
+                let (origin, latest) = (self.checks.note_loss(Some(group)), own.latest());
+                own.states.push(Side { losses: latest.losses + 1, ..latest });
+                own.groups[group] =
+                    SimulatedGroup::new(own.groups[group].group, origin, self.backlog_bytes);
+                own.groups[group].emptied = epoch;
+            }
+            _ => {
+                let origin = self.checks.note_loss(None);
+                *own = Cluster::new(self.random.next(), origin, self.backlog_bytes);
+                self.proposals.retain(|proposal| proposal.cluster != cluster);
+                self.switchover = None;
+                return (0..GROUPS).for_each(|group| self.remember(cluster, group));
+            }
+        }
+        own.groups[group].begin_epoch(epoch);
+        self.remember(cluster, group);
+        self.catch_up(cluster, group);
+    }
+
+    fn log(&mut self, at: (usize, usize), payload: Vec<u8>, upstream: Upstream, time: u64) {
+        self.clusters[at.0].groups[at.1].log(payload, upstream, GroupTime(time));
+        self.remember(at.0, at.1);
+    }
+
+    fn remember(&mut self, cluster: usize, group: usize) {
+        let cluster = &self.clusters[cluster];
+        self.checks.remember(cluster.latest().history, group, &cluster.groups[group].primary.data);
+    }
+
+    /// The primary applies the rest of its cluster's Raft log.
+    pub(super) fn catch_up(&mut self, cluster: usize, group: usize) {
+        let own = &mut self.clusters[cluster];
+        own.groups[group].applied = own.states.len() - 1;
+        let (data, pairing) = (own.groups[group].primary.data, own.latest().pairing);
+        let settled = data.upstream.settle(&pairing, own.groups[group].group, data.next_position());
+        if let Some(settlement) = settled {
+            let payload = encode(settlement.flushes.then_some(Effect::Flush).as_slice());
+            let time = settlement.upstream.seal.map_or(0, |_| self.now);
+            self.log((cluster, group), payload, settlement.upstream, time);
+        }
+    }
+
+    fn write(&mut self, cluster: usize, group: usize) -> Result<(), Violation> {
+        if self.clusters[cluster].seen_by(group).pairing.role != Role::Active {
+            return Ok(());
+        }
+        self.checks.check_single_writer(&self.clusters[1 - cluster])?;
+        let data = self.clusters[cluster].groups[group].primary.data;
+        let (key, value) = (1 + self.pick(KEYS - 1), self.random.next());
+        let effect = match (live(data.items, self.now)[key], self.random.below(12)) {
+            (_, 0) if self.random.one_in(4) => Some(Effect::Flush),
+            (None, 1..5) => None,
+            (Some(_), 1..3) => Some(Effect::Delete(key)),
+            (Some(_), 3..6) => Some(Effect::Persist(key)),
+            (Some(_), 6..10) => Some(Effect::Append(key, value)),
+            (_, 10) => Some(Effect::Set(key, (value, NEVER))),
+            _ => Some(Effect::Set(key, (value, self.now + self.random.below(300)))),
+        };
+        let count = Effect::Set(0, (data.writes() + 1, NEVER));
+        let effects: Vec<Effect> = effect.into_iter().chain([count]).collect();
+        self.log((cluster, group), encode(&effects), data.upstream, self.now);
+        Ok(())
+    }
+
+    fn expire(&mut self, cluster: usize, group: usize) {
+        let is_active = self.clusters[cluster].seen_by(group).pairing.role == Role::Active;
+        let own = &mut self.clusters[cluster].groups[group];
+        let obeys_clock = is_active || self.bug == Some(Bug::LocalExpiry);
+        own.primary.data.expire(if obeys_clock { self.now } else { own.primary.data.time.0 });
+        own.replica.data.expire(own.replica.data.time.0);
+    }
+
+    fn evict(&mut self, cluster: usize, group: usize) {
+        let key = 1 + self.pick(KEYS - 1);
+        let own = &self.clusters[cluster];
+        let mut upstream = own.groups[group].primary.data.upstream;
+        let is_active = own.seen_by(group).pairing.role == Role::Active;
+        upstream.is_partial |= !is_active && self.bug != Some(Bug::UnmarkedEviction);
+        let time = if is_active { self.now } else { 0 };
+        self.log((cluster, group), encode(&[Effect::Delete(key)]), upstream, time);
+    }
+
+    /// The other cluster answers a request of this one, which subscribes first if necessary.
+    fn serve(&mut self, standby: usize, group: usize) {
+        let [first, second] = &mut self.clusters;
+        let (own, source) = if standby == 0 { (first, second) } else { (second, first) };
+        let (side, data) = (own.seen_by(group), own.groups[group].primary.data);
+        if own.links[group].is_none() && side.pairing.role == Role::Standby {
+            let subscription = Some(Subscription::new(data.upstream.cursor(side.pairing.link)));
+            let (epoch, in_flight) = (data.position.epoch, VecDeque::new());
+            own.links[group] = Some(Link { epoch, side, subscription, in_flight });
+        }
+        let Some(link) = &mut own.links[group] else { return };
+        let (seen, served) = (source.seen_by(group), &source.groups[group]);
+        link.subscription.take_if(|_| seen.check_source_of(&link.side).is_err());
+        let Some(subscription) = &mut link.subscription else { return };
+        let (data, replica) = (served.primary.data, served.replica.data.position);
+        let has_losses = seen.losses > link.side.pairing.accepted_losses;
+        let head = Head {
+            group: served.group,
+            position: data.position,
+            upstream: data.upstream,
+            replicated: if self.sends_unreplicated { Seq(u64::MAX) } else { replica.seq },
+            recreated: if has_losses { served.emptied } else { Epoch(0) },
+            link: seen.pairing.link,
+            switchover: seen.pairing.role.switchover(),
+        };
+        let mut payload = Selection::default();
+        let mut send = |step, payload| link.in_flight.push_back((step, payload, data.origin));
+        match subscription.poll(&head, &served.primary.backlog, &mut payload) {
+            Next::Send(Step::Recreated) => {
+                send(Step::Recreated, Vec::new());
+                link.subscription = None;
+            }
+            Next::Send(step) => send(step, payload.bytes),
+            Next::Copy => {
+                send(Step::CopyBegin, Vec::new());
+                for (key, item) in data.items.into_iter().enumerate() {
+                    item.inspect(|item| send(Step::CopyPart, encode(&[Effect::Set(key, *item)])));
+                }
+                send(Step::CopyEnd(data.position, data.time), Vec::new());
+                *subscription = Subscription::new(Cursor::After(data.position));
+                self.copies += 1;
+            }
+            Next::Current | Next::Behind(_) => {}
+        }
+    }
+
+    /// A standby's primary applies the next step that has arrived.
+    fn receive(&mut self, cluster: usize, group: usize) -> Result<(), Violation> {
+        let own = &mut self.clusters[cluster];
+        let (pairing, data) = (own.seen_by(group).pairing, own.groups[group].primary.data);
+        let Some(link) = &mut own.links[group] else { return Ok(()) };
+        let is_current = link.epoch == data.position.epoch
+            && (pairing.role, pairing.link) == (Role::Standby, link.side.pairing.link);
+        let Some((step, payload, origin)) = link.in_flight.pop_front().filter(|_| is_current)
+        else {
+            own.links[group].take_if(|link| !is_current || link.subscription.is_none());
+            return Ok(());
+        };
+        if step == Step::Recreated {
+            let is_empty = data.items == Items::default();
+            link.subscription = is_empty.then(|| Subscription::new(Cursor::Start));
+            return Ok(());
+        }
+        self.checks.check_kept(&data, origin)?;
+        let upstream = data.upstream.after(pairing.link, step, data.next_position());
+        let upstream = upstream.ok_or("a step does not follow the one before")?;
+        own.groups[group].primary.data.origin = origin;
+        let mut payload = if step == Step::CopyBegin { encode(&[Effect::Flush]) } else { payload };
+        if self.bug == Some(Bug::PositionLoggedSeparately) && !payload.is_empty() {
+            self.log((cluster, group), std::mem::take(&mut payload), data.upstream, 0);
+        }
+        self.log((cluster, group), payload, upstream, step.time().0);
+        Ok(())
+    }
+
+    /// Delivers everything, without faults or writes.
+    pub(super) fn drain(&mut self) -> Result<(), Violation> {
+        self.clusters.iter_mut().for_each(|cluster| cluster.links = Default::default());
+        for round in 0..16 * 2 * GROUPS {
+            let (cluster, group) = (round % 2, round / 2 % GROUPS);
+            self.catch_up(cluster, group);
+            let own = &mut self.clusters[cluster].groups[group];
+            while own.collect() || own.replicate() {}
+            self.serve(cluster, group);
+            self.receive(cluster, group)?;
+            self.checks.check(&self.clusters, self.now)?;
+        }
+        Ok(())
+    }
+}

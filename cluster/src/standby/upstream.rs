@@ -1,0 +1,189 @@
+//! Where a group stands relative to the other cluster's log, and how each step changes that.
+
+use super::wire::{put_number, put_position, take_position};
+use super::{Pairing, Role};
+use crate::control::Position;
+use crate::record::{GroupTime, varint};
+use crate::slot::Group;
+
+/// A group's position in the log of the active cluster. The default means that it has none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Upstream {
+    /// The [`Pairing::link`] under which the group has received `position`; 0 for its own log.
+    pub link: u64,
+    /// The last record that the group contains.
+    pub position: Position,
+    /// Whether the group has only a part of a copy. `position` then means nothing.
+    pub is_copying: bool,
+    /// Whether it lacks keys that the active cluster has, because it has evicted them.
+    pub is_partial: bool,
+    /// Set if the active cluster has stopped writes at `position`.
+    pub seal: Option<Seal>,
+}
+
+/// Marks the point at which a group has the same data in both clusters. After a switchover, the
+/// former active cluster follows from there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Seal {
+    /// The ID of the switchover.
+    pub id: u64,
+    /// The record with the seal in this cluster's own log.
+    pub at: Position,
+}
+
+/// From where a standby needs a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cursor {
+    /// It needs a copy.
+    Start,
+    /// It needs the records after this one of the source.
+    After(Position),
+    /// It needs the records after the last switchover's seal, which is this record of its own.
+    AfterSeal(Position),
+}
+
+/// What the active cluster sends about a group. The steps that change data have a payload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// The payload has the effects of all records up to this one, which has this time.
+    Records(Position, GroupTime),
+    /// The group is emptied for a copy.
+    CopyBegin,
+    /// The payload is the next part of the copy.
+    CopyPart,
+    /// The copy is complete as of this record.
+    CopyEnd(Position, GroupTime),
+    /// No write follows unless the switchover with this ID is cancelled.
+    Sealed(u64),
+    /// The source has lost the group and recreated it. This ends the subscription.
+    Recreated,
+    /// Another node leads the group. This ends the subscription.
+    Moved,
+}
+
+/// A record that a primary must log before it serves a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Settlement {
+    /// Whether the record empties the group.
+    pub flushes: bool,
+    /// The group's state afterwards.
+    pub upstream: Upstream,
+}
+
+const COPYING: u8 = 1;
+const PARTIAL: u8 = 2;
+const SEALED: u8 = 4;
+
+impl Step {
+    /// The source's time for the standby's record. Others keep the time of the record before.
+    pub fn time(self) -> GroupTime {
+        match self {
+            Step::Records(_, time) | Step::CopyEnd(_, time) => time,
+            _ => GroupTime(0),
+        }
+    }
+}
+
+impl Upstream {
+    /// From where the group continues under this link.
+    pub fn cursor(&self, link: u64) -> Cursor {
+        match self.seal {
+            _ if self.is_copying || link == 0 => Cursor::Start,
+            _ if self.link == link => Cursor::After(self.position),
+            Some(seal) if seal.id == link => Cursor::AfterSeal(self.position),
+            _ => Cursor::Start,
+        }
+    }
+
+    /// The seal of this switchover, if the group has it.
+    pub fn seal_of(&self, switchover: u64) -> Option<Seal> {
+        self.seal.filter(|seal| seal.id == switchover)
+    }
+
+    /// The state after a step that is logged as the record `own`; `None` if the step cannot follow.
+    pub fn after(self, link: u64, step: Step, own: Position) -> Option<Upstream> {
+        let at = |position| Upstream { link, position, is_copying: false, seal: None, ..self };
+        match (step, self.is_copying) {
+            (Step::CopyBegin, _) => Some(Upstream::copying(link)),
+            (Step::CopyPart, true) => Some(self),
+            (Step::CopyEnd(position, _), true) | (Step::Records(position, _), false) => {
+                Some(at(position))
+            }
+            (Step::Sealed(id), false) if self.link == link => {
+                Some(Upstream { seal: Some(Seal { id, at: own }), ..self })
+            }
+            _ => None,
+        }
+    }
+
+    fn copying(link: u64) -> Upstream {
+        Upstream { link, is_copying: true, ..Upstream::default() }
+    }
+
+    /// The record that the cluster's role requires of the group, if any. `own` is the position of
+    /// its next record. Each primary checks this, so a role takes effect in spite of failovers.
+    pub fn settle(&self, pairing: &Pairing, group: Group, own: Position) -> Option<Settlement> {
+        let is_usable = self.cursor(pairing.link) != Cursor::Start;
+        if pairing.role == Role::Standby {
+            let upstream = Upstream::copying(pairing.link);
+            let is_settled = is_usable || self.is_copying && self.link == pairing.link;
+            return (!is_settled).then_some(Settlement { flushes: true, upstream });
+        }
+        let flushes = self.is_copying || is_usable && pairing.flush.contains(group.database());
+        let upstream = match pairing.role.switchover() {
+            Some(id) if self.seal_of(id).is_none() => {
+                Upstream { position: own, seal: Some(Seal { id, at: own }), ..Upstream::default() }
+            }
+            _ if flushes => Upstream::default(),
+            _ => return None,
+        };
+        Some(Settlement { flushes, upstream })
+    }
+
+    /// Appends its stored form: flags, link, position and perhaps the seal.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let flags =
+            [(self.is_copying, COPYING), (self.is_partial, PARTIAL), (self.seal.is_some(), SEALED)];
+        out.push(flags.into_iter().map(|(is_set, flag)| if is_set { flag } else { 0 }).sum());
+        put_number(out, self.link);
+        put_position(out, self.position);
+        if let Some(Seal { id, at }) = self.seal {
+            put_number(out, id);
+            put_position(out, at);
+        }
+    }
+
+    /// Reads what [`Upstream::encode`] has written, which must be all of `bytes`.
+    pub fn decode(bytes: &[u8]) -> Option<Upstream> {
+        let (&flags, mut rest) = bytes.split_first()?;
+        let (link, position) = (varint::take(&mut rest)?, take_position(&mut rest)?);
+        let seal = match flags & SEALED {
+            0 => None,
+            _ => Some(Seal { id: varint::take(&mut rest)?, at: take_position(&mut rest)? }),
+        };
+        let (is_copying, is_partial) = (flags & COPYING != 0, flags & PARTIAL != 0);
+        let is_valid = rest.is_empty() && flags & !(COPYING | PARTIAL | SEALED) == 0;
+        is_valid.then_some(Upstream { link, position, is_copying, is_partial, seal })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Position, Seal, Upstream};
+    use crate::record::{Epoch, Seq};
+
+    #[test]
+    fn stored_form_does_not_change() {
+        let at = |epoch, seq| Position { epoch: Epoch(epoch), seq: Seq(seq) };
+        let seal = Some(Seal { id: 9, at: at(3, 4) });
+        let upstream =
+            Upstream { link: 7, position: at(2, 300), is_copying: false, is_partial: true, seal };
+        let mut bytes = Vec::new();
+        upstream.encode(&mut bytes);
+        assert_eq!(bytes, [6, 7, 2, 0xac, 2, 9, 3, 4]);
+        assert_eq!(Upstream::decode(&bytes), Some(upstream));
+        assert!((0..bytes.len()).all(|len| Upstream::decode(&bytes[..len]).is_none()));
+        assert_eq!(Upstream::decode(&[8, 0, 0, 0]), None);
+        assert_eq!(Upstream::decode(&[0, 0, 0, 0, 0]), None);
+    }
+}

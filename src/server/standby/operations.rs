@@ -1,0 +1,300 @@
+//! The commands with which operators change a cluster's role. Each is safe to repeat.
+
+use super::side_of;
+use crate::clock;
+use crate::config::plural;
+use crate::dispatch::ClusterView;
+use crate::limits::standby::{ROLE_WAIT_MS_MAX, STEP_POLL_MS, SWITCHOVER_LAG_MS_MAX};
+use crate::metrics::StandbyFacts;
+use crate::server::peers::{PeerQuery, Peers};
+use crate::standby::{Connection, NodeReport, PeerRequest, PeerState, Standby, explain};
+use cluster::database::{DatabaseSet, name_databases};
+use cluster::features::STANDBY_PROTOCOL;
+use cluster::slot::GROUPS_WITH_PINNED;
+use cluster::standby::{Change, Pairing, Role, Side};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The result of a command, or why it was refused.
+pub(super) type Outcome = Result<Value, String>;
+
+/// What a command needs to act on this cluster and its peer.
+pub(super) struct Pair {
+    pub(super) standby: Arc<Standby>,
+    pub(super) peers: Peers,
+}
+
+/// The reports of this cluster's nodes, with their numbers.
+pub(super) struct Reports(Vec<(u64, NodeReport)>);
+
+impl Reports {
+    pub(super) fn facts(&self) -> StandbyFacts {
+        let facts = self.0.iter().map(|(_, report)| &report.facts);
+        StandbyFacts::sum(facts.filter(|facts| !facts.role.is_empty())).unwrap_or_default()
+    }
+
+    /// The number of groups whose primaries have not reported.
+    pub(super) fn missing_groups(&self) -> usize {
+        let led: BTreeSet<u16> = self.0.iter().flat_map(|(_, it)| it.led.iter().copied()).collect();
+        usize::from(GROUPS_WITH_PINNED).saturating_sub(led.len())
+    }
+
+    fn check_complete(&self) -> Result<(), String> {
+        if let missing @ 1.. = self.missing_groups() {
+            let groups = plural(missing as u64, "group has", "groups have");
+            return Err(format!(
+                "{groups} no primary that responds; see `crabcache cluster status`"
+            ));
+        }
+        match self.0.iter().find(|(_, report)| !report.is_configured) {
+            Some((node, _)) => Err(format!("standby.peer is not set on node {node}")),
+            None => Ok(()),
+        }
+    }
+}
+
+fn changed(message: &str) -> Value {
+    json!({ "changed": true, "message": message })
+}
+
+fn unchanged(message: &str) -> Value {
+    json!({ "changed": false, "message": message })
+}
+
+fn seconds(millis: u64) -> String {
+    format!("{:.1} s", millis as f64 / 1000.0)
+}
+
+impl Pair {
+    /// The cluster, if this node's knowledge of it is current.
+    pub(super) fn view(&self) -> Result<Arc<ClusterView>, String> {
+        let view = self.peers.shared.views.get().filter(|view| view.is_leased());
+        view.ok_or_else(|| "this node cannot reach a quorum of its cluster".into())
+    }
+
+    fn side(&self) -> Result<Side, String> {
+        side_of(&*self.view()?)
+    }
+
+    pub(super) async fn reports(&self, switchover: Option<u64>) -> Reports {
+        let mut reports = self.peers.ask_all(&PeerQuery::Standby(switchover)).await;
+        let me = self.peers.shared.views.get().map_or(0, |view| view.me().number());
+        reports.push((me, self.standby.report(switchover)));
+        Reports(reports)
+    }
+
+    async fn contact(&self) -> Result<(Connection, PeerState), String> {
+        self.standby.contact().await.map_err(|error| error.to_string())
+    }
+
+    /// Waits for a limited time until this node has applied a pairing.
+    pub(super) async fn until_known(&self, pairing: Pairing) {
+        let (views, until) = (&self.peers.shared.views, clock::boot_millis() + ROLE_WAIT_MS_MAX);
+        while views.get().is_some_and(|view| view.state().pairing.version < pairing.version)
+            && clock::boot_millis() < until
+        {
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    /// Waits for a limited time until all nodes that are up obey a pairing.
+    async fn until_obeyed(&self, pairing: Pairing) {
+        let until = clock::boot_millis() + ROLE_WAIT_MS_MAX;
+        while clock::boot_millis() < until
+            && self.reports(None).await.0.iter().any(|(_, it)| it.version < pairing.version)
+        {
+            sleep(Duration::from_millis(STEP_POLL_MS)).await;
+        }
+    }
+
+    async fn commit(&self, pairing: Pairing) -> Result<(), String> {
+        self.standby.commit(pairing).await?;
+        self.until_obeyed(pairing).await;
+        Ok(())
+    }
+
+    pub(super) async fn follow(&self, discards: bool) -> Outcome {
+        let (mut connection, peer) = self.contact().await?;
+        let (view, own) = (self.view()?, self.side()?);
+        own.check_follow(&peer.side.replacing_peer(peer.responder, &own)).map_err(explain)?;
+        if view.protocol() < STANDBY_PROTOCOL || !peer.is_upgraded {
+            return Err("upgrade all nodes of both clusters first".into());
+        }
+        if own.follows(&peer.side) {
+            if !discards || own.pairing.accepted_losses >= peer.side.losses {
+                return Ok(unchanged("this cluster already follows its peer"));
+            }
+            self.commit(own.follow(&peer.side)).await?;
+            return Ok(changed("the groups that the active cluster has lost are being replaced"));
+        }
+        self.standby.check_access(&peer).await.map_err(|error| error.to_string())?;
+        let reports = self.reports(None).await;
+        reports.check_complete()?;
+        let keys: u64 = reports.0.iter().map(|(_, report)| report.keys).sum();
+        if keys > 0 && !discards {
+            let keys = plural(keys, "key", "keys");
+            return Err(format!("this cluster has {keys}; use DISCARD to delete all its data"));
+        }
+        let change = Change::Attach { link: clock::random_u64().max(1) };
+        let source = connection.change(PeerRequest { standby: own, change }).await;
+        self.commit(own.follow(&source.map_err(|error| error.to_string())?)).await?;
+        let mut message =
+            "this cluster is now a standby, and is copying its peer's data".to_owned();
+        if let Some(error) = peer.peer_error {
+            message += &format!("; warning: the active cluster cannot reach this one: {error}");
+        }
+        Ok(changed(&message))
+    }
+
+    pub(super) async fn switchover(&self, timeout_ms: u64) -> Outcome {
+        if self.side()?.pairing.role.is_source() {
+            return Ok(unchanged("this cluster is active; a switchover is run on the standby"));
+        }
+        let (mut connection, peer) = self.contact().await?;
+        let own = self.side()?;
+        // An earlier attempt has lost its connection after the peer had yielded.
+        if own.react(&peer.side).is_some_and(|next| next.role == Role::Active) {
+            self.take_over(&own, &peer.side).await?;
+            return Ok(changed("this cluster is now active"));
+        }
+        let facts = self.check_switchover(&own, &peer).await?;
+        let (id, began) = (clock::random_u64().max(1), clock::boot_millis());
+        let request = |change| PeerRequest { standby: own, change };
+        let drained = connection.change(request(Change::Drain { id, timeout_ms })).await;
+        let sealed = match drained {
+            Ok(_) => self.until_sealed(id, began + timeout_ms).await,
+            Err(error) => Err(error.to_string()),
+        };
+        if let Err(reason) = sealed {
+            // If this fails too, the peer resumes after the timeout.
+            let _ = connection.change(request(Change::Resume(id))).await;
+            return Err(format!("the roles are unchanged: {reason}"));
+        }
+        let yielded = connection.change(request(Change::Yield(id))).await.map_err(|error| {
+            format!(
+                "the switchover may not have completed: {error}; see `crabcache standby status`"
+            )
+        })?;
+        self.take_over(&own, &yielded).await?;
+        let took = seconds(clock::boot_millis() - began);
+        let mut message = format!("this cluster is now active; writes paused for at most {took}");
+        if facts.groups.partial > 0 {
+            let groups = plural(facts.groups.partial.into(), "group lacks", "groups lack");
+            message += &format!("; {groups} keys that this cluster had evicted");
+        }
+        Ok(changed(&message))
+    }
+
+    async fn check_switchover(&self, own: &Side, peer: &PeerState) -> Result<StandbyFacts, String> {
+        if own.pairing.role != Role::Standby || own.pairing.peer.is_none() {
+            return Err("this cluster follows no other; see `crabcache standby follow`".into());
+        }
+        peer.side.check_source_of(own).map_err(explain)?;
+        if let Some(error) = &peer.peer_error {
+            return Err(format!("the active cluster could not follow this one: {error}"));
+        }
+        if !peer.is_served {
+            return Err("the active cluster has groups without a primary".into());
+        }
+        let reports = self.reports(None).await;
+        reports.check_complete()?;
+        let facts = reports.facts();
+        if let waiting @ 1.. = facts.groups.copying + facts.groups.diverged + facts.groups.full {
+            let groups = plural(waiting.into(), "group is", "groups are");
+            return Err(format!("{groups} not following yet; see `crabcache standby status`"));
+        }
+        if facts.lag_ms >= SWITCHOVER_LAG_MS_MAX {
+            let (lag, most) = (seconds(facts.lag_ms), seconds(SWITCHOVER_LAG_MS_MAX));
+            return Err(format!("the standby is {lag} behind; try again when it is below {most}"));
+        }
+        Ok(facts)
+    }
+
+    /// Waits until every group has the seal of a switchover on all its in-sync replicas.
+    pub(super) async fn until_sealed(&self, id: u64, until_ms: u64) -> Result<(), String> {
+        loop {
+            let reports = self.reports(Some(id)).await;
+            let sealed: BTreeSet<u16> =
+                reports.0.into_iter().flat_map(|(_, it)| it.sealed).collect();
+            let missing = usize::from(GROUPS_WITH_PINNED).saturating_sub(sealed.len());
+            if missing == 0 {
+                return Ok(());
+            }
+            if clock::boot_millis() >= until_ms {
+                let groups = plural(missing as u64, "group", "groups");
+                return Err(format!("{groups} did not catch up within the timeout"));
+            }
+            sleep(Duration::from_millis(STEP_POLL_MS)).await;
+        }
+    }
+
+    /// Becomes active after the peer has yielded. Another node may have seen that first.
+    async fn take_over(&self, own: &Side, peer: &Side) -> Result<(), String> {
+        let active = own.react(peer).ok_or("the other cluster has not yielded")?;
+        self.commit(active).await.map_err(|error| {
+            format!("the other cluster has yielded, but this one is not active yet: {error}")
+        })
+    }
+
+    pub(super) async fn promote(&self, accepts_loss: bool, flush: DatabaseSet) -> Outcome {
+        let own = self.side()?;
+        if own.pairing.role.is_source() {
+            return Ok(unchanged("this cluster is active already"));
+        }
+        if own.pairing.role == Role::Superseded && !flush.is_empty() {
+            return Err("only a standby empties databases; send FLUSHDB after the promotion".into());
+        }
+        let contact = async { self.contact().await.map(|(_, peer)| peer.side) };
+        let (peer, reports) = tokio::join!(contact, self.reports(None));
+        let pairing = own.promote(peer.as_ref().ok(), flush).map_err(explain)?;
+        let (facts, missing) = (reports.facts(), reports.missing_groups());
+        let losses = losses(own.pairing.role, &facts, missing, flush);
+        if accepts_loss {
+            self.commit(pairing).await?;
+        }
+        let mut reply = match accepts_loss {
+            true => changed("this cluster is now active; send all clients here"),
+            false => unchanged("nothing was changed; use ACCEPT-DATA-LOSS to promote this cluster"),
+        };
+        (reply["is_preview"], reply["losses"]) = ((!accepts_loss).into(), losses.into());
+        reply["peer_error"] = peer.err().into();
+        (reply["lag_ms"], reply["groups"]) = (facts.lag_ms.into(), json!(facts.groups));
+        Ok(reply)
+    }
+
+    pub(super) async fn detach(&self) -> Outcome {
+        let own = self.side()?.pairing;
+        if own.peer.is_none() {
+            return Ok(unchanged("this cluster has no peer"));
+        }
+        self.commit(own.detach()).await?;
+        Ok(changed(match own.role.is_source() {
+            true => "this cluster no longer has a standby",
+            false => "this cluster no longer has a peer, and stays read-only until it is promoted",
+        }))
+    }
+}
+
+/// What a promotion loses, as phrases for people.
+fn losses(role: Role, facts: &StandbyFacts, missing: usize, flush: DatabaseSet) -> Vec<String> {
+    if role == Role::Superseded {
+        return vec!["all writes that the other cluster has accepted since its promotion".into()];
+    }
+    let groups = |count: u32| plural(count.into(), "group", "groups");
+    let (counts, databases) = (facts.groups, Vec::from_iter(flush.iter()));
+    let lines = [
+        (true, format!("the writes of up to the last {}", seconds(facts.lag_ms))),
+        (
+            counts.copying > 0,
+            format!("all keys of {} with no complete copy", groups(counts.copying)),
+        ),
+        (counts.full > 0, format!("keys of {} for which there was no memory", groups(counts.full))),
+        (counts.partial > 0, format!("the evicted keys of {}", groups(counts.partial))),
+        (missing > 0, format!("an unknown part of {} without a primary", groups(missing as u32))),
+        (!flush.is_empty(), format!("all keys of {}", name_databases(&databases))),
+    ];
+    lines.into_iter().filter(|(applies, _)| *applies).map(|(_, line)| line).collect()
+}

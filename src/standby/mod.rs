@@ -1,0 +1,218 @@
+//! Carries out the decisions of `cluster::standby`: links a cluster with one in another region.
+//!
+//! On the active cluster, `feed` answers the standby's requests. On the standby, `link` sends them
+//! and applies the replies. On both, `peer` watches the other cluster, and `roles` acts on the role
+//! of this one. The engine learns that role from `replication`, and `server` has the commands.
+
+mod connection;
+mod feed;
+mod link;
+mod peer;
+mod progress;
+mod roles;
+
+pub use connection::{Connection, LinkError};
+pub use peer::{Details, PeerRequest, PeerState, explain};
+
+use crate::clock;
+use crate::config;
+use crate::dispatch::ClusterView;
+use crate::engine::GroupState;
+use crate::metrics::StandbyFacts;
+use crate::replication::{Followers, StandbyBacklog};
+use crate::worker::Shared;
+use cluster::control::{ControlCommand, Outcome, Rejection};
+use cluster::record::Seq;
+use cluster::slot::Group;
+use cluster::standby::{Backlog, Pairing, Role};
+use cluster::time::Millis;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use tokio::sync::watch;
+use tokio::task::LocalSet;
+
+/// A node's part in a pair of clusters.
+pub struct Standby {
+    shared: Arc<Shared>,
+    settings: config::Standby,
+    followers: Arc<Followers>,
+    backlog: Arc<StandbyBacklog>,
+    /// The cluster's role, as published last.
+    pairing: watch::Sender<Pairing>,
+    feeds: feed::Feeds,
+    peer: peer::Watched,
+    progress: Mutex<progress::Progress>,
+}
+
+/// What a node contributes to a command about the whole cluster.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct NodeReport {
+    /// Its role, lag and errors.
+    pub facts: StandbyFacts,
+    /// Whether it has `standby.peer`.
+    pub is_configured: bool,
+    /// The version of the pairing that all its groups obey.
+    pub version: u64,
+    /// The groups that it leads.
+    pub led: Vec<u16>,
+    /// Those whose replicas all have the seal of the requested switchover.
+    pub sealed: Vec<u16>,
+    /// The keys in the groups that it leads.
+    pub keys: u64,
+}
+
+fn now() -> Millis {
+    Millis(clock::boot_millis())
+}
+
+impl Standby {
+    /// Creates the node's part. It contacts no other cluster before [`Standby::start`].
+    pub fn new(
+        shared: Arc<Shared>,
+        settings: config::Standby,
+        followers: Arc<Followers>,
+        backlog: Arc<StandbyBacklog>,
+    ) -> Standby {
+        let (pairing, feeds, peer, progress) = Default::default();
+        Standby { shared, settings, followers, backlog, pairing, feeds, peer, progress }
+    }
+
+    /// Starts the thread `pair`, if the settings name another cluster. It ends when `stopped`.
+    ///
+    /// # Errors
+    /// When a file of the settings is invalid, or the system refuses a thread.
+    pub fn start(
+        self: &Arc<Standby>,
+        mut stopped: watch::Receiver<bool>,
+    ) -> io::Result<Option<JoinHandle<()>>> {
+        if !self.is_configured() {
+            return Ok(None);
+        }
+        connection::check(&self.settings).map_err(io::Error::other)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let standby = self.clone();
+        let run = move || {
+            LocalSet::new().block_on(&runtime, async {
+                tokio::select! {
+                    _ = stopped.wait_for(|stop| *stop) => {}
+                    () = standby.watch_peer() => {}
+                    () = standby.act_on_roles() => {}
+                }
+            });
+            // A lookup of a name cannot be cancelled.
+            runtime.shutdown_background();
+        };
+        thread::Builder::new().name("pair".into()).spawn(run).map(Some)
+    }
+
+    /// The records for the standby, which replication supplies.
+    pub fn backlog(&self) -> Arc<StandbyBacklog> {
+        self.backlog.clone()
+    }
+
+    /// Whether the settings name another cluster.
+    pub fn is_configured(&self) -> bool {
+        !self.settings.peer.is_empty()
+    }
+
+    /// Notes the cluster's role after each published state. Never blocks.
+    pub fn observe(&self, pairing: Pairing) {
+        let before = *self.pairing.borrow();
+        if before == pairing {
+            return;
+        }
+        if before.role.name() != pairing.role.name() {
+            let (role, term) = (pairing.role.name(), pairing.term);
+            tracing::info!(role, term, "the cluster has a new role in its pair");
+        }
+        if (before.link, before.role.is_source()) != (pairing.link, pairing.role.is_source()) {
+            self.progress.lock().restart();
+            self.peer.forget();
+        }
+        self.pairing.send_replace(pairing);
+    }
+
+    /// Commits the next state of the pairing.
+    ///
+    /// # Errors
+    /// Why it was not committed, or why that is unknown.
+    pub async fn commit(&self, pairing: Pairing) -> Result<(), String> {
+        let admin = self.shared.others.admin.get().ok_or("the node is still starting")?;
+        match admin.propose(ControlCommand::Pair(pairing)).await? {
+            Outcome::Done => Ok(()),
+            Outcome::Rejected(Rejection::Revision) => {
+                Err("the cluster's role was changed at the same time".into())
+            }
+            outcome => Err(format!("the cluster refused the new role: {outcome:?}")),
+        }
+    }
+
+    /// Whether writes belong in this cluster. After a start, that is known only once the node has
+    /// tried to reach its peer, which may have been promoted meanwhile.
+    pub fn is_active(&self) -> bool {
+        let Some(view) = self.shared.views.get() else { return false };
+        let (pairing, sides) = (view.state().pairing, view.state().side().zip(self.peer.state()));
+        pairing.role.is_source()
+            && (!self.is_configured() || peer::is_detached(&pairing) || self.peer.was_polled())
+            && sides.is_none_or(|(own, peer)| !own.is_unpaired_half(&peer.side))
+    }
+
+    /// The node's role, lag and errors; `None` in a cluster that is active and has no peer. Never
+    /// waits for a shard.
+    pub fn facts(&self) -> Option<StandbyFacts> {
+        let pairing = *self.pairing.borrow();
+        if pairing.role == Role::Active && pairing.peer.is_none() {
+            return None;
+        }
+        let view = self.shared.views.get()?;
+        let mut facts = self.progress.lock().facts(view.primary_of(), &pairing, now());
+        (facts.backlog_bytes, facts.backlog_ms) =
+            (self.backlog.with(Backlog::bytes), self.backlog_ms());
+        if facts.is_paired {
+            self.add_peer_errors(&view, &mut facts);
+        }
+        Some(facts)
+    }
+
+    /// The node's part in a command. `switchover` selects the seals to report.
+    pub fn report(&self, switchover: Option<u64>) -> NodeReport {
+        let Some(view) = self.shared.views.get().filter(|view| view.is_leased()) else {
+            return NodeReport::default();
+        };
+        let (states, pairing) =
+            (self.shared.engine.group_states(view.primary_of()), view.state().pairing);
+        let is_sealed = |state: &&GroupState| {
+            let seal = switchover.and_then(|id| state.upstream.seal_of(id));
+            let log = self.shared.log.as_ref().filter(|log| log.is_gating());
+            seal.is_some_and(|seal| {
+                (pairing.role.is_source() || state.upstream.link == pairing.link)
+                    && state.position.epoch == view.topology().holders(state.group).epoch
+                    && seal.at.seq <= self.replicated(&view, state.group)
+                    && log.is_none_or(|log| log.is_durable(state.group, seal.at.seq))
+            })
+        };
+        NodeReport {
+            facts: self.facts().unwrap_or_default(),
+            is_configured: self.is_configured(),
+            version: states.iter().map(|it| it.pairing.version).fold(pairing.version, u64::min),
+            led: states.iter().map(|state| state.group.number()).collect(),
+            sealed: states.iter().filter(is_sealed).map(|state| state.group.number()).collect(),
+            keys: states.iter().map(|state| state.keys).sum(),
+        }
+    }
+
+    /// How far the backlog reaches back, once it is full.
+    fn backlog_ms(&self) -> Option<u64> {
+        let oldest = self.backlog.with(Backlog::reaches_back_to)?;
+        Some(clock::now().0.saturating_sub(oldest.0))
+    }
+
+    /// The last record of a group that this node leads which all its in-sync replicas have.
+    fn replicated(&self, view: &ClusterView, group: Group) -> Seq {
+        let replicas = view.topology().holders(group).replicas.iter();
+        replicas.map(|node| self.followers.acknowledged(*node, group)).fold(Seq(u64::MAX), Seq::min)
+    }
+}

@@ -1,0 +1,124 @@
+//! How far each group that a node leads has come: on a standby by what it has applied, and on the
+//! active cluster by what it has sent. Pure.
+
+use crate::metrics::{StandbyFacts, StandbyGroups};
+use cluster::group_set::GroupSet;
+use cluster::slot::Group;
+use cluster::standby::{Pairing, Role, Upstream};
+use cluster::time::Millis;
+use std::collections::BTreeMap;
+
+/// Why a group does not follow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stop {
+    Diverged,
+    Full,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct GroupProgress {
+    /// The lag that the group had at `measured`.
+    lag_ms: u64,
+    measured: Millis,
+    upstream: Option<Upstream>,
+    stop: Option<Stop>,
+}
+
+/// The progress of all groups of a node.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    groups: BTreeMap<Group, GroupProgress>,
+    /// The last error of each link that is down, by its address.
+    pub(super) errors: BTreeMap<String, String>,
+    pub(super) copies: u64,
+}
+
+impl GroupProgress {
+    fn lag_ms(&self, now: Millis) -> u64 {
+        self.lag_ms.saturating_add(now.since(self.measured))
+    }
+}
+
+impl Progress {
+    /// Forgets the groups, because the cluster has another link or role.
+    pub(super) fn restart(&mut self) {
+        *self = Progress { copies: self.copies, ..Progress::default() };
+    }
+
+    /// Follows the groups that the node leads. A new one has used the same network as the others,
+    /// so it starts with their least lag, or without others with `first_lag_ms`.
+    pub(super) fn track(&mut self, led: &GroupSet, first_lag_ms: u64, now: Millis) {
+        let lag_ms = self.groups.values().map(|it| it.lag_ms(now)).min().unwrap_or(first_lag_ms);
+        self.groups.retain(|group, _| led.contains(*group));
+        let new = GroupProgress { lag_ms, measured: now, upstream: None, stop: None };
+        led.iter().for_each(|group| _ = self.groups.entry(group).or_insert(new));
+    }
+
+    /// Notes that at this time the group lacked only writes younger than `lag_ms`.
+    pub(super) fn advance(&mut self, group: Group, measured: Millis, lag_ms: u64) {
+        if let Some(own) = self.groups.get_mut(&group).filter(|it| lag_ms <= it.lag_ms(measured)) {
+            (own.lag_ms, own.measured) = (lag_ms, measured);
+        }
+    }
+
+    pub(super) fn set_upstream(&mut self, group: Group, upstream: Upstream) {
+        self.groups.entry(group).and_modify(|own| own.upstream = Some(upstream));
+    }
+
+    pub(super) fn set_stop(&mut self, group: Group, stop: Option<Stop>) {
+        self.groups.entry(group).and_modify(|own| own.stop = stop);
+    }
+
+    /// The node's report, without what concerns the backlog or the peer.
+    pub(super) fn facts(&mut self, led: &GroupSet, pairing: &Pairing, now: Millis) -> StandbyFacts {
+        if pairing.role.is_source() {
+            self.track(led, 0, now);
+        }
+        let mut groups = StandbyGroups::default();
+        for group in led.iter().filter(|_| pairing.role == Role::Standby) {
+            let own = self.groups.get(&group);
+            let upstream = own.and_then(|own| own.upstream);
+            groups.partial += u32::from(upstream.is_some_and(|upstream| upstream.is_partial));
+            *match own.and_then(|own| own.stop) {
+                Some(Stop::Diverged) => &mut groups.diverged,
+                Some(Stop::Full) => &mut groups.full,
+                None if upstream.is_none_or(|upstream| upstream.is_copying) => &mut groups.copying,
+                None => &mut groups.following,
+            } += 1;
+        }
+        StandbyFacts {
+            role: pairing.role.name().into(),
+            term: pairing.term,
+            is_paired: pairing.peer.is_some(),
+            groups,
+            lag_ms: self.groups.values().map(|own| own.lag_ms(now)).max().unwrap_or(0),
+            copies: self.copies,
+            error: self.errors.values().next().cloned(),
+            ..StandbyFacts::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Group, GroupSet, Millis, Pairing, Progress, Role};
+
+    #[test]
+    fn lag_is_that_of_the_slowest_group_and_survives_a_failover() {
+        let groups: Vec<Group> = Group::all().take(3).collect();
+        let led = |count: usize| groups[..count].iter().copied().collect::<GroupSet>();
+        let (mut progress, pairing) =
+            (Progress::default(), Pairing { role: Role::Standby, ..Pairing::default() });
+        progress.track(&led(2), 5000, Millis(100));
+        progress.advance(groups[0], Millis(200), 0);
+        assert_eq!(progress.facts(&led(2), &pairing, Millis(300)).lag_ms, 5200);
+        progress.advance(groups[1], Millis(200), 50);
+        progress.advance(groups[1], Millis(250), u64::MAX);
+        assert_eq!(progress.facts(&led(2), &pairing, Millis(300)).lag_ms, 150);
+        // The link is down when the node takes over a group.
+        progress.track(&led(3), 0, Millis(9000));
+        progress.advance(groups[0], Millis(9000), 0);
+        progress.advance(groups[1], Millis(9000), 0);
+        assert_eq!(progress.facts(&led(3), &pairing, Millis(9000)).lag_ms, 8800);
+    }
+}
