@@ -15,6 +15,7 @@ mod dashboard_access;
 mod database_commands;
 mod databases;
 mod demo;
+mod demo_standby;
 mod demo_tls;
 mod forward;
 mod forward_lanes;

@@ -26,7 +26,13 @@ pub struct Demo {
 
 /// Reserves the ports of a demo with up to four nodes.
 pub fn free_base() -> u16 {
-    let offsets = (1..=4)
+    reserve(&[1, 2, 3, 4])
+}
+
+/// Reserves the ports of the nodes with these numbers, and returns the base port.
+pub fn reserve(nodes: &[u16]) -> u16 {
+    let offsets = nodes
+        .iter()
         .flat_map(|i| [0, 100, 200, 300, 400, 500, 600, 700, 800, 2089].map(|offset| offset + i));
     ports::reserve(&offsets.collect::<Vec<_>>())
 }
@@ -75,6 +81,11 @@ impl Demo {
         demo
     }
 
+    /// One node, and a standby of one node whose ports are 50 higher.
+    pub fn with_standby(dir: &Path, base: u16) -> Demo {
+        Demo::start_with(dir, base, &["--standby", "--nodes", "1"], STEADY_AT_START)
+    }
+
     fn start_with(dir: &Path, base: u16, options: &[&str], timeouts: &[(&str, &str)]) -> Demo {
         let (name, port) = (dir.to_str().expect("a name"), base.to_string());
         let words = ["demo", "--dir", name, "--port-base", &port, "--memory", "32MiB"];
@@ -82,7 +93,7 @@ impl Demo {
         let mut command = crabcache(&[&words, options].concat());
         command.envs(timeouts.iter().copied());
         let (child, told) = told(command, "Ctrl-C").expect("a demo that starts");
-        assert!(told.iter().any(|line| line.contains(" nodes is ready")), "{told:#?}");
+        assert!(told.iter().any(|line| line.contains(" is ready after ")), "{told:#?}");
         Demo {
             child,
             base,

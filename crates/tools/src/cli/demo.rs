@@ -5,6 +5,7 @@ mod add;
 mod certificates;
 mod login;
 mod nodes;
+mod standby;
 mod told;
 
 use super::client::CallError;
@@ -50,6 +51,9 @@ pub(super) struct DemoOptions {
     /// Sentinel then announces these ports.
     #[arg(long)]
     replicas: bool,
+    /// Also start a standby cluster that follows this one over TLS, with PORT+50 as its base port.
+    #[arg(long)]
+    standby: bool,
     #[command(flatten)]
     login: Login,
 }
@@ -144,47 +148,94 @@ pub(super) fn run(options: &DemoOptions) -> ExitCode {
     }
 }
 
+/// One cluster of a demo, whose nodes have their settings.
+struct Prepared {
+    place: DemoSite,
+    observer: Observer,
+    ids: Vec<(u64, Ports)>,
+    /// The settings of each node.
+    paths: Vec<PathBuf>,
+    folder: Folder,
+}
+
 fn demo(options: &DemoOptions) -> Result<(), CallError> {
-    let place = &options.place;
-    let dir = place.dir();
-    let has_tls = options.tls || was_kept(&dir) && uses_tls(&dir);
-    let observer = Observer::new(options.login.target(place.ports(1, false)?.clients)?);
-    let mut ids = Vec::new();
-    for number in 1..=options.nodes {
-        ids.push((number, nodes::check_ports(number, place.ports(number, has_tls)?, OTHER_PORTS)?));
+    let dir = options.place.dir();
+    let has_standby =
+        options.standby || was_kept(&dir) && first_settings(&dir).contains_key("standby");
+    let keep = options.keep || options.place.dir.is_some() || was_kept(&dir);
+    let of_standby = has_standby.then(|| standby::options(options)).transpose()?;
+    let first = Prepared::new(options, of_standby.as_ref(), keep)?;
+    let second = of_standby.map(|own| Prepared::new(&own, Some(options), keep)).transpose()?;
+    let clusters = || std::iter::once(&first).chain(&second);
+    let (ending, mut running) = (Ending::new()?, Nodes::default());
+    first.start(&mut running)?;
+    let process = running.last_process();
+    second.iter().try_for_each(|second| second.start(&mut running))?;
+    let (mut ms, ms_max) = (0, crate::clock::timeout_ms("DEMO_START_MS_MAX", DEMO_START_MS_MAX));
+    for Prepared { observer, ids, .. } in clusters() {
+        let Some(waited) = running.wait_healthy(observer, ids, &ending, ms_max)? else {
+            return Ok(());
+        };
+        ms += waited;
     }
-    let keep = options.keep || place.dir.is_some() || was_kept(&dir);
-    prepare(&dir, keep)?;
-    let _folder = Folder { dir: dir.clone(), keep };
-    if let Some(reason) = differs(&dir, options) {
-        return Err(CallError::Other(reason));
+    if let Some(Prepared { place, folder, .. }) = &second {
+        let target = options.login.target(place.ports(1, false)?.clients)?;
+        let waited = standby::follow(&target, &folder.dir, (&mut running, &ending, ms_max))?;
+        let Some(waited) = waited else { return Ok(()) };
+        ms += waited;
     }
-    ids.retain(|(number, _)| !was_removed(&dir, *number));
-    let added = added(place, &dir, options.nodes, has_tls)?;
-    if has_tls {
-        certificates::create(&dir)?;
-    }
-    if options.replicas {
-        let mark = dir.join(REPLICAS);
-        fs::write(&mark, "").map_err(|error| failed(&mark, &error))?;
-    }
-    let made = make(options, &dir, &ids, keep, has_tls)?;
-    let ending = Ending::new()?;
-    let mut running = Nodes::default();
-    ids.extend(added.iter().map(|(number, ports, _)| (*number, *ports)));
-    let paths = made.iter().map(|(_, path)| path).chain(added.iter().map(|(.., path)| path));
-    for ((number, ports), path) in ids.iter().zip(paths) {
-        running.start(*number, path, *ports, place.replicated_port(*number))?;
-    }
-    let ms_max = crate::clock::timeout_ms("DEMO_START_MS_MAX", DEMO_START_MS_MAX);
-    let Some(ms) = running.wait_healthy(&observer, &ids, &ending, ms_max)? else {
-        return Ok(());
-    };
-    print(&told::ready(&dir, &ids, ms, keep, &options.place, running.last_process()));
-    print(&observer.advice());
-    running.watch(&ending, &dir, || mark_removed(&dir, &observer, &ids));
+    print(&told::ready(&dir, &first.ids, ms, &options.place, process));
+    second.iter().for_each(|second| print(&told::standby(&first.ids, &second.ids)));
+    print(&told::folder(&dir, keep));
+    print(&first.observer.advice());
+    let look = || clusters().for_each(|it| mark_removed(&it.folder.dir, &it.observer, &it.ids));
+    running.watch(&ending, &dir, look);
     print("stopping\n");
     Ok(())
+}
+
+impl Prepared {
+    /// Checks the ports and creates the files. `peer` is the other cluster of a pair.
+    fn new(
+        options: &DemoOptions,
+        peer: Option<&DemoOptions>,
+        keep: bool,
+    ) -> Result<Prepared, CallError> {
+        let (place, dir) = (options.place.clone(), options.place.dir());
+        let has_tls = options.tls || peer.is_some() || was_kept(&dir) && uses_tls(&dir);
+        let observer = Observer::new(options.login.target(place.ports(1, false)?.clients)?);
+        let mut ids = Vec::new();
+        for number in 1..=options.nodes {
+            let ports = nodes::check_ports(number, place.ports(number, has_tls)?, OTHER_PORTS)?;
+            ids.push((number, ports));
+        }
+        prepare(&dir, keep)?;
+        let folder = Folder { dir: dir.clone(), keep };
+        if let Some(reason) = differs(&dir, options) {
+            return Err(CallError::Other(reason));
+        }
+        ids.retain(|(number, _)| !was_removed(&dir, *number));
+        let added = added(&place, &dir, options.nodes, has_tls)?;
+        if has_tls {
+            certificates::create(&dir)?;
+        }
+        if options.replicas {
+            let mark = dir.join(REPLICAS);
+            fs::write(&mark, "").map_err(|error| failed(&mark, &error))?;
+        }
+        let mut paths = make(options, peer, &ids, keep, has_tls)?;
+        for (number, ports, path) in added {
+            ids.push((number, ports));
+            paths.push(path);
+        }
+        Ok(Prepared { place, observer, ids, paths, folder })
+    }
+
+    fn start(&self, running: &mut Nodes) -> Result<(), CallError> {
+        self.ids.iter().zip(&self.paths).try_for_each(|((number, ports), path)| {
+            running.start(*number, path, *ports, self.place.replicated_port(*number))
+        })
+    }
 }
 
 /// Explains how these options contradict an earlier demo in this folder, if they do. Its nodes keep
@@ -208,6 +259,9 @@ fn differs(dir: &Path, options: &DemoOptions) -> Option<String> {
     if options.tls && !table.contains_key("tls") {
         return Some(format!("the demo in {dir} was started without --tls: choose another --dir"));
     }
+    if options.standby && !table.contains_key("standby") {
+        return Some(format!("the demo in {dir} has no standby: choose another --dir"));
+    }
     let factor = setting("cluster", "replication_factor").and_then(toml::Value::as_integer);
     if options.factor.is_some_and(|wanted| Some(i64::from(wanted)) != factor) {
         return Some(format!(
@@ -222,10 +276,15 @@ fn differs(dir: &Path, options: &DemoOptions) -> Option<String> {
     })
 }
 
+/// The settings of the first node of the demo in this folder; empty if there are none.
+fn first_settings(dir: &Path) -> toml::Table {
+    let text = fs::read_to_string(dir.join("node-1").join(NODE_FILE)).unwrap_or_default();
+    text.parse().unwrap_or_default()
+}
+
 /// Whether the demo in this folder was started with `--tls`.
 fn uses_tls(dir: &Path) -> bool {
-    let text = fs::read_to_string(dir.join("node-1").join(NODE_FILE)).unwrap_or_default();
-    text.parse::<toml::Table>().is_ok_and(|table| table.contains_key("tls"))
+    first_settings(dir).contains_key("tls")
 }
 
 /// Marks the folders of nodes that were removed from the cluster, so that the next demo does not
@@ -333,11 +392,12 @@ fn was_kept(dir: &Path) -> bool {
 /// Creates the authority, the certificates and the settings, except those that exist.
 fn make(
     options: &DemoOptions,
-    dir: &Path,
+    peer: Option<&DemoOptions>,
     ids: &[(u64, Ports)],
     durable: bool,
     has_tls: bool,
-) -> Result<Vec<(u64, PathBuf)>, CallError> {
+) -> Result<Vec<PathBuf>, CallError> {
+    let dir = options.place.dir();
     let authority = Authority::load_or_init(&dir.join("ca"))
         .map_err(|error| CallError::Other(error.to_string()))?;
     let seeds: Vec<String> =
@@ -348,7 +408,8 @@ fn make(
         let mut node = options.place.node(id, &seeds, has_tls, durable)?;
         node.set("memory.max_memory", options.memory.as_deref().unwrap_or("256MiB"));
         node.set("cluster.replication_factor", options.factor.unwrap_or(2));
-        made.push((*number, node.write(&authority, &dir.join(format!("node-{number}")))?));
+        peer.into_iter().try_for_each(|peer| standby::configure(&mut node, peer))?;
+        made.push(node.write(&authority, &dir.join(format!("node-{number}")))?);
     }
     Ok(made)
 }
@@ -369,6 +430,7 @@ mod tests {
             keep: false,
             tls: false,
             replicas: false,
+            standby: false,
             login: Login::default(),
         }
     }
@@ -414,6 +476,7 @@ mod tests {
             (DemoOptions { place, ..options() }, "uses other ports: --port-base 7000"),
             (DemoOptions { nodes: 4, ..options() }, "--nodes 3;"),
             (DemoOptions { tls: true, ..options() }, "without --tls"),
+            (DemoOptions { standby: true, ..options() }, "has no standby"),
             (DemoOptions { factor: Some(2), ..options() }, "set replication_factor=N"),
             (DemoOptions { memory: Some("64MiB".into()), ..options() }, "memory.max_memory in "),
         ] {

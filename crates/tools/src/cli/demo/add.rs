@@ -2,7 +2,7 @@
 
 use super::login::{Login, Observer};
 use super::nodes::{Ending, Nodes, check_ports, outside};
-use super::{DemoSite, MARK, uses_tls};
+use super::{DemoSite, MARK, standby, uses_tls};
 use crate::cli::client::CallError;
 use crate::cli::cluster::add::token;
 use crate::cli::cluster::document::Status;
@@ -41,6 +41,7 @@ pub(super) fn run(place: &DemoSite, login: &Login) -> Result<(), CallError> {
     if let Some(limit) = max_memory {
         node.set("memory.max_memory", limit);
     }
+    standby::configure_as_first(&mut node, &dir);
     node.token = Some(token(&target, id, None)?);
     let path = node.write(&authority, &dir.join(format!("node-{number}")))?;
     let ending = Ending::new()?;

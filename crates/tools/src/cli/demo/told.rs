@@ -60,7 +60,6 @@ pub(super) fn ready(
     dir: &Path,
     ids: &[(u64, Ports)],
     ms: u64,
-    keep: bool,
     place: &DemoSite,
     process: u32,
 ) -> String {
@@ -113,11 +112,7 @@ pub(super) fn ready(
     if ids.len() > 1 {
         rows.push((format!("kill -9 {process}"), "kill a node; writes continue"));
     }
-    let width = rows.iter().map(|(command, _)| command.len()).max().unwrap_or(0);
-    text.push_str("\ntry\n");
-    for (command, why) in rows {
-        let _ = writeln!(text, "  {command:<width$}   {why}");
-    }
+    write_commands(&rows, &mut text);
     let replicated = ids.iter().filter_map(|(id, _)| place.replicated_port(*id));
     let replicated: Vec<String> = replicated.map(|port| port.to_string()).collect();
     if let Some(port) = replicated.first() {
@@ -128,11 +123,38 @@ pub(super) fn ready(
         );
     }
     text.push_str(&tls(dir, ids));
-    let end = if keep { "are kept" } else { "are removed on exit" };
-    let _ = writeln!(
-        text,
-        "\nlogs and data are in {} and {end}. Ctrl-C stops all nodes.",
-        dir.display()
-    );
     text
+}
+
+/// The addresses of a standby, and commands to try on it.
+pub(super) fn standby(active: &[(u64, Ports)], standby: &[(u64, Ports)]) -> String {
+    let (Some((_, active)), Some((_, first))) = (active.first(), standby.first()) else {
+        return String::new();
+    };
+    let mut text = "\na second cluster was started as its standby\n\n".to_owned();
+    write_addresses(standby, &mut text);
+    let command =
+        |name, ports: &Ports| format!("crabcache standby {name} -a 127.0.0.1:{}", ports.clients);
+    let rows = [
+        (format!("redis-cli -p {} get hello", first.forward), "it serves reads"),
+        (command("status", first), "both roles, and the lag"),
+        (command("switchover", first), "make it active, losing no write"),
+        (command("switchover", active), "and back"),
+    ];
+    write_commands(&rows, &mut text);
+    text
+}
+
+/// The last line.
+pub(super) fn folder(dir: &Path, keep: bool) -> String {
+    let end = if keep { "are kept" } else { "are removed on exit" };
+    format!("\nlogs and data are in {} and {end}. Ctrl-C stops all nodes.\n", dir.display())
+}
+
+fn write_commands(rows: &[(String, &str)], text: &mut String) {
+    let width = rows.iter().map(|(command, _)| command.len()).max().unwrap_or(0);
+    text.push_str("\ntry\n");
+    for (command, why) in rows {
+        let _ = writeln!(text, "  {command:<width$}   {why}");
+    }
 }
