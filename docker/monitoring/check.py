@@ -247,7 +247,8 @@ def story(folder, disk, group):
                                      "wal.stall_timeout": "0s", "databases.max_memory": "1=8MiB"})
     cluster.admin("config", "set", "sync_databases=1", "resync_rate=0", "moves_max=256")
     within(120, "database 1 has its third copy", cluster.is_well)
-    monitor(folder, [23090, 23091, 23092, 21051, 21061, 21081, 21091], 21071)
+    pair = Cluster(folder, 24000, "--standby", "--nodes", 1, "--factor", 1, "--memory", "16MiB")
+    monitor(folder, [23090, 23091, 23092, 26090, 26140, 21051, 21061, 21081, 21091], 21071)
     for port in (21090, 21201):
         load(port, lambda i: command("SELECT", 1) + command("SET", "job", i))
 
@@ -310,11 +311,28 @@ def story(folder, disk, group):
     disk_hangs(cluster)
     lost(cluster)
     fires("CrabSlow")
+    standby_takes_over(pair)
     del clients
     alerts = set(re.findall(r"alert: (\w+)", (HERE / "rules.yaml").read_text()))
     if rest := alerts - fired - (set() if group else {"CrabMemoryPressure"}):
         sys.exit(f"FAILED: no trouble for {rest}")
     print(f"{len(fired)} of {len(alerts)} alerts fired")
+
+
+def standby_takes_over(pair: Cluster) -> None:
+    """The active cluster hangs, its standby is promoted, and after the failback it is detached."""
+    def standby(port: int, *words: str) -> None:
+        subprocess.run([PROGRAM, "standby", *words, "-a", f"127.0.0.1:{port}"], check=True, timeout=120)
+
+    east, west, process = pair.base + 1, pair.base + 51, pair.process(1)
+    os.kill(process, signal.SIGSTOP)
+    fires("CrabStandbyBehind")
+    standby(west, "promote", "--accept-data-loss")
+    os.kill(process, signal.SIGCONT)
+    fires("CrabStandbyPromoted")
+    standby(east, "follow", "--discard")
+    standby(west, "detach")
+    fires("CrabStandbyDiverged")
 
 
 def backups_stop(cluster: Cluster, folder: Path) -> None:

@@ -118,6 +118,20 @@ groups:
         for: 2m
         labels: {severity: ticket}
         annotations: {summary: "Replication lag is high", playbook: "copies_behind"}
+      - alert: CrabStandbyPromoted
+        expr: max by (job) (crabcache_finding{code="standby_promoted"}) > 0
+        labels: {severity: page}
+        annotations: {summary: "The cluster refuses writes, because its standby was promoted", playbook: "standby_promoted"}
+      - alert: CrabStandbyDiverged
+        expr: max by (job) (crabcache_finding{code="standby_diverged"}) > 0
+        for: 10s
+        labels: {severity: page}
+        annotations: {summary: "The standby keeps data that the active cluster has lost", playbook: "standby_diverged"}
+      - alert: CrabStandbyBehind
+        expr: max by (job) (crabcache_finding{code=~"standby_behind|standby_full"}) > 0
+        for: 2m
+        labels: {severity: ticket}
+        annotations: {summary: "The standby lacks recent writes", playbook: "standby_behind"}
       - alert: CrabClientsNearlyFull
         expr: max by (instance) (crabcache_finding{code=~"clients_nearly_full|files_nearly_full"}) > 0
         for: 2m
