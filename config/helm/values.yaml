@@ -75,6 +75,19 @@ ca:
   # A Secret with ca.crt and ca.key from `crabcache cluster ca init`. Default: a generated one.
   existingSecret: ""
 
+# The cluster in another region that this one follows, or is followed by; see docs/operate/standby.md.
+# Both releases need these values. A change restarts the pods.
+standby:
+  # Addresses of the other cluster, such as [crabcache.cache.svc.east.example:7001]. The names of its
+  # pods must resolve here too.
+  peer: []
+  # A Secret with `token`, the password of `user` in the other cluster, and with `tls` its ca.crt.
+  existingSecret: ""
+  user: standby
+  tls: true
+  # Peers from which the other cluster connects, such as [{ipBlock: {cidr: 10.2.0.0/16}}].
+  from: []
+
 # The REST API on port 8000.
 api:
   enabled: false

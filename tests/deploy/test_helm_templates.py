@@ -53,6 +53,10 @@ class Templates(Case):
             "autoscaling.enabled=true,replicas=10": "from 3 to autoscaling.maxReplicas",
             "autoscaling.enabled=true,replicas=1,replicationFactor=1": "from 3 to autoscaling.maxReplicas",
             "autoscaling.enabled=true,autoscaling.cpuPercent=null": "--reset-then-reuse-values",
+            "standby.peer={east}": "/standby/peer",
+            "standby.peer={east:7001}": "needs standby.existingSecret",
+            "standby.peer={east:7001},standby.existingSecret=east": "needs standby.from",
+            "config.standby.peer=east:7001": "managed by the chart",
             "extraPorts.memcached=7001": "already in use",
             "extraPorts.http=11211": "already in use",
             "extraPorts.mine=6390,replicaReads.local=true": "already in use",
@@ -96,6 +100,18 @@ class Templates(Case):
         self.assertIn("trafficDistribution: PreferClose", run(*template, values, "--kube-version", "1.31.2"))
         self.assertIn("topology-mode: Auto", run(*template, values, "--kube-version", "1.29.0"))
         self.assertIn("local [::]:6390 local", run(*template, "replicaReads.local=true,ipv6=true"))
+
+    def test_documented_standby_values_configure_the_nodes(self):
+        require("helm")
+        values = self.dir / "values.yaml"
+        values.write_text((ROOT / "docs/operate/standby.md").read_text().split("```yaml")[1].split("```")[0])
+        text = run("helm", "template", CHART, "-f", values, "--set", "tls.enabled=true")
+        for expected in ('[standby] cacert = "/standby/ca.crt" peer = ["crabcache.cache.svc.east.example:7001"]',
+                         'tls = true token_file = "/standby/token" user = "standby"',
+                         "{name: standby-peer, mountPath: /standby,", 'name: standby-peer secret: {secretName: "east"',
+                         '{"cidr":"10.1.0.0/16"}}] ports: [{port: 7001}]', "standby on %R~* +standby|state"):
+            self.assertIn(expected, " ".join(text.split()))
+        self.assertNotIn("standby-peer", run("helm", "template", CHART, "--set", "standby=null"))
 
     def test_cluster_settings_become_arguments(self):
         require("helm")

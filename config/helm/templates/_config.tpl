@@ -35,6 +35,11 @@
 {{- if $v.tls.enabled -}}
   {{- $_ := set $config "tls" (dict "enable_on" $encrypted "cert" "/tls/tls.crt" "key" "/tls/tls.key") -}}
 {{- end -}}
+{{- if ($v.standby).peer -}}
+  {{- $hasTls := ne (toString $v.standby.tls) "false" -}}
+  {{- $_ := set $config "standby" (dict "peer" $v.standby.peer "user" ($v.standby.user | default "standby")
+    "token_file" "/standby/token" "tls" $hasTls "cacert" (ternary "/standby/ca.crt" "" $hasTls)) -}}
+{{- end -}}
 {{- $config = mergeOverwrite $config (deepCopy $v.config) -}}
 {{- range $listener, $it := include "crabcache.readListeners" . | fromYaml -}}
   {{- $line := printf "%s %s:%d %s%s" $listener (ternary "0.0.0.0" "[::]" (not $v.ipv6)) (int $it.port) $it.options (ternary " tls" "" $v.tls.enabled) -}}

@@ -22,6 +22,10 @@
   {{- fail "tls.existingSecret needs tls.enabled" -}}
 {{- else if and $v.auth.existingSecret (not $v.auth.enabled) -}}
   {{- fail "auth.existingSecret needs auth.enabled" -}}
+{{- else if and ($v.standby).peer (not $v.standby.existingSecret) -}}
+  {{- fail "standby.peer needs standby.existingSecret, with the other cluster's token and ca.crt" -}}
+{{- else if and ($v.standby).peer $v.networkPolicy.enabled (not $v.standby.from) -}}
+  {{- fail "standby.peer needs standby.from, or the network policy keeps the other cluster out" -}}
 {{- else if and ($v.backup).enabled (not (and $v.backup.schedule $v.backup.keep $v.backup.maxAgeHours $v.backup.size)) -}}
   {{- fail "backup needs schedule, keep, maxAgeHours and size; --reset-then-reuse-values adds their defaults to an older release" -}}
 {{- else if and ($v.backup).upload (not $v.backup.upload.image) -}}
@@ -52,6 +56,7 @@
   {{- $_ := set $ports $name (int $number) -}}
 {{- end }}{{ end -}}
 {{- $volumes := list "config" "data" "ca" "tls" "ca-bundle" -}}
+{{- if ($v.standby).peer }}{{ $volumes = append $volumes "standby-peer" }}{{ end -}}
 {{- range $v.extraVolumes -}}
   {{- if has .name $volumes }}{{ fail (printf "extraVolumes: the name %s is already in use" .name) }}{{ end -}}
   {{- $volumes = append $volumes .name -}}

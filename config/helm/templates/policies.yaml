@@ -36,6 +36,10 @@ spec:
             matchLabels: {{- include "crabcache.settingsSelector" . | nindent 14 }}
       ports: [{port: 7001}]
     {{- end }}
+    {{- with (.Values.standby).from }}
+    - from: {{ toJson . }}
+      ports: [{port: 7001}]
+    {{- end }}
     - from: {{ toJson .Values.networkPolicy.clients }}
       ports:
         {{- range include "crabcache.podPorts" . | fromYaml }}

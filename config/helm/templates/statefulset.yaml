@@ -143,6 +143,9 @@ spec:
             {{- if ($v.caBundle).configMap }}
             - {name: ca-bundle, mountPath: /ca-bundle, readOnly: true}
             {{- end }}
+            {{- if ($v.standby).peer }}
+            - {name: standby-peer, mountPath: /standby, readOnly: true}
+            {{- end }}
             {{- with $v.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: config
@@ -152,6 +155,10 @@ spec:
           configMap:
             name: {{ quote . }}
             items: [{key: {{ $v.caBundle.key | default "ca.crt" | quote }}, path: ca.crt}]
+        {{- end }}
+        {{- if ($v.standby).peer }}
+        - name: standby-peer
+          secret: {secretName: {{ quote $v.standby.existingSecret }}, defaultMode: 288}
         {{- end }}
         {{- with $v.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
         {{- range $kind := ternary (list "ca" "tls") (list "ca") $v.tls.enabled }}
