@@ -66,6 +66,24 @@ pub(super) fn execute<W: ReplyWriter>(
     }
 }
 
+/// Like [`execute`], for the loop over a batch. GET and SET are always inlined here. Otherwise that
+/// depends on which modules share a codegen unit, and they can take 8 % more instructions.
+#[inline(always)]
+pub(super) fn execute_in_batch<W: ReplyWriter>(
+    store: &mut Store,
+    key: &Key<'_>,
+    op: &KeyOp<'_>,
+    now: Time,
+    out: &mut W,
+) {
+    let access = Access::Counted;
+    match op {
+        KeyOp::Get => get(&mut Target { store, key, now, access }, out),
+        KeyOp::Set(op) => set::set(&mut Target { store, key, now, access }, op, out),
+        _ => execute(store, key, op, now, access, out),
+    }
+}
+
 /// Whether a command counts as an access to its items for the eviction policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
@@ -114,8 +132,11 @@ impl Target<'_> {
     }
 
     /// Stores a value, or deletes the key if the deadline has passed.
-    #[inline]
+    #[inline(always)]
     pub(super) fn put(&mut self, value: Value<'_>, deadline: Option<Time>) -> Result<(), Full> {
+        if self.access == Access::Counted && deadline.is_none_or(|d| d > self.now) {
+            return self.store.set_string(self.key, value, (deadline, false), None, self.now);
+        }
         self.put_as(value, deadline, false)
     }
 
@@ -257,7 +278,7 @@ impl Target<'_> {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn get<W: ReplyWriter>(at: &mut Target<'_>, out: &mut W) {
     match at.get() {
         Some(item) => write_value(item.value, out),

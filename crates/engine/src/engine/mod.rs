@@ -482,7 +482,7 @@ impl Drop for ShardGuard<'_> {
 
 impl Shard {
     /// Executes a command on a key of this shard.
-    #[inline]
+    #[inline(always)]
     pub fn execute<W: ReplyWriter>(
         &mut self,
         key: &Key<'_>,
@@ -491,7 +491,7 @@ impl Shard {
         out: &mut W,
     ) {
         self.begin(now);
-        execute::execute(&mut self.store, key, op, now, Access::Counted, out);
+        execute::execute_in_batch(&mut self.store, key, op, now, out);
     }
 
     /// Like [`Shard::execute`], with a choice whether the access counts for eviction. For cold

@@ -5,7 +5,7 @@ use crate::command::reply::{ReplyWriter, errors};
 use crate::command::{SetCondition, SetExpiry, SetOp, Value};
 
 /// SET. Without options, the old value is not read.
-#[inline]
+#[inline(always)]
 pub(super) fn set<W: ReplyWriter>(at: &mut Target<'_>, op: &SetOp<'_>, out: &mut W) {
     let deadline = match (op.condition, op.get, op.expiry) {
         (SetCondition::Always, false, SetExpiry::Clear) => None,

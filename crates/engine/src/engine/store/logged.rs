@@ -45,7 +45,7 @@ impl Store {
     }
 
     /// An item was stored.
-    #[inline]
+    #[inline(always)]
     pub(super) fn log_set(
         &mut self,
         key: &Key<'_>,

@@ -293,7 +293,7 @@ impl Store {
     }
 
     /// Reads an item, counting a hit or a miss, and an access.
-    #[inline]
+    #[inline(always)]
     pub fn get(&mut self, key: &Key<'_>, now: Time) -> Option<Item<'_>> {
         let offset = self.find_counted(key, now)?;
         Some(self.view(offset))
@@ -347,7 +347,7 @@ impl Store {
     }
 
     /// Finds the slot of a live item. An expired one is removed.
-    #[inline]
+    #[inline(always)]
     fn find_live(&mut self, key: &Key<'_>, now: Time) -> Option<(SlotRef, Word)> {
         let at = self.find(key)?;
         let word = self.index.get(&at);
@@ -397,7 +397,7 @@ impl Store {
     }
 
     /// Writes an item in place, or at the end of an open segment.
-    #[inline]
+    #[inline(always)]
     fn write(&mut self, key: &Key<'_>, draft: &Draft<'_>, now: Time) -> Result<(), Full> {
         let mut found = self.find(key);
         if let Some(at) = found {

@@ -38,7 +38,7 @@ impl Store {
     }
 
     #[inline(always)]
-    pub(super) fn set_string(
+    pub(in crate::engine) fn set_string(
         &mut self,
         key: &Key<'_>,
         value: Value<'_>,
