@@ -21,6 +21,9 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
+const NOT_FOLLOWING: &str = "the other cluster does not follow since the promotion; see Failback \
+    in docs/operate/standby.md";
+
 /// A cluster's description of itself: the reply to STANDBY STATE.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PeerState {
@@ -246,7 +249,7 @@ impl Standby {
         join_all(checks).await.into_iter().collect()
     }
 
-    /// Polls the other cluster unless this one was detached, and commits the transitions that follow.
+    /// Polls the other cluster until a detach, and commits the transitions that follow.
     pub(super) async fn watch_peer(&self) {
         let (mut pairings, mut connection) = (self.pairing.subscribe(), None);
         loop {
@@ -307,11 +310,17 @@ impl Standby {
     pub(super) fn add_peer_errors(&self, view: &ClusterView, facts: &mut StandbyFacts) {
         let own = view.state().side().filter(|own| own.pairing.role == Role::Standby);
         let refusal = own.zip(self.peer.state()).and_then(|(own, peer)| {
-            // The peer has yielded in a switchover, and this cluster is about to take over.
-            own.react(&peer.side).is_none().then(|| peer.side.check_source_of(&own).err())?
+            // At the end of a switchover, one of the two is about to take over.
+            let is_settled = own.react(&peer.side).or(peer.side.react(&own)).is_none();
+            is_settled.then(|| peer.side.check_source_of(&own).err())?
         });
         facts.has_lost_source = matches!(refusal, Some(Refusal::OtherHistory | Refusal::OtherLink));
-        let refusal = refusal.map(|refusal| explain(refusal).to_owned());
+        if facts.has_lost_source {
+            facts.groups.diverged += std::mem::take(&mut facts.groups.following);
+        }
+        let is_superseded = |peer: Arc<PeerState>| peer.side.pairing.role == Role::Superseded;
+        let unused = self.peer.state().is_some_and(is_superseded).then_some(NOT_FOLLOWING);
+        let refusal = refusal.map(explain).or(unused).map(str::to_owned);
         facts.error = refusal.or_else(|| self.peer_error()).or(facts.error.take());
     }
 }

@@ -18,6 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
+const SUPERSEDED: &str = "the other cluster was promoted, so this one has to follow it first; see \
+    Failback in docs/operate/standby.md";
+
 /// The result of a command, or why it was refused.
 pub(super) type Outcome = Result<Value, String>;
 
@@ -136,7 +139,12 @@ impl Pair {
         let keys: u64 = reports.0.iter().map(|(_, report)| report.keys).sum();
         if keys > 0 && !discards {
             let keys = plural(keys, "key", "keys");
-            return Err(format!("this cluster has {keys}; use DISCARD to delete all its data"));
+            let advice = match own.pairing.role {
+                Role::Standby => " that its peer may have lost; promote it to keep them, or",
+                Role::Superseded => "; make a backup if you need the lost writes, and then",
+                Role::Active | Role::Draining { .. } => ";",
+            };
+            return Err(format!("this cluster has {keys}{advice} use DISCARD to delete its data"));
         }
         let change = Change::Attach { link: clock::random_u64().max(1) };
         let source = connection.change(PeerRequest { standby: own, change }).await;
@@ -151,7 +159,9 @@ impl Pair {
 
     pub(super) async fn switchover(&self, timeout_ms: u64) -> Outcome {
         if self.side()?.pairing.role.is_source() {
-            return Ok(unchanged("this cluster is active; a switchover is run on the standby"));
+            return Ok(unchanged(
+                "this cluster is active already; to swap the roles, run this on the standby",
+            ));
         }
         let (mut connection, peer) = self.contact().await?;
         let own = self.side()?;
@@ -189,7 +199,10 @@ impl Pair {
     }
 
     async fn check_switchover(&self, own: &Side, peer: &PeerState) -> Result<StandbyFacts, String> {
-        if own.pairing.role != Role::Standby || own.pairing.peer.is_none() {
+        if own.pairing.role == Role::Superseded {
+            return Err(SUPERSEDED.into());
+        }
+        if own.pairing.peer.is_none() {
             return Err("this cluster follows no other; see `crabcache standby follow`".into());
         }
         peer.side.check_source_of(own).map_err(explain)?;
@@ -249,7 +262,9 @@ impl Pair {
         }
         let contact = async { self.contact().await.map(|(_, peer)| peer.side) };
         let (peer, reports) = tokio::join!(contact, self.reports(None));
-        let pairing = own.promote(peer.as_ref().ok(), flush).map_err(explain)?;
+        let pairing = own.promote(peer.as_ref().ok(), flush).map_err(|refusal| {
+            if own.pairing.role == Role::Superseded { SUPERSEDED } else { explain(refusal) }
+        })?;
         let (facts, missing) = (reports.facts(), reports.missing_groups());
         let losses = losses(own.pairing.role, &facts, missing, flush);
         if accepts_loss {

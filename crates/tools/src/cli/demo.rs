@@ -185,7 +185,7 @@ fn demo(options: &DemoOptions) -> Result<(), CallError> {
         ms += waited;
     }
     print(&told::ready(&dir, &first.ids, ms, &options.place, process));
-    second.iter().for_each(|second| print(&told::standby(&first.ids, &second.ids)));
+    second.iter().for_each(|second| print(&told::standby(&first.ids, &second.ids, &second.place)));
     print(&told::folder(&dir, keep));
     print(&first.observer.advice());
     let look = || clusters().for_each(|it| mark_removed(&it.folder.dir, &it.observer, &it.ids));

@@ -170,6 +170,7 @@ pub(super) fn summary(facts: &StandbyFacts) -> String {
         ("superseded", _) => "read-only, because its standby was promoted".into(),
         ("standby", true) => format!("standby, read-only, {lag} behind the active cluster"),
         ("standby", false) => "standby, read-only, detached".into(),
+        (role, true) if facts.error.is_some() => format!("{role}; its standby is not following"),
         (role, true) => format!("{role}; its standby has been sent all but the last {lag}"),
         (role, false) => format!("{role}, without a standby"),
     }
@@ -211,7 +212,7 @@ impl Status {
                 row("", &format!("history {}, term {}", peer.history.escape_debug(), peer.term));
             }
         }
-        if facts.role == "standby" {
+        if facts.role == "standby" && facts.is_paired {
             row("groups", &self.groups());
         }
         let of_peer = self.peer.as_ref().and_then(|peer| peer.backlog_ms);

@@ -72,20 +72,11 @@ pub(super) fn ready(
     let last = ids.last().map_or(1, |(id, _)| *id);
     let (port, forward) = (first.clients, first.forward);
     let at = if port == 7001 { String::new() } else { format!(" -a 127.0.0.1:{port}") };
-    let base = match place.port_base {
-        7000 => String::new(),
-        base => format!(" --port-base {base}"),
-    };
-    let of_dir = match &place.dir {
-        Some(dir) => format!(" --dir {}", shell_word(&dir.display().to_string())),
-        None => String::new(),
-    };
-    let add = format!("crabcache demo add{base}{of_dir}");
     let mut rows = vec![
         (format!("redis-cli -c -p {port} set hello world"), "a cluster client"),
         (format!("redis-cli -p {forward} get hello"), "a non-cluster client, on any node"),
         (format!("crabcache cluster status{at}"), "nodes, slots and replicas"),
-        (add, "add a node, from another terminal"),
+        (add_command(place), "add a node, from another terminal"),
     ];
     if first.standalone != 0 {
         let push = format!("redis-cli -p {} rpush jobs one", first.standalone);
@@ -127,7 +118,11 @@ pub(super) fn ready(
 }
 
 /// The addresses of a standby, and commands to try on it.
-pub(super) fn standby(active: &[(u64, Ports)], standby: &[(u64, Ports)]) -> String {
+pub(super) fn standby(
+    active: &[(u64, Ports)],
+    standby: &[(u64, Ports)],
+    place: &DemoSite,
+) -> String {
     let (Some((_, active)), Some((_, first))) = (active.first(), standby.first()) else {
         return String::new();
     };
@@ -142,7 +137,20 @@ pub(super) fn standby(active: &[(u64, Ports)], standby: &[(u64, Ports)]) -> Stri
         (command("switchover", active), "and back"),
     ];
     write_commands(&rows, &mut text);
+    let _ = writeln!(text, "to add a node to it\n  {}", add_command(place));
     text
+}
+
+fn add_command(place: &DemoSite) -> String {
+    let base = match place.port_base {
+        7000 => String::new(),
+        base => format!(" --port-base {base}"),
+    };
+    let of_dir = match &place.dir {
+        Some(dir) => format!(" --dir {}", shell_word(&dir.display().to_string())),
+        None => String::new(),
+    };
+    format!("crabcache demo add{base}{of_dir}")
 }
 
 /// The last line.
