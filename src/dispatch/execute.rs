@@ -97,7 +97,8 @@ impl<'a> Dispatch<'a> {
             let group = key.group();
             if op.grows() && locked.needs_room(key, op, self.now)
                 || self.view.is_some()
-                    && (!locked.accepts_writes(group) && !self.begins_replica_read(spec, op, locked, group)
+                    && (!locked.accepts_writes(group)
+                        && !self.begins_replica_read(spec, op, locked, group)
                         // Such a command may have several effects.
                         || matches!(op, KeyOp::Typed(_)) && self.is_sync(group) && spec.is_write())
             {

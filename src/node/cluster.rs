@@ -205,8 +205,7 @@ impl Cluster {
             history: membership.history,
             standby,
         };
-        let glue = glue.start(proposals, stopped)?;
-        let replicator = Arc::new(replicator);
+        let (glue, replicator) = (glue.start(proposals, stopped)?, Arc::new(replicator));
         Ok(Cluster { control, replicator, call_thread, stop, refused, glue, pair })
     }
 

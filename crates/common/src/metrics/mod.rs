@@ -39,13 +39,21 @@ pub use requests::RequestCounts;
 pub use script_calls::ScriptCalls;
 pub use snapshot::{CommandTotals, LatencyRow, ShardTotals, Snapshot};
 pub use standby::{StandbyFacts, StandbyGroups};
-pub use table::METRICS;
 pub use worker::{Totals, WorkerCounters, WorkerMetrics};
 
 use cluster::database::{DATABASES, Database};
 use parking_lot::Mutex;
 use rates::Sampler;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+/// All metrics.
+pub static METRICS: &[Metric] = &{
+    let mut all = [table::METRICS[0]; table::METRICS.len() + standby::METRICS.len()];
+    let (of_node, of_standby) = all.split_at_mut(table::METRICS.len());
+    of_node.copy_from_slice(table::METRICS);
+    of_standby.copy_from_slice(standby::METRICS);
+    all
+};
 
 /// Index of a command or subcommand in the command table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -3,7 +3,7 @@
 //!
 //! Not in the table are texts, histograms, and numbers with a label per command, shard or replica.
 
-use super::{Groups, LogHealth, Metric, Part, Reading, SaveFacts, standby};
+use super::{Groups, LogHealth, Metric, Part, Reading, SaveFacts};
 
 const fn gauge(name: &'static str, help: &'static str) -> Metric {
     Metric::gauge(name, help)
@@ -55,17 +55,8 @@ const fn nodes(state: &'static str) -> Metric {
     gauge("crabcache_cluster_nodes", HELP).label("state", state).shown_if(has_majority)
 }
 
-/// All metrics.
-pub static METRICS: &[Metric] = &{
-    let mut all = [NODE[0]; NODE.len() + standby::METRICS.len()];
-    let (of_node, of_standby) = all.split_at_mut(NODE.len());
-    of_node.copy_from_slice(NODE);
-    of_standby.copy_from_slice(standby::METRICS);
-    all
-};
-
 /// The metrics of a node and its cluster, by topic.
-const NODE: &[Metric] = &[
+pub(super) const METRICS: &[Metric] = &[
     // The node.
     gauge("crabcache_uptime_seconds", "Time since the node started.")
         .whole(|r| r.facts.uptime_seconds())
