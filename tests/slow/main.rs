@@ -44,6 +44,7 @@ mod scale;
 mod slot_maps;
 mod slow_links;
 mod stalls;
+mod standby;
 mod synchronous;
 mod tls_clients;
 mod transfers;

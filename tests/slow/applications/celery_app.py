@@ -1,9 +1,14 @@
 """Celery, with the broker and backend URLs from its documentation."""
 
+import os
 import sys
+import time
+from pathlib import Path
 
 import support
 from celery import Celery, chain, chord
+from kombu.exceptions import OperationalError
+from redis import RedisError
 
 if support.SENTINEL_PORTS:
     url = ";".join(f"sentinel://127.0.0.1:{port}" for port in support.SENTINEL_PORTS)
@@ -12,6 +17,7 @@ if support.SENTINEL_PORTS:
 else:
     url = f"redis://127.0.0.1:{support.PORT}/0"
     app = Celery("celery_app", broker=url, backend=url)
+    app.conf.broker_channel_error_retry = True
 
 WORKER = ["worker", "--concurrency=2", "--loglevel=WARNING"]
 record = app.task(name="record")(support.record)
@@ -47,6 +53,20 @@ def check():
         support.until("a reply to a broadcast", lambda: app.control.ping(limit=1))
 
 
+def produce():
+    """Enqueues jobs until it is told to hurry, and records how many were accepted."""
+    directory, count = Path(os.environ["JOBS_DIR"]), 0
+    while count < 1_000_000 and not (directory / "hurry").exists():
+        try:
+            record.apply_async((count,), ignore_result=True)
+            count += 1
+        # After an error reply, kombu may retry on the channel that it has closed.
+        except (OperationalError, RedisError, AttributeError):
+            time.sleep(0.05)
+        time.sleep(0.01)
+    (directory / "accepted").write_text(str(count))
+
+
 if __name__ == "__main__":
     match sys.argv[1:]:
         case ["check"]:
@@ -58,5 +78,7 @@ if __name__ == "__main__":
             for number in range(int(first), int(first) + int(count)):
                 record.delay(number)
                 support.dawdle()
+        case ["produce"]:
+            produce()
         case ["work"]:
             app.worker_main(WORKER)

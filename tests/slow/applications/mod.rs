@@ -6,6 +6,7 @@
 //! the command `trickle` are slow until `$JOBS_DIR/hurry` exists.
 
 mod replicas;
+mod standby;
 
 use crate::examples::works;
 use std::collections::BTreeSet;

@@ -125,7 +125,7 @@ fn hrandfield_on_a_replica_skips_expired_fields_without_removing_them() {
     pair.check();
 }
 
-fn config(cases: u32) -> ProptestConfig {
+pub(crate) fn config(cases: u32) -> ProptestConfig {
     ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() }
 }
 

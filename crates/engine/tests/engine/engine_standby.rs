@@ -2,7 +2,7 @@
 
 use crate::engine_ops::generate::{self, START_MS, steps};
 use crate::engine_ops::{run, stored, words};
-use crate::engine_replica::{engine, taken};
+use crate::engine_replica::{config, engine, taken};
 use bytes::Bytes;
 use cluster::control::Position;
 use cluster::slot::Group;
@@ -10,7 +10,7 @@ use cluster::standby::{Cursor, Pairing, Role, Step, Upstream};
 use crabcache_engine::engine::{Engine, EngineOptions, Followed, Policy};
 use crabcache_protocol::command::Time;
 use crabcache_protocol::command::reply::Reply;
-use proptest::prelude::{ProptestConfig, proptest};
+use proptest::prelude::proptest;
 
 const LINK: u64 = 7;
 /// The standby's clock is far ahead, so that it would expire every key if it went by that.
@@ -76,7 +76,7 @@ fn items(engine: &Engine, group: Group, now: u64) -> Vec<String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..Default::default() })]
+    #![proptest_config(config(24))]
 
     #[test]
     fn a_standby_and_its_replica_equal_the_source(steps in steps(16, 300), often in 1usize..50) {
