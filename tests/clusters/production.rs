@@ -285,7 +285,10 @@ const VALUES: &str = "server.unix_socket_mode=770 server.max_clients=500 server.
     cluster.replication=sync cluster.sync_databases=1,16 cluster.join=certificate \
     cluster.routing=forward log.level=warn log.format=json \
     trace.endpoint=http://127.0.0.1:{port} trace.sample=0.5 slowlog.threshold=5ms \
-    memory.stream_block_entries=10 slowlog.latency=250ms insight.prefixes=a:,b:";
+    memory.stream_block_entries=10 slowlog.latency=250ms insight.prefixes=a:,b: \
+    standby.peer=127.0.0.1:{port} standby.user=peer standby.token_file=cluster/admin.password \
+    standby.cacert=cluster/tls-ca.crt standby.cert=cluster/node-1/node.crt \
+    standby.key=cluster/node-1/node.key";
 
 fn other_value(key: &Key) -> String {
     let prefix = format!("{}=", key.name);
@@ -327,7 +330,9 @@ fn add_copies_every_local_setting_except_those_of_one_node() {
     assert_eq!((plain.api.port, plain.cluster.weight), (base + 802, 1));
     drop(node);
 
-    let copied = || KEYS.iter().filter(|key| !PER_NODE.split(' ').any(|name| name == key.name));
+    // The other value of standby.tls would exclude the certificates of that section.
+    let left_out = || PER_NODE.split(' ').chain(["standby.tls"]);
+    let copied = || KEYS.iter().filter(|key| !left_out().any(|name| name == key.name));
     let set = |key: &Key| {
         format!("{}={}", key.name, other_value(key).replace("{port}", &(base + 804).to_string()))
     };

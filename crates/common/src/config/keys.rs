@@ -76,10 +76,16 @@ impl Key {
         (self.set)(config, raw)
     }
 
+    /// The name without its section, unless people who write that mean something else.
+    pub(super) fn short_name(&self) -> Option<&'static str> {
+        // `tls`, `user` and `backlog` are seldom about the link to another cluster.
+        self.name.split_once('.').filter(|(section, _)| *section != "standby").map(|(_, name)| name)
+    }
+
     /// The first key with the most similar name, if any is similar.
     pub(super) fn nearest(name: &str) -> Option<&'static str> {
         KEYS.iter()
-            .map(|key| (distance(name, key.name).min(misplaced(name, key.name)), key.name))
+            .map(|key| (distance(name, key.name).min(misplaced(name, key)), key.name))
             .min_by_key(|(distance, _)| *distance)
             .filter(|(distance, _)| *distance <= EDITS_TOLERATED)
             .map(|(_, nearest)| nearest)
@@ -89,10 +95,9 @@ impl Key {
 /// Most edits between names that count as similar.
 const EDITS_TOLERATED: usize = 3;
 
-/// Returns 1 if only the section is missing or wrong, otherwise 0.
-fn misplaced(name: &str, key: &str) -> usize {
-    let last = |text: &str| text.rsplit('.').next().unwrap_or_default().to_owned();
-    if last(name) == last(key) { 1 } else { usize::MAX }
+/// Returns 1 if only the section is missing or wrong, otherwise the largest number.
+fn misplaced(name: &str, key: &Key) -> usize {
+    if name.rsplit('.').next() == key.short_name() { 1 } else { usize::MAX }
 }
 
 /// Levenshtein distance, computed row by row.

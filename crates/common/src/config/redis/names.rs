@@ -34,7 +34,7 @@ pub(in crate::config) fn nearest_directive(name: &str) -> Option<&'static str> {
 pub(in crate::config) fn nearest_setting(name: &str) -> Option<&'static str> {
     let full = KEYS.iter().map(|key| (key.name, key.name));
     let redis = directives().filter_map(|name| Some((name, setting_of(name)?)));
-    let short = KEYS.iter().filter_map(|key| Some((key.name.split_once('.')?.1, key.name)));
+    let short = KEYS.iter().filter_map(|key| Some((key.short_name()?, key.name)));
     closest(name, full.chain(redis).chain(short))
 }
 
