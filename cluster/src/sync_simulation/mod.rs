@@ -42,16 +42,15 @@ impl Random {
     }
 }
 
-/// The number in an environment variable, such as `SEEDS`, if it is set.
-pub(crate) fn variable(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
-}
-
 #[cfg(test)]
 mod tests {
+    use super::Bug;
     use super::world::World;
-    use super::{Bug, variable};
     use crate::mutant::{ACTIVE, Mutant};
+
+    fn variable(name: &str) -> Option<u64> {
+        std::env::var(name).ok().map(|text| text.parse().expect("a number"))
+    }
 
     #[test]
     fn no_invariant_is_violated() {

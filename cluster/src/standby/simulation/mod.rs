@@ -27,7 +27,10 @@ mod tests {
     use super::Bug;
     use super::world::World;
     use crate::mutant::{ACTIVE, Mutant};
-    use crate::sync_simulation::variable;
+
+    fn variable(name: &str) -> Option<u64> {
+        std::env::var(name).ok().map(|text| text.parse().expect("a number"))
+    }
 
     #[test]
     fn no_invariant_is_violated() {
