@@ -4,7 +4,9 @@
 use crate::engine_ops::{run, run_by, words};
 use cluster::record::Epoch;
 use cluster::slot::{Group, Slot};
-use crabcache_engine::engine::{Access, Duty, Engine, EngineOptions, Payload, Policy, Reach, When};
+use crabcache_engine::engine::{
+    Access, Duty, Engine, EngineOptions, Growth, Payload, Policy, Reach, When,
+};
 use crabcache_protocol::command::effect::Effect;
 use crabcache_protocol::command::reply::Reply;
 use crabcache_protocol::command::{Time, Value};
@@ -12,6 +14,7 @@ use testkit::Random;
 
 const NOW: Time = Time(1_800_000_000_000);
 const MIB: u64 = 1 << 20;
+const ITEMS_MAX: u64 = 20_000;
 const RECENCY_POLICIES: [Policy; 3] = [Policy::TinyLfu, Policy::AllKeysLru, Policy::AllKeysLfu];
 
 fn engine(policy: Policy, mib: u64, shards: usize) -> Engine {
@@ -295,12 +298,104 @@ fn a_promotion_needs_no_second_copy() {
             assert_eq!(shard.store().set(&key, Value::Slice(&[0; 1000]), None, NOW), Ok(()));
         }
         let before = engine.used_bytes();
-        let promoted = |group: &Group| !tag.is_empty() || (group.number() / 4).is_multiple_of(2);
+        let promoted = |group: &Group| !tag.is_empty() || is_promoted(*group);
         Group::all().filter(promoted).for_each(|g| engine.become_primary(g, Epoch(2), NOW));
         let peak = maintain(&engine);
         assert!(peak < before + MIB, "{tag} {mib}: {before} grew to {peak}");
         assert_eq!(evictions(&engine), 0, "{tag} {mib}");
         assert!(engine.replica_bytes() < before * 55 / 100, "{tag} {mib}");
+    }
+}
+
+/// Half of the groups of every shard, in an engine with four shards.
+fn is_promoted(group: Group) -> bool {
+    (group.number() / 4).is_multiple_of(2)
+}
+
+/// Overfills an engine with replicas and makes it the primary of half of them, with no maintenance
+/// since. Returns the hash tags of some of those groups.
+fn promote_when_full(engine: &Engine, has_ttl: impl Fn(Group) -> bool) -> Vec<String> {
+    Group::all().for_each(|group| engine.become_replica(group));
+    let is_full = |items: u64| match engine.max_memory() {
+        Some(limit) => engine.used_bytes() >= limit * 102 / 100,
+        None => items >= ITEMS_MAX * 11 / 10,
+    };
+    for i in (0..).take_while(|items| !is_full(*items)) {
+        let name = i.to_string();
+        let key = engine.key(name.as_bytes());
+        let deadline = has_ttl(key.group()).then_some(Time(NOW.0 + 3_600_000));
+        let mut shard = engine.lock(engine.shard_of(&key));
+        assert_eq!(shard.store().set(&key, Value::Slice(&[0; 1000]), deadline, NOW), Ok(()));
+    }
+    maintain(engine);
+    Group::all().filter(|g| is_promoted(*g)).for_each(|g| engine.become_primary(g, Epoch(2), NOW));
+    let tags = (0..).map(|i| format!("{{t{i}}}"));
+    tags.filter(|tag| is_promoted(Slot::of(tag.as_bytes()).group())).take(8).collect()
+}
+
+/// Whether a transaction or script that adds 100 KB to `key` may begin.
+fn admits_a_unit(engine: &Engine, key: &str) -> bool {
+    let when = When { now: NOW, access: Access::Counted, duty: Duty::Any };
+    let keys = Reach::Keys(&[key.as_bytes()]);
+    engine.transact(keys, when, |unit| unit.has_room(Growth::Adds(100_000))).expect("a primary")
+}
+
+/// Commands that store a value of the given length under the key `#`.
+const WRITES: [(&str, usize); 6] = [
+    ("set #", 100),
+    ("set #", 3 << 20),
+    ("rpush #", 100),
+    ("rpush #", 67_000),
+    ("hset # field", 1 << 20),
+    ("mset #a 1 #b", 200_000),
+];
+
+#[test]
+fn a_full_node_evicts_for_writes_right_after_its_promotion() {
+    let policies = Policy::NAMES.map(|(_, policy)| policy);
+    for policy in policies.into_iter().filter(|policy| *policy != Policy::NoEviction) {
+        for (line, len) in WRITES {
+            let engine = engine(policy, 32, 4);
+            let tags = promote_when_full(&engine, |_| true);
+            assert!(admits_a_unit(&engine, &tags[0]), "{policy:?}");
+            for tag in &tags[..3] {
+                let reply = write(&engine, &line.replace('#', tag), len);
+                assert!(!matches!(reply, Reply::Error(_)), "{policy:?} {line} {len}: {reply:?}");
+                assert!(engine.used_bytes() <= 33 * MIB, "{policy:?} {line} {len}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_node_at_its_limit_on_items_evicts_for_writes_right_after_its_promotion() {
+    for (_, policy) in Policy::NAMES {
+        let max_items = Some(ITEMS_MAX);
+        let engine =
+            Engine::new(&EngineOptions { shards: 4, max_items, policy, ..Default::default() });
+        let tags = promote_when_full(&engine, |_| true);
+        assert_eq!(admits_a_unit(&engine, &tags[0]), policy != Policy::NoEviction, "{policy:?}");
+        let keys = (0..100).flat_map(|i| tags.iter().map(move |tag| format!("set {tag}{i}")));
+        let refused = keys.filter(|line| write(&engine, line, 10) != Reply::ok()).count();
+        assert_eq!(refused > 0, policy == Policy::NoEviction, "{policy:?}: {refused}");
+        maintain(&engine);
+        let items = (0..4).map(|shard| engine.lock(shard).store().len()).sum::<u64>();
+        assert!(refused > 0 || items <= ITEMS_MAX, "{policy:?}: {items}");
+    }
+}
+
+#[test]
+fn a_promotion_of_keys_without_a_ttl_keeps_a_volatile_policy_near_the_limit() {
+    for (line, len) in WRITES {
+        let engine = engine(Policy::VolatileLru, 32, 4);
+        let tags = promote_when_full(&engine, |group| !is_promoted(group));
+        let mut keys = (0..2000).flat_map(|i| tags.iter().map(move |tag| format!("{tag}{i}")));
+        assert!(keys.any(|key| {
+            matches!(write(&engine, &line.replace('#', &key), len), Reply::Error(_))
+        }));
+        let used = engine.used_bytes();
+        assert!(used <= 34 * MIB + len as u64, "{line} {len}: {used}");
+        assert_eq!(evictions(&engine), 0);
     }
 }
 

@@ -448,12 +448,12 @@ impl Store {
     }
 
     /// Approximate size of the items that the policy may evict.
-    fn evictable_bytes(&self) -> u64 {
+    pub(super) fn evictable_bytes(&self) -> u64 {
         if self.account.database.is_pinned() && self.roles.has_replicas() {
             return 0;
         }
         if self.policy.only_volatile() {
-            return self.segments.volatile_bytes;
+            return self.volatile_size_for_writes().0;
         }
         if !self.policy.evicts_all() || self.is_reserve_only(0) {
             return 0;

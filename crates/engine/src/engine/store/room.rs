@@ -125,6 +125,11 @@ impl Store {
             let expiries = self.counters.expiries;
             let gone = !enough && self.expire_step(now) || self.evict_led(now);
             if !gone && self.counters.expiries == expiries {
+                if self.roles.is_promoting() && self.evictable_bytes() > 0 {
+                    // Later writes evict the promoted items that this step moves.
+                    self.promote_step(now);
+                    return Ok(true);
+                }
                 let fits = room || self.unit.is_admitted() || self.is_reserve_only(1);
                 return fits.then_some(true).ok_or(Full);
             }

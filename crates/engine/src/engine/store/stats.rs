@@ -99,7 +99,8 @@ impl Store {
 
     /// Like [`Store::item_use`], without items that may be evicted because they have a TTL.
     pub(in crate::engine) fn unevictable_item_use(&self) -> Use {
-        let (_, volatile) = if self.policy.only_volatile() { self.volatile_size() } else { (0, 0) };
+        let volatile =
+            if self.policy.only_volatile() { self.volatile_size_for_writes().1 } else { 0 };
         Use { held: self.len().saturating_sub(volatile), limit: self.limit_items }
     }
 
@@ -110,7 +111,7 @@ impl Store {
         let [led, followed] = self.segments.with_deadline;
         let (evictable_bytes, evictable_items) = if self.policy.only_volatile() {
             let mean = bytes.saturating_sub(self.larges.bytes()) / items.max(1);
-            (self.segments.volatile_bytes + followed * mean, led + followed)
+            (self.segments.volatile_bytes[0] + followed * mean, led + followed)
         } else if self.policy.evicts_all() {
             (bytes, items)
         } else {

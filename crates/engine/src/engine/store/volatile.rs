@@ -3,13 +3,24 @@
 
 use super::Store;
 use super::evict::Hand;
+use super::segments::Segments;
 use crate::command::Time;
 use crate::limits::SECOND_CHANCES_MAX;
 
 impl Store {
     /// Bytes and number of the items that these policies may evict.
     pub(in crate::engine) fn volatile_size(&self) -> (u64, u64) {
-        (self.segments.volatile_bytes, self.segments.with_deadline[0])
+        (self.segments.volatile_bytes[0], self.segments.with_deadline[0])
+    }
+
+    /// Like [`Store::volatile_size`], for deciding whether a write fits. The items of a promoted
+    /// group are among the replicas until they have been moved, so all replicas count meanwhile.
+    pub(super) fn volatile_size_for_writes(&self) -> (u64, u64) {
+        let Segments { volatile_bytes, with_deadline, .. } = &self.segments;
+        match self.roles.is_promoting() {
+            true => (volatile_bytes.iter().sum(), with_deadline.iter().sum()),
+            false => self.volatile_size(),
+        }
     }
 
     /// Evicts the oldest item of the segment that will be completely expired first.

@@ -48,8 +48,8 @@ pub(super) struct Segments {
     mortal: BTreeSet<u32>,
     /// Items with a deadline that this node decides about, and those of copies.
     pub(super) with_deadline: [u64; 2],
-    /// Size of the former, with their large values.
-    pub(super) volatile_bytes: u64,
+    /// Their sizes, with their large values.
+    pub(super) volatile_bytes: [u64; 2],
     /// The sum of all these deadlines, in milliseconds since the Unix epoch.
     pub(super) deadline_sum_ms: u128,
 }
@@ -74,7 +74,7 @@ impl Segments {
             deadlines: BTreeSet::new(),
             mortal: BTreeSet::new(),
             with_deadline: [0; 2],
-            volatile_bytes: 0,
+            volatile_bytes: [0; 2],
             deadline_sum_ms: 0,
         }
     }
@@ -249,10 +249,9 @@ impl Segments {
         sums.big_bytes += draft.big_bytes();
         sums.items += 1;
         if let Some(deadline) = draft.deadline {
-            self.with_deadline[usize::from(segment.region == Region::Replica)] += 1;
-            if segment.region != Region::Replica {
-                self.volatile_bytes += len as u64 + draft.big_bytes();
-            }
+            let side = usize::from(segment.region == Region::Replica);
+            self.with_deadline[side] += 1;
+            self.volatile_bytes[side] += len as u64 + draft.big_bytes();
             self.deadline_sum_ms += u128::from(deadline.0);
             self.note_deadline(id, deadline, len as u32);
         }
@@ -380,10 +379,9 @@ impl Segments {
         segment.big_bytes -= big_bytes;
         segment.live_items -= 1;
         if let Some(deadline) = deadline {
-            self.with_deadline[usize::from(segment.region == Region::Replica)] -= 1;
-            if segment.region != Region::Replica {
-                self.volatile_bytes -= u64::from(len) + big_bytes;
-            }
+            let side = usize::from(segment.region == Region::Replica);
+            self.with_deadline[side] -= 1;
+            self.volatile_bytes[side] -= u64::from(len) + big_bytes;
             self.deadline_sum_ms -= u128::from(deadline.0);
             segment.discount(deadline, len);
         }
