@@ -45,6 +45,8 @@ pub(super) struct Checker {
     pub(super) counts: Counts,
     /// Whether groups may be changing nodes, or lack a replica.
     pub(super) is_disrupted: bool,
+    /// The primary of each slot when the disruption began, unless that node has stopped since.
+    steady_primaries: Vec<Option<u16>>,
     /// The last usage of each node.
     usage: BTreeMap<u16, Usage>,
     /// The most memory that each node can have needed between its last few samples.
@@ -59,6 +61,7 @@ impl Checker {
             policy: "allkeys-tinylfu",
             counts: Counts::default(),
             is_disrupted: false,
+            steady_primaries: Vec::new(),
             usage: BTreeMap::new(),
             demand: BTreeMap::new(),
         }
@@ -86,10 +89,20 @@ impl Checker {
         }
     }
 
+    /// Notes that groups may change nodes from now on.
+    pub(super) fn begin_disruption(&mut self) {
+        self.is_disrupted = true;
+        self.steady_primaries = self.servers.primaries().map(Some).collect();
+    }
+
     /// Stops using a node, whose counters will start from zero.
     pub(super) fn forget_node(&mut self, node: u16) {
         self.servers.disconnect(node);
         self.usage.remove(&node);
+        if self.servers.factor > 1 {
+            let led = self.steady_primaries.iter_mut().filter(|primary| **primary == Some(node));
+            led.for_each(|primary| *primary = None);
+        }
     }
 
     fn is_evictable(&self, value: &Value) -> bool {
@@ -246,9 +259,16 @@ impl Checker {
         let used = unit.keys();
         let evictable = self.data.iter().filter(|(_, value)| self.is_evictable(value));
         let others = evictable.map(|(key, _)| *key).filter(|key| !used.contains(key));
-        let keys: Vec<Key> = others.filter(|key| self.servers.holders(*key)[0] == node).collect();
+        let keys: Vec<Key> = others.filter(|key| self.has_led(node, *key)).collect();
         self.check_keys(self.servers.any_port(), &keys, Depth::Length);
         keys.iter().filter_map(|key| Some(self.data.get(key)?.bytes() * key.kind.copies())).sum()
+    }
+
+    /// Whether a node was certainly the primary of a key while the last unit ran. One that has
+    /// taken over during a disruption may have done so after its reply.
+    fn has_led(&self, node: u16, key: Key) -> bool {
+        self.servers.holders(key)[0] == node
+            && (!self.is_disrupted || self.steady_primaries[key.slot()] == Some(node))
     }
 
     /// Compares keys on their primary with the model, and removes those that were evicted.

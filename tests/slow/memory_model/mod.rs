@@ -103,7 +103,7 @@ impl Run {
     fn inject(&mut self, fault: Fault) {
         let node = 1 + self.random.below(self.count.into()) as u16;
         println!("{fault:?}");
-        self.checker.is_disrupted = true;
+        self.checker.begin_disruption();
         match fault {
             Fault::Restart => {
                 self.checker.forget_node(node);

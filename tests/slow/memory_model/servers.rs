@@ -84,6 +84,11 @@ impl Servers {
         &self.holders[key.slot()]
     }
 
+    /// The primary of each slot.
+    pub(super) fn primaries(&self) -> impl Iterator<Item = u16> {
+        self.holders.iter().map(|holders| holders[0])
+    }
+
     pub(super) fn refresh_slots(&mut self) {
         let port = Port::Direct(self.connected()[0]);
         let base = usize::from(self.nodes.port(0));
