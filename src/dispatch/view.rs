@@ -159,6 +159,11 @@ impl Lease {
 }
 
 impl Views {
+    /// The current view, if this node holds its lease.
+    pub(crate) fn leased(&self) -> Option<Arc<ClusterView>> {
+        self.get().filter(|view| view.is_leased())
+    }
+
     /// Returns when a node is not known to be up.
     pub async fn until_down(&self, node: NodeId) {
         while self.get().is_some_and(|view| view.is_up(node)) {

@@ -458,7 +458,7 @@ async fn wait(
     ms: u64,
 ) -> u32 {
     let until = clock::monotonic_nanos().saturating_add(nanos(Duration::from_millis(ms)));
-    let Some(view) = shared.views.get().filter(|view| view.is_leased()) else { return 0 };
+    let Some(view) = shared.views.leased() else { return 0 };
     if groups.iter().any(|group| !view.primary_of().contains(group)) {
         return 0;
     }

@@ -88,7 +88,7 @@ pub(super) async fn ask(endpoint: Endpoint, node: NodeId, version: u64) -> (Node
 /// this one has handed over, and the forwarded commands have their replies. A command that is under
 /// way when the links close may or may not have been executed, as far as its sender knows.
 pub(super) async fn finish_calls(shared: &Shared, endpoint: &Endpoint, calls: &CallThread) {
-    let Some(view) = shared.views.get().filter(|view| view.is_leased()) else { return };
+    let Some(view) = shared.views.leased() else { return };
     let body = Bytes::copy_from_slice(&view.topology().version().to_le_bytes());
     let longest = Duration::from_millis(HANDOVER_MS_MAX);
     let mut nodes: Vec<NodeId> = view.state().nodes.keys().copied().collect();

@@ -228,8 +228,7 @@ impl Standby {
     }
 
     fn source_view(&self, standby: &Side) -> Result<Arc<ClusterView>, &'static str> {
-        let view = self.shared.views.get().filter(|view| view.is_leased());
-        let view = view.ok_or("this node cannot reach a quorum")?;
+        let view = self.shared.views.leased().ok_or("this node cannot reach a quorum")?;
         let own = view.state().side().ok_or("there is no cluster yet")?;
         own.check_source_of(standby).map_err(explain).map(|()| view)
     }

@@ -179,7 +179,7 @@ impl Standby {
 
     /// The node's part in a command. `switchover` selects the seals to report.
     pub fn report(&self, switchover: Option<u64>) -> NodeReport {
-        let Some(view) = self.shared.views.get().filter(|view| view.is_leased()) else {
+        let Some(view) = self.shared.views.leased() else {
             return NodeReport::default();
         };
         let (states, pairing) =

@@ -1,7 +1,7 @@
 //! Commands about the connection and the node that differ on the Sentinel port. That port may be
 //! open to clients without a token, who must learn nothing about keys or other clients.
 
-use super::{directory, leased_view};
+use super::directory;
 use crate::command::Args;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::{ClientOp, NodeOp, SessionOp};
@@ -108,7 +108,7 @@ impl Server {
              sentinel_scripts_queue_length:0\r\nsentinel_simulate_failure_flags:0\r\n",
             masters.len()
         );
-        let Some(view) = leased_view(&self.shared) else { return text };
+        let Some(view) = self.shared.views.leased() else { return text };
         let directory = directory(&self.shared, &view, entrance);
         let sentinels = 1 + directory.other_sentinels().len();
         for (i, Master { name, database }) in masters.iter().enumerate() {

@@ -80,7 +80,7 @@ impl Server {
             let confirmed = join_all(databases.iter().map(|one| confirm_primary(&peers, *one)));
             let _ = timeout(Duration::from_millis(SENTINEL_CONFIRM_MS_MAX), confirmed).await;
             let shared = &peers.shared;
-            encoded(version, |out| match leased_view(shared) {
+            encoded(version, |out| match shared.views.leased() {
                 Some(view) => query.reply(&directory(shared, &view, entrance), view.me(), out),
                 None => out.error(NO_LEASE),
             })
@@ -94,7 +94,7 @@ impl Server {
         let mut announced: BTreeMap<(u8, &str), Announced> = BTreeMap::new();
         while !sentinels.channels.is_empty() {
             // A node without a lease may be out of date. It reports the difference afterwards.
-            let view = leased_view(shared);
+            let view = shared.views.leased();
             for (view, (entrance, channels)) in view.iter().cycle().zip(&sentinels.channels) {
                 let directory = directory(shared, view, *entrance);
                 for Master { name, database } in &sentinels.masters {
@@ -113,10 +113,6 @@ impl Server {
     }
 }
 
-fn leased_view(shared: &Shared) -> Option<Arc<ClusterView>> {
-    shared.views.get().filter(|view| view.is_leased())
-}
-
 fn directory<'a>(shared: &'a Shared, view: &'a ClusterView, entrance: u8) -> Directory<'a> {
     Directory::new(view, &shared.entrances[usize::from(entrance)].name)
 }
@@ -133,7 +129,7 @@ async fn view_changed(shared: &Shared) {
 /// what that forwards to the dead primary would end their connection a second time.
 async fn confirm_primary(peers: &Peers, database: Database) {
     let unconfirmed = || -> Option<NodeId> {
-        let view = leased_view(&peers.shared)?;
+        let view = peers.shared.views.leased()?;
         let holders = view.topology().holders(database.group()?);
         let has_successor = holders.replicas.iter().any(|replica| view.is_up(*replica));
         holders.primary.filter(|primary| *primary != view.me() && has_successor)

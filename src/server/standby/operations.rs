@@ -74,7 +74,7 @@ fn seconds(millis: u64) -> String {
 impl Pair {
     /// The cluster, if this node's knowledge of it is current.
     pub(super) fn view(&self) -> Result<Arc<ClusterView>, String> {
-        let view = self.peers.shared.views.get().filter(|view| view.is_leased());
+        let view = self.peers.shared.views.leased();
         view.ok_or_else(|| "this node cannot reach a quorum of its cluster".into())
     }
 
