@@ -1,6 +1,6 @@
 //! A connection to a client port of the other cluster: TLS, login, and the replies of STANDBY.
 
-use crate::config::{self, Text, without_brackets};
+use crate::config::{self, Text, host_of};
 use crate::limits::standby::{CALL_MS_MAX, LINE_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::resp::write_command;
 use crate::security::{PemFile, crypto_provider};
@@ -114,8 +114,7 @@ impl Connection {
             let socket = TcpStream::connect(address).await?;
             socket.set_nodelay(true)?;
             let Some(tls) = tls else { return Ok(Box::new(socket) as Box<dyn Stream>) };
-            let host = without_brackets(address.rsplit_once(':').map_or(address, |(host, _)| host));
-            let name = host.to_owned().try_into().map_err(io::Error::other)?;
+            let name = host_of(address).to_owned().try_into().map_err(io::Error::other)?;
             let failed = |error| {
                 io::Error::other(format!(
                     "the TLS handshake failed: {error}; check standby.tls and standby.cacert"

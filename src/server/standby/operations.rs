@@ -41,8 +41,13 @@ impl Reports {
 
     /// The number of groups whose primaries have not reported.
     pub(super) fn missing_groups(&self) -> usize {
-        let led: BTreeSet<u16> = self.0.iter().flat_map(|(_, it)| it.led.iter().copied()).collect();
-        usize::from(GROUPS_WITH_PINNED).saturating_sub(led.len())
+        self.groups_not_in(|report| &report.led)
+    }
+
+    /// The number of groups that no report has in this list.
+    fn groups_not_in(&self, list: fn(&NodeReport) -> &[u16]) -> usize {
+        let listed: BTreeSet<&u16> = self.0.iter().flat_map(|(_, report)| list(report)).collect();
+        usize::from(GROUPS_WITH_PINNED).saturating_sub(listed.len())
     }
 
     fn check_complete(&self) -> Result<(), String> {
@@ -215,7 +220,7 @@ impl Pair {
         let reports = self.reports(None).await;
         reports.check_complete()?;
         let facts = reports.facts();
-        if let waiting @ 1.. = facts.groups.copying + facts.groups.diverged + facts.groups.full {
+        if let waiting @ 1.. = facts.groups.not_following() {
             let groups = plural(waiting.into(), "group is", "groups are");
             return Err(format!("{groups} not following yet; see `crabcache standby status`"));
         }
@@ -229,10 +234,7 @@ impl Pair {
     /// Waits until every group has the seal of a switchover on all its in-sync replicas.
     pub(super) async fn until_sealed(&self, id: u64, until_ms: u64) -> Result<(), String> {
         loop {
-            let reports = self.reports(Some(id)).await;
-            let sealed: BTreeSet<u16> =
-                reports.0.into_iter().flat_map(|(_, it)| it.sealed).collect();
-            let missing = usize::from(GROUPS_WITH_PINNED).saturating_sub(sealed.len());
+            let missing = self.reports(Some(id)).await.groups_not_in(|report| &report.sealed);
             if missing == 0 {
                 return Ok(());
             }

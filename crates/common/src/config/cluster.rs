@@ -188,6 +188,12 @@ pub fn without_brackets(host: &str) -> &str {
     host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host)
 }
 
+/// The host of `host:port`, without brackets.
+#[doc(hidden)]
+pub fn host_of(address: &str) -> &str {
+    without_brackets(address.rsplit_once(':').map_or(address, |(host, _)| host))
+}
+
 /// Whether [`host_and_port`] could have produced the text.
 fn is_host_and_port(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else { return false };

@@ -31,7 +31,7 @@ mod wal;
 pub use ::cluster::control::{Join, Replication};
 pub use api::Api;
 pub use audit::{Audit, AuditLevel};
-pub use cluster::{Cluster, host_and_port, without_brackets};
+pub use cluster::{Cluster, host_and_port, host_of, without_brackets};
 pub use databases::Databases;
 pub use error::{ConfigError, Place};
 pub use guard::Guard;

@@ -20,6 +20,13 @@ pub struct StandbyGroups {
     pub partial: u32,
 }
 
+impl StandbyGroups {
+    /// The number of groups that are in any other state than following.
+    pub fn not_following(&self) -> u32 {
+        self.copying + self.diverged + self.full
+    }
+}
+
 /// What one node, or several together, report about their cluster's pair.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -241,8 +241,7 @@ impl Prepared {
 /// Explains how these options contradict an earlier demo in this folder, if they do. Its nodes keep
 /// their settings, and know each other by them.
 fn differs(dir: &Path, options: &DemoOptions) -> Option<String> {
-    let path = dir.join("node-1").join(NODE_FILE);
-    let table: toml::Table = fs::read_to_string(&path).ok()?.parse().ok()?;
+    let (path, table) = (dir.join("node-1").join(NODE_FILE), first_settings(dir));
     let setting = |room: &str, name: &str| table.get(room)?.get(name);
     let first = setting("server", "port")?.as_integer()?;
     let seeds = setting("cluster", "seeds")?.as_array()?.len();

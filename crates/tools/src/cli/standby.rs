@@ -188,14 +188,14 @@ fn printable(names: &[String]) -> String {
 impl Status {
     /// Whether every group is being replicated.
     pub(super) fn is_healthy(&self) -> bool {
-        let (facts, groups) = (&self.facts, self.facts.groups);
+        let facts = &self.facts;
         let has_peer = self.peer.as_ref().is_some_and(|peer| peer.is_paired);
         has_peer
             && facts.role != "superseded"
             && facts.error.is_none()
             && !facts.is_behind()
             && self.unreported_groups == 0
-            && groups.copying + groups.diverged + groups.full == 0
+            && facts.groups.not_following() == 0
     }
 
     fn text(&self) -> String {

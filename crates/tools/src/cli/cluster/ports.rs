@@ -4,7 +4,7 @@
 use super::document::Status;
 use super::node_file::Ports;
 use crate::cli::client::CallError;
-use crate::config::without_brackets;
+use crate::config::{host_of, without_brackets};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Address and ports of a node.
@@ -115,10 +115,6 @@ pub(super) fn host(text: &str) -> Result<String, String> {
 
 /// Longest host name (RFC 1035).
 const HOST_BYTES_MAX: usize = 253;
-
-fn host_of(address: &str) -> &str {
-    without_brackets(address.rsplit_once(':').map_or(address, |(host, _)| host))
-}
 
 /// Whether only this machine can reach a host.
 pub(super) fn is_local(host: &str) -> bool {
