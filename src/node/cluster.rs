@@ -212,8 +212,10 @@ impl Cluster {
     /// Ends everything that changes data, and begins to end the rest.
     pub(super) fn stop_data(self) -> Parted {
         let _ = self.stop.send(true);
-        if self.pair.into_iter().chain([self.glue]).any(|thread| thread.join().is_err()) {
-            tracing::error!("a thread of the cluster panicked");
+        for thread in self.pair.into_iter().chain([self.glue]) {
+            if thread.join().is_err() {
+                tracing::error!("a thread of the cluster panicked");
+            }
         }
         self.replicator.shutdown();
         self.call_thread.stop();
