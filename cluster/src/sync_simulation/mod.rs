@@ -12,6 +12,7 @@ mod node;
 mod world;
 
 use crate::mutant::Mutant;
+pub(crate) use tests::variable;
 
 /// A bug in the state machines, or in what surrounds them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +49,8 @@ mod tests {
     use super::world::World;
     use crate::mutant::{ACTIVE, Mutant};
 
-    fn variable(name: &str) -> Option<u64> {
+    /// The number in an environment variable, such as `SEEDS`, if it is set.
+    pub(crate) fn variable(name: &str) -> Option<u64> {
         std::env::var(name).ok().map(|text| text.parse().expect("a number"))
     }
 

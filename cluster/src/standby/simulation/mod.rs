@@ -27,10 +27,7 @@ mod tests {
     use super::Bug;
     use super::world::World;
     use crate::mutant::{ACTIVE, Mutant};
-
-    fn variable(name: &str) -> Option<u64> {
-        std::env::var(name).ok().map(|text| text.parse().expect("a number"))
-    }
+    use crate::sync_simulation::variable;
 
     #[test]
     fn no_invariant_is_violated() {
