@@ -54,8 +54,9 @@ pub const COPY_CPU_PART: u64 = 4;
 pub const COPY_WINDOW_MS: u64 = 40;
 
 /// Time between the last blocking pop and the seals of a switchover. In this time a job queue can
-/// record the jobs that it has taken.
-pub const POPS_GRACE_MS: u64 = 250;
+/// record the jobs that it has taken, even on a busy machine.
+pub const POPS_GRACE_MS: u64 = 1000;
+const _: () = assert!(POPS_GRACE_MS < super::operators::SWITCHOVER_MS_MIN);
 /// A switchover begins only if the standby lags by less than this.
 pub const SWITCHOVER_LAG_MS_MAX: u64 = 1000;
 /// How often a command checks whether the other nodes have taken its last step.

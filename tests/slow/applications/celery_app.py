@@ -67,6 +67,17 @@ def produce():
     (directory / "accepted").write_text(str(count))
 
 
+def redeliver_soon():
+    """Prefetches more jobs than a switchover leaves time for, and redelivers them within seconds."""
+    app.conf.worker_prefetch_multiplier = 32
+    app.conf.broker_transport_options = {
+        "visibility_timeout": 5,
+        "unacked_restore_interval": 1,
+        "unacked_restore_throttle": 1,
+        "unacked_mutex_expire": 5,
+    }
+
+
 if __name__ == "__main__":
     match sys.argv[1:]:
         case ["check"]:
@@ -81,4 +92,6 @@ if __name__ == "__main__":
         case ["produce"]:
             produce()
         case ["work"]:
+            if support.PORT:
+                redeliver_soon()
             app.worker_main(WORKER)

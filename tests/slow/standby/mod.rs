@@ -330,7 +330,7 @@ fn an_abandoned_switchover_times_out_and_no_request_of_the_peer_deletes_data() {
     let drain =
         |id, timeout_ms| request(json!({ "drain": { "id": id, "timeout_ms": timeout_ms } }));
     assert!(answered(&mut east, &["STANDBY", "CHANGE", "1", &drain(0, 1000)]).starts_with("-ERR"));
-    east.text(&["STANDBY", "CHANGE", "1", &drain(1, 1000)]);
+    east.text(&["STANDBY", "CHANGE", "1", &drain(1, 2000)]);
     assert_eq!(answered(&mut east, &["DEL", "missing"]), ":0");
     eventually("the timeout", || pair.regions[EAST].status()["role"] == "active");
     let late = request(json!({ "yield": 1 }));
@@ -339,7 +339,9 @@ fn an_abandoned_switchover_times_out_and_no_request_of_the_peer_deletes_data() {
     // This does not wait for the seals, as a standby does.
     pair.link.set_up(false);
     east.text(&["STANDBY", "CHANGE", "1", &drain(2, 60_000)]);
-    east.text(&["STANDBY", "CHANGE", "1", &request(json!({ "yield": 2 }))]);
+    let early = ["STANDBY", "CHANGE", "1", &request(json!({ "yield": 2 }))];
+    eventually("the seals", || !answered(&mut east, &early).starts_with('-'));
+    east.skip(1);
     assert_read_only(&pair.regions[EAST]);
     assert_equal(&before, &pair.regions[EAST].contents());
     east.check(&["ACL", "SETUSER", "app", "on", ">app", "~app:*", "+@all"], "+OK\r\n");

@@ -152,7 +152,7 @@ pub const PROBE_CALL_MS_MAX: u64 = 2000;
 /// How long the active cluster waits for its standby in a switchover, by default, …
 pub const SWITCHOVER_MS: u64 = 10_000;
 /// … at least, …
-pub const SWITCHOVER_MS_MIN: u64 = 1000;
+pub const SWITCHOVER_MS_MIN: u64 = 2000;
 /// … and at most.
 pub const SWITCHOVER_MS_MAX: u64 = 60_000;
 /// Longest wait for a reply to STANDBY, beyond that time. It covers several calls to the peer.
