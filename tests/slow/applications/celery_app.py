@@ -68,7 +68,7 @@ def produce():
 
 
 def redeliver_soon():
-    """Prefetches more jobs than a switchover leaves time for, and redelivers them within seconds."""
+    """Prefetches more jobs than a switchover leaves time for, and redelivers them soon."""
     app.conf.worker_prefetch_multiplier = 32
     app.conf.broker_transport_options = {
         "visibility_timeout": 5,

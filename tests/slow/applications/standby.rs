@@ -81,7 +81,9 @@ mod quiet {
         worker.check(&["BLPOP", "jobs", "0"], "*2\r\n$4\r\njobs\r\n$1\r\na\r\n");
         thread::scope(|scope| {
             scope.spawn(|| pair.switch_to(WEST));
-            eventually("the switchover", || pair.regions[EAST].status()["role"] == "draining");
+            // STANDBY STATUS would spend much of the worker's time on contacting the other cluster.
+            let state = ["STANDBY", "STATE", "1", ""];
+            eventually("the switchover", || worker.text(&state).contains("\"draining\""));
             thread::park_timeout(Duration::from_millis(400));
             worker.check(&["SADD", "taken", "a"], ":1\r\n");
             let reply = answered(&mut worker, &["BLPOP", "jobs", "0"]);
