@@ -22,7 +22,7 @@ fn load_balancer(pair: &Pair, port: u16) -> String {
 mod quiet {
     use super::load_balancer;
     use crate::applications::{Application, Process, hurry};
-    use crate::standby::pair::{EAST, Pair, Region, WEST};
+    use crate::standby::pair::{EAST, Pair, Region, WEST, single};
     use std::net::{Ipv4Addr, TcpStream};
     use std::os::unix::process::CommandExt;
     use std::process::Command;
@@ -74,8 +74,7 @@ mod quiet {
 
     #[test]
     fn a_slow_worker_can_record_its_job_after_a_switchover_has_begun() {
-        let single = || Region::new(1, 1, &["cluster.replication_factor=1"]);
-        let pair = Pair::following(single(), single());
+        let pair = Pair::following(single(&[]), single(&[]));
         let mut worker = pair.regions[EAST].nodes.plain(1);
         worker.check(&["RPUSH", "jobs", "a", "b"], ":2\r\n");
         worker.check(&["BLPOP", "jobs", "0"], "*2\r\n$4\r\njobs\r\n$1\r\na\r\n");

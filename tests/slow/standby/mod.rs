@@ -5,7 +5,7 @@ mod link;
 pub(crate) mod pair;
 
 use crate::rollback::assert_equal;
-use pair::{EAST, Pair, Region, WEST};
+use pair::{EAST, Pair, Region, WEST, single};
 use serde_json::{Value, json};
 use testkit::import::{Run, noise};
 use testkit::nodes::answered;
@@ -16,10 +16,6 @@ const PREVIEW: &str = "crabcache standby promote -a west:7001";
 const PROMOTE: &str = "crabcache standby promote --accept-data-loss --flush 0 -a west:7001";
 const DISCARD_EAST: &str = "crabcache standby follow --discard -a east:7001";
 const DISCARD_WEST: &str = "crabcache standby follow --discard -a west:7001";
-
-fn single(settings: &[&str]) -> Region {
-    Region::new(1, 1, &[&["cluster.replication_factor=1"], settings].concat())
-}
 
 /// Changes keys of all types in three databases. Most changes have another result if repeated.
 fn write(region: &Region, round: usize) {

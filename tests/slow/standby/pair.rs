@@ -31,6 +31,11 @@ pub(crate) struct Pair {
     dir: TempDir,
 }
 
+/// A cluster of one node.
+pub(crate) fn single(settings: &[&str]) -> Region {
+    Region::new(1, 1, &[&["cluster.replication_factor=1"], settings].concat())
+}
+
 impl Region {
     /// `seeds` of `count` nodes form the cluster.
     pub(crate) fn new(seeds: u16, count: u16, settings: &[&str]) -> Region {
