@@ -32,6 +32,10 @@ impl Dispatch<'_> {
             }
             Command::Space(SpaceOp::FlushAll { with_spread }) => {
                 *with_spread = numbering.shown(Database::SPREAD).is_some();
+                // Until all nodes are upgraded, there are no other databases to check or empty.
+                if self.view.is_some_and(|view| !view.has_databases()) {
+                    *command = Command::Space(SpaceOp::Flush);
+                }
                 Ok(())
             }
             _ => Ok(()),

@@ -77,7 +77,7 @@ pub use replica_ledger::ReplicaLedger;
 pub(crate) use route::{Elsewhere, NOT_IN_CLUSTER};
 pub use slot_maps::ListenerMap;
 pub(crate) use stats::{Tally, command_index, uses_database};
-pub(crate) use transaction::{EXEC, NotExecuted, WOULD_WAIT, exec_aborted};
+pub(crate) use transaction::{EXEC, ExecFailure, WOULD_WAIT, exec_aborted};
 pub use view::{ClusterView, Entrance, Lease, Reached, TopologyAnswer, ViewParts, Views};
 pub use waiters::Waiters;
 pub(crate) use waiters::{Ticket, Unblocked, WaitKeys, Wants};

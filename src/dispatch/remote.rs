@@ -11,8 +11,8 @@
 
 use super::caller::NOT_FORWARDED;
 use super::{
-    Admission, Answer, Caller, ClientSession, Dispatch, Elsewhere, ExecutedAt, HeldBytes,
-    NodeContext, NotExecuted, Origin, Plan, Queue, ReplyCondition, Retry, Rules, Tally, Wakeup,
+    Admission, Answer, Caller, ClientSession, Dispatch, Elsewhere, ExecFailure, ExecutedAt,
+    HeldBytes, NodeContext, Origin, Plan, Queue, ReplyCondition, Retry, Rules, Tally, Wakeup,
     WorkerParts, exec_aborted, has_woken_clients, spare_buffers,
 };
 use crate::clock;
@@ -278,7 +278,7 @@ impl Dispatch<'_> {
                     Some(watches) => {
                         self.execute_transaction((&queue, &watches), client, out, None)?
                     }
-                    None => Some(NotExecuted::WatchedKeyChanged),
+                    None => Some(ExecFailure::WatchedKeyChanged),
                 };
                 if let Some(reason) = refusal {
                     reason.reply(out);

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::audit::Via;
 use crate::clock;
+use crate::command::error_codes::FLUSH_INTERRUPTED;
 use crate::command::parse::{Action, Request, parse};
 use crate::command::reply::ReplyWriter;
 use crate::command::reply::errors::{HANDED_OVER, LONG_TRANSACTION};
@@ -37,20 +38,23 @@ pub(crate) fn exec_aborted(error: &str) -> String {
 /// Approximate memory that an argument takes beyond its bytes once it is stored.
 const ARG_OVERHEAD_BYTES: usize = 8;
 
-/// Why a transaction has had no effect.
+/// Why EXEC does not return the replies of its commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum NotExecuted {
+pub(crate) enum ExecFailure {
     WatchedKeyChanged,
-    /// It lacks the resource that this error names.
+    /// Nothing was executed, for lack of the resource that this error names.
     Refused(Cow<'static, str>),
+    /// The transaction has run, but its FLUSHALL has left out a database.
+    FlushInterrupted,
 }
 
-impl NotExecuted {
+impl ExecFailure {
     /// Writes the reply to EXEC.
     pub(crate) fn reply(self, out: &mut Answer<'_>) {
         match self {
-            NotExecuted::WatchedKeyChanged => out.null_array(),
-            NotExecuted::Refused(error) => out.error(&exec_aborted(&error)),
+            ExecFailure::WatchedKeyChanged => out.null_array(),
+            ExecFailure::Refused(error) => out.error(&exec_aborted(&error)),
+            ExecFailure::FlushInterrupted => out.error(FLUSH_INTERRUPTED),
         }
     }
 }
@@ -149,7 +153,7 @@ impl Dispatch<'_> {
         done == Ok(true)
     }
 
-    /// Executes a queue, or returns why it was not executed, without a reply.
+    /// Executes a queue, or returns why it has failed, without a reply.
     ///
     /// With `ends`, commands that must run after the shards are unlocked are left to the caller, as
     /// is the head of the array. `ends` receives the length of the output after each command.
@@ -159,8 +163,13 @@ impl Dispatch<'_> {
         client: &mut dyn ClientSession,
         out: &mut Answer<'_>,
         mut ends: Option<&mut Vec<usize>>,
-    ) -> Result<Option<NotExecuted>, Retry> {
+    ) -> Result<Option<ExecFailure>, Retry> {
         let (node, when) = (self.node, self.when(queue.writes));
+        if queue.flushes_all {
+            // Waits for handovers that have begun, since they would interrupt the flush.
+            let groups = self.local_groups(&SpaceOp::FlushAll { with_spread: true });
+            self.engine.transact_on(groups.iter(), when, |_| ())?;
+        }
         let needs = self.requirements(queue, when);
         let _cause = Cause::new(self.caller.id, spec::by_id(EXEC), None).begin();
         let start = out.output().mark();
@@ -193,28 +202,28 @@ impl Dispatch<'_> {
                     ends.push(out.output().len());
                 }
             }
-            Ok(running.used)
+            Ok((running.transaction.complete_flush(), running.used))
         })?;
         let Some(used) = used else {
             // The reply reveals a write, which may not be committed yet.
             let view = self.view;
             let is_led = |group: &_| view.is_some_and(|it| it.primary_of().contains(*group));
             self.touch_groups(watches.iter().flat_map(Watch::groups).filter(is_led), false, client);
-            return Ok(Some(NotExecuted::WatchedKeyChanged));
+            return Ok(Some(ExecFailure::WatchedKeyChanged));
         };
-        let used = match used {
-            Ok(used) => used,
-            Err(error) => {
-                out.output().rollback(start);
-                return Ok(Some(NotExecuted::Refused(error)));
-            }
-        };
-        if self.is_recording(queue.writes) {
+        if let Ok((_, used)) = &used
+            && self.is_recording(queue.writes)
+        {
             let own = needs.groups().cloned().unwrap_or_else(|| self.local_groups(&SpaceOp::Flush));
-            let groups = own.union(&used);
-            self.touch_groups(groups.iter(), queue.writes, client);
+            self.touch_groups(own.union(used).iter(), queue.writes, client);
         }
-        Ok(None)
+        let failure = match used {
+            Ok((Ok(()), _)) => return Ok(None),
+            Ok((Err(_), _)) => ExecFailure::FlushInterrupted,
+            Err(error) => ExecFailure::Refused(error),
+        };
+        out.output().rollback(start);
+        Ok(Some(failure))
     }
 
     /// The shards and memory that the commands of a queue need.

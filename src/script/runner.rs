@@ -10,6 +10,7 @@ use super::runtimes::Runtimes;
 use super::{Call, Commands, Lateness, ScriptRun, Scripting};
 use crate::clock;
 use crate::command::Args;
+use crate::command::error_codes::FLUSH_INTERRUPTED;
 use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::RunOp;
@@ -273,7 +274,11 @@ impl Started<'_> {
         commands: &mut impl Commands,
     ) -> Result<(Reply, bool, bool), Unserved> {
         engine.transact(reach, self.call.when, |transaction| {
-            self.run_within(transaction, clock::monotonic_nanos(), commands)
+            let mut done = self.run_within(transaction, clock::monotonic_nanos(), commands);
+            if transaction.complete_flush().is_err() {
+                done.0 = Reply::error(FLUSH_INTERRUPTED);
+            }
+            done
         })
     }
 

@@ -195,6 +195,20 @@ fn wait_for_newest_protocol(nodes: &Nodes, count: u16) {
 }
 
 #[test]
+fn transaction_empties_a_cluster_that_has_no_databases_yet() {
+    let Some(oldest) = release("CRABCACHE_OLDEST") else { return };
+    let mut nodes = start_release(&oldest, UNKNOWN_TO_OLDEST);
+    upgrade_node(&mut nodes, 1);
+    for other in ["2", "3"] {
+        nodes.operate(1, &["drain", other]);
+    }
+    let mut client = nodes.plain(1);
+    check_answered(&mut client, &["SET", "key", "value"], "+OK\r\n");
+    client.send_all(&[["MULTI"], ["FLUSHALL"], ["EXEC"], ["DBSIZE"]]);
+    client.expect("+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n:0\r\n");
+}
+
+#[test]
 fn rolling_upgrade_under_load_loses_no_key() {
     let Some(oldest) = release("CRABCACHE_OLDEST") else { return };
     let mut nodes = start_release(&oldest, UNKNOWN_TO_OLDEST);

@@ -215,11 +215,9 @@ impl Engine {
         if transaction.promised_bytes > 0 {
             self.pool.end_promise(transaction.promised_bytes);
         }
+        // A caller that needs the result has completed the flush itself.
+        let _ = transaction.complete_flush();
         log::end_together(transaction.guards.iter_mut());
-        if let Some(with_spread) = transaction.flushes_others {
-            drop(transaction);
-            space::flush::others(self, with_spread, when.duty, when.now);
-        }
         done
     }
 
@@ -286,6 +284,23 @@ impl<'e> Transaction<'e> {
             Command::Keys(op) => self.run_on_keys(op, out),
             Command::Space(op) => self.run_on_all(op, out),
         }
+    }
+
+    /// After a FLUSHALL, unlocks all shards and empties the other databases. No command may follow.
+    ///
+    /// # Errors
+    /// When one of them has stopped accepting writes here, because of a handover or a switchover.
+    #[doc(hidden)]
+    #[inline]
+    pub fn complete_flush(&mut self) -> Result<(), Unserved> {
+        self.flushes_others.take().map_or(Ok(()), |with_spread| self.flush_others(with_spread))
+    }
+
+    #[cold]
+    fn flush_others(&mut self, with_spread: bool) -> Result<(), Unserved> {
+        log::end_together(self.guards.iter_mut());
+        self.guards = Guards::default();
+        space::flush::others(self.engine, with_spread, self.when.duty, self.when.now)
     }
 
     /// Hashes a key, for [`Transaction::run_on_key`].

@@ -86,6 +86,10 @@ pub const PAUSED: &str = "TRYAGAIN The node that owns the slot is paused";
 pub const QUEUE_FULL: &str =
     "TRYAGAIN Too many commands are queued for the node that owns the slot";
 
+/// A transaction or script whose FLUSHALL could not empty all other databases at its end.
+pub const FLUSH_INTERRUPTED: &str =
+    "UNCERTAIN FLUSHALL has emptied only some databases, and other commands may have been executed";
+
 /// The TRYAGAIN replies that report an outage. The others concern functions, users and operators.
 const TRYAGAIN_OUTAGES: [&str; 4] = [HANDED_OVER, LOG_FULL, PAUSED, QUEUE_FULL];
 

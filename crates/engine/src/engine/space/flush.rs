@@ -31,13 +31,17 @@ pub(super) fn all(
     covered(with_spread).try_for_each(|one| database(engine, one, within, now))
 }
 
-/// Completes a FLUSHALL inside a transaction, which has emptied only its own database. The caller
-/// has checked that the node leads the others; one that is being handed over stays as it is.
-#[cold]
-pub(in crate::engine) fn others(engine: &Engine, with_spread: bool, duty: Duty, now: Time) {
-    for database in covered(with_spread).filter(|database| *database != engine.database) {
-        let _ = whole(engine, database, duty, now);
-    }
+/// Completes a FLUSHALL inside a transaction, which has emptied only its own database.
+pub(in crate::engine) fn others(
+    engine: &Engine,
+    with_spread: bool,
+    duty: Duty,
+    now: Time,
+) -> Result<(), Unserved> {
+    let others = covered(with_spread).filter(|database| *database != engine.database);
+    // A database that fails does not keep the later ones from being emptied.
+    let results: Vec<_> = others.map(|database| whole(engine, database, duty, now)).collect();
+    results.into_iter().collect()
 }
 
 fn covered(with_spread: bool) -> impl Iterator<Item = Database> {

@@ -5,6 +5,7 @@ use crate::command::reply::{Reply, ReplyBuilder, errors};
 use crate::command::{Arg, Args, Command, KeyOp, KeysOp, SpaceOp, Time, Value};
 use crate::engine::{Access, Duty, Engine, EngineOptions, LogPiece, Policy, Role, Unserved, When};
 use crate::limits::{SHARED_VALUE_BYTES_MIN, with_forecast_margin};
+use cluster::database::Database;
 use cluster::record::Salt;
 use cluster::record::frame::Frame;
 
@@ -116,6 +117,22 @@ fn what_is_out_of_reach_is_not_executed() {
         })
         .expect("other groups are served");
     assert_eq!(out.finish(), [Reply::Null]);
+}
+
+#[test]
+fn flushall_reports_a_database_whose_handover_begins_meanwhile() {
+    let engine = logged(&EngineOptions::default());
+    let pinned = Database::all().find_map(Database::group).expect("a pinned database");
+    let flush_all = Command::Space(SpaceOp::FlushAll { with_spread: true });
+    for (is_fenced, expected) in [(false, Ok(())), (true, Err(Unserved(pinned)))] {
+        let when = When { duty: Duty::Primary, ..WHEN };
+        let done = engine.transact(Reach::All, when, |transaction| {
+            assert_eq!(transaction.run(&flush_all, &mut ReplyBuilder::default()), Ok(()));
+            engine.set_fenced(pinned, is_fenced);
+            transaction.complete_flush()
+        });
+        assert_eq!(done, Ok(expected));
+    }
 }
 
 #[test]
