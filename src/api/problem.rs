@@ -60,6 +60,8 @@ impl Problem {
             ErrorClass::Uncertain => StatusCode::GATEWAY_TIMEOUT,
             ErrorClass::OutOfMemory => StatusCode::INSUFFICIENT_STORAGE,
             _ if code == "WRONGTYPE" => StatusCode::CONFLICT,
+            // This is a standby. A load balancer may send the next attempt to the active cluster.
+            _ if code == "READONLY" => StatusCode::SERVICE_UNAVAILABLE,
             _ if is_err("max number of clients") => StatusCode::SERVICE_UNAVAILABLE,
             _ if is_err("max number of conn") => StatusCode::TOO_MANY_REQUESTS,
             _ if is_err("too many failed AUTH") => StatusCode::TOO_MANY_REQUESTS,
@@ -119,6 +121,7 @@ mod tests {
             ("OOM command not allowed", 507, "OOM"),
             ("UNCERTAIN The write may have happened", 504, "UNCERTAIN"),
             ("LOADING data", 503, "LOADING"),
+            ("READONLY This cluster is a standby", 503, "READONLY"),
             ("ERR max number of clients reached", 503, "ERR"),
             ("ERR syntax error", 400, "ERR"),
             ("a script's own error", 400, "ERR"),
