@@ -151,7 +151,7 @@ impl Standby {
             flags.is_backlogged()
                 || flags.is_refusing()
                 || shared.status.is_held()
-                || shared.log.as_ref().is_some_and(|log| log.is_full())
+                || shared.log.as_ref().is_some_and(|log| log.is_half_full())
         };
         while is_stopped() {
             sleep(Duration::from_millis(BACKPRESSURE_POLL_MS)).await;

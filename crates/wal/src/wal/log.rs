@@ -187,6 +187,14 @@ impl Log {
         self.holds_too_much() && !self.failing.load(Ordering::Relaxed) && !self.is_offline()
     }
 
+    /// Whether work in the background should wait. A full log delays all clients, also readers.
+    #[doc(hidden)]
+    pub fn is_half_full(&self) -> bool {
+        let is_half = self.waiting_bytes() >= self.options.buffer_bytes / 2
+            || self.engine.log_frames() >= limits::LOG_FRAMES_MAX / 2;
+        is_half && !self.failing.load(Ordering::Relaxed) && !self.is_offline()
+    }
+
     /// Whether the log takes nothing more until the disk recovers.
     pub fn is_stuck(&self) -> bool {
         let is_broken = self.failing.load(Ordering::Relaxed) || self.is_stalled();
