@@ -7,7 +7,7 @@ use crate::acl::Denial;
 use crate::clock;
 use crate::command::parse::{self, Action, Request};
 use crate::command::reply::errors;
-use crate::command::session::{SessionOp, TransactionOp};
+use crate::command::session::SessionOp;
 use crate::command::spec::{self, CommandId, Flag, Spec};
 use crate::command::{Args, Command, KeyOp};
 use crate::config::Validation;
@@ -116,15 +116,6 @@ impl KeyRule {
     }
 }
 
-/// How a command uses a key.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum KeyUse {
-    /// It reads or writes the key.
-    Data,
-    /// It only names the key, as WATCH and the key list of a script do.
-    Named,
-}
-
 impl Dispatch<'_> {
     /// Parses a command and decides whether it runs, and where. `chance` is the random number for
     /// commands that choose at random.
@@ -177,7 +168,7 @@ impl Dispatch<'_> {
         let _checked = Checked(());
         match action {
             Action::Data(Command::Key(name, op)) => {
-                if let Err(text) = self.check_key(name, KeyUse::Data) {
+                if let Err(text) = self.check_key(name) {
                     return refused(Some(spec), text);
                 }
                 if let KeyOp::Memcached(_) = op
@@ -193,17 +184,14 @@ impl Dispatch<'_> {
                 Ok(()) => Plan::Data { spec, command, _checked },
                 Err(text) => refused(Some(spec), text),
             },
-            Action::Session(op) => match self.check_named_keys(spec, op, args) {
-                Ok(()) => Plan::Session { spec, op, args, _checked },
-                Err(text) => refused(Some(spec), text),
-            },
+            Action::Session(op) => Plan::Session { spec, op, args, _checked },
         }
     }
 
-    /// The rules for each key of each command. The error is the text of the reply.
+    /// The rules for each key that a command reads or writes. The error is the text of the reply.
     #[inline(always)]
-    fn check_key(&self, key: &[u8], usage: KeyUse) -> Result<(), Cow<'static, str>> {
-        if usage == KeyUse::Data && !self.rules.keys.accepts(key) {
+    fn check_key(&self, key: &[u8]) -> Result<(), Cow<'static, str>> {
+        if !self.rules.keys.accepts(key) {
             return Err(self.rules.keys.error());
         }
         Ok(())
@@ -212,23 +200,10 @@ impl Dispatch<'_> {
     fn check_command(&self, command: &mut Command<'_>) -> Result<(), Cow<'static, str>> {
         self.resolve_databases(command)?;
         match command {
-            Command::Key(key, _) => self.check_key(key, KeyUse::Data),
-            Command::Keys(op) => op.keys().try_for_each(|key| self.check_key(key, KeyUse::Data)),
+            Command::Key(key, _) => self.check_key(key),
+            Command::Keys(op) => op.keys().try_for_each(|key| self.check_key(key)),
             Command::Space(_) => Ok(()),
         }
-    }
-
-    #[inline]
-    fn check_named_keys(
-        &self,
-        spec: &Spec,
-        op: SessionOp,
-        args: Args<'_>,
-    ) -> Result<(), Cow<'static, str>> {
-        if !matches!(op, SessionOp::Run(_) | SessionOp::Transaction(TransactionOp::Watch)) {
-            return Ok(());
-        }
-        spec.key_positions(args).try_for_each(|at| self.check_key(args.get(at), KeyUse::Named))
     }
 
     /// Like [`Dispatch::check_rules`], with the further rules for commands that a script calls.

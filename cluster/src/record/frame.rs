@@ -330,18 +330,31 @@ pub(super) fn expected_after(header: &Header) -> Fields {
 fn put_header(out: &mut Vec<u8>, header: &Header, expected: &Fields, payload_bytes: usize) {
     // Encode in place: copying bytes that were just written one by one stalls the processor.
     let start = out.len();
-    out.resize(start + HEADER_BYTES_MAX, 0);
-    let bytes = &mut out[start..];
+    out.extend_from_slice(&[0; HEADER_BYTES_MAX]);
+    let (bytes, fields) = (&mut out[start..][..HEADER_BYTES_MAX], fields(header));
     bytes[0] = header.kind.byte();
-    let mut end = 2;
-    for (bit, (value, expected)) in fields(header).into_iter().zip(*expected).enumerate() {
-        if value != expected {
-            bytes[1] |= 1 << bit;
-            end = varint::put_difference(bytes, end, value, expected);
-        }
-    }
-    end = varint::put(bytes, end, payload_bytes as u64);
+    // The compiler does not reliably unroll a loop here, which then costs each write 2 % more.
+    let end = put_field::<0>(bytes, 2, &fields, expected);
+    let end = put_field::<1>(bytes, end, &fields, expected);
+    let end = put_field::<2>(bytes, end, &fields, expected);
+    let end = put_field::<3>(bytes, end, &fields, expected);
+    let end = varint::put(bytes, end, payload_bytes as u64);
     out.truncate(start + end);
+}
+
+/// Writes a field at `at` and sets its flag, unless it has the expected value. Returns its end.
+#[inline(always)]
+fn put_field<const BIT: usize>(
+    bytes: &mut [u8],
+    at: usize,
+    fields: &Fields,
+    expected: &Fields,
+) -> usize {
+    if fields[BIT] == expected[BIT] {
+        return at;
+    }
+    bytes[1] |= 1 << BIT;
+    varint::put_difference(bytes, at, fields[BIT], expected[BIT])
 }
 
 pub(super) fn take_header(bytes: &mut &[u8], expected: &Fields) -> Result<Header, FrameError> {

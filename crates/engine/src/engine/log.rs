@@ -16,6 +16,7 @@ use cluster::record::select::{FrameParts, between};
 use cluster::record::{Epoch, GroupTime, Salt, Seq};
 use cluster::replication::{Flows, Mark, Piece};
 use cluster::slot::Group;
+use smallvec::SmallVec;
 use std::fmt;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -514,7 +515,7 @@ pub(super) fn end_together<'g, 'e: 'g>(
 ) {
     let has_log =
         |guard: &'g mut super::ShardGuard<'e>| guard.store().journal().is_some().then_some(guard);
-    let mut guards: Vec<_> = guards.filter_map(has_log).collect();
+    let mut guards: SmallVec<[_; 4]> = guards.filter_map(has_log).collect();
     let apart = |guard: &mut &mut super::ShardGuard<'e>| {
         guard.store().journal().is_some_and(|journal| journal.keeps_groups_apart())
     };
