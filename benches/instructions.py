@@ -1,8 +1,9 @@
 """Counts the instructions with which a node's worker serves a request, using callgrind.
 
-Usage: instructions.py [--restricted] BINARY [BINARY ...]
+Usage: instructions.py [--restricted] [--cluster] BINARY [BINARY ...]
 
-With --restricted, the client's user may access only keys with one prefix.
+With --restricted, the client's user may access only keys with one prefix. With --cluster, the node
+forms a cluster of its own, so it routes commands and records writes.
 """
 
 import hashlib
@@ -10,6 +11,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -56,6 +58,31 @@ def connect(node: "subprocess.Popen[str]") -> socket.socket:
     raise RuntimeError("the node did not start")
 
 
+def cluster_settings(binary: str, directory: str) -> list[str]:
+    """Issues a certificate, and returns the settings of a cluster with one node."""
+    prepare = [binary, "cluster", "ca", "prepare", "--dir", directory, "--nodes", "1"]
+    subprocess.run(prepare, check=True, capture_output=True)
+    with socket.socket(type=socket.SOCK_DGRAM) as probe:
+        probe.bind(("127.0.0.1", 0))
+        port = probe.getsockname()[1]
+    files = {"ca": "ca.crt", "cert": "node.crt", "key": "node.key"}
+    settings = ["enabled=true", "replication_factor=1", f"port={port}", "data_port=0", f"seeds=127.0.0.1:{port}"]
+    settings += [f"{name}={directory}/node-1/{file}" for name, file in files.items()]
+    return [*(f"cluster.{setting}" for setting in settings), "server.forward_port=0", "server.standalone_port=0"]
+
+
+def wait_for_cluster(binary: str, client: socket.socket, process: int) -> None:
+    """Sets timeouts that a node under valgrind can keep, and discards the counts of the wait."""
+    address = ["--address", f"127.0.0.1:{client.getpeername()[1]}"]
+    for words in (["config", "set", "heartbeat=1s", "lease=10s", "in_sync_timeout=4s"], ["status"]):
+        deadline = time.monotonic() + 120
+        while subprocess.run([binary, "cluster", *words, *address], capture_output=True, check=False).returncode:
+            if time.monotonic() > deadline:
+                raise RuntimeError("the cluster did not form")
+            time.sleep(0.2)
+    subprocess.run(["callgrind_control", "--zero", str(process)], check=True, capture_output=True)
+
+
 def drive(client: socket.socket, workload: str, rounds: int) -> None:
     keys = [f"key:{i:012}" for i in range(KEYS)]
     exchange(client, b"".join(command("SET", key, VALUE) for key in keys), OK * KEYS)
@@ -67,7 +94,7 @@ def drive(client: socket.socket, workload: str, rounds: int) -> None:
     client.sendall(command("SHUTDOWN", "NOSAVE"))
 
 
-def instructions(binary: str, workload: str, rounds: int, more: list[str]) -> int:
+def instructions(binary: str, workload: str, rounds: int, options: list[str]) -> int:
     """Returns the instructions of the thread that executed the requests."""
     with tempfile.TemporaryDirectory() as directory:
         args = ["valgrind", "--tool=callgrind", "--separate-threads=yes"]
@@ -75,13 +102,19 @@ def instructions(binary: str, workload: str, rounds: int, more: list[str]) -> in
         args += ["--toggle-collect=crabcache::worker::scheduler::event_loop::round"]
         args += [f"--callgrind-out-file={directory}/out", binary, "server"]
         settings = ["server.port=0", "http.port=0", "server.workers=1", "memory.max_memory=256MiB"]
+        if "--restricted" in options:
+            settings.append("server.users=default on nopass ~key:* +@all")
+        if "--cluster" in options:
+            settings += cluster_settings(binary, directory)
         # Everything is slow under valgrind.
-        for setting in [*settings, *more, "slowlog.threshold=off"]:
+        for setting in [*settings, "slowlog.threshold=off"]:
             args += ["--set", setting]
         pipe, both = subprocess.PIPE, subprocess.STDOUT
         with subprocess.Popen(args, stdout=pipe, stderr=both, text=True) as node:
             try:
                 with connect(node) as client:
+                    if "--cluster" in options:
+                        wait_for_cluster(binary, client, node.pid)
                     drive(client, workload, rounds)
                     node.communicate(timeout=120)
             finally:
@@ -95,12 +128,12 @@ def instructions(binary: str, workload: str, rounds: int, more: list[str]) -> in
 
 
 def main(words: list[str]) -> None:
-    binaries = [word for word in words if word != "--restricted"]
-    more = ["server.users=default on nopass ~key:* +@all"] if binaries != words else []
+    options = [word for word in words if word in ("--restricted", "--cluster")]
+    binaries = [word for word in words if word not in options]
     print("workload", *binaries, sep="\t")
     requests = (ROUNDS[1] - ROUNDS[0]) * PIPELINE
     for workload in WORKLOADS:
-        runs = [[instructions(binary, workload, n, more) for n in ROUNDS] for binary in binaries]
+        runs = [[instructions(binary, workload, n, options) for n in ROUNDS] for binary in binaries]
         print(workload, *(f"{(long - short) / requests:.0f}" for short, long in runs), sep="\t")
 
 
