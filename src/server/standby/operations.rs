@@ -195,7 +195,7 @@ impl Pair {
         })?;
         self.take_over(&own, &yielded).await?;
         let took = seconds(clock::boot_millis() - began);
-        let mut message = format!("this cluster is now active; writes paused for at most {took}");
+        let mut message = format!("this cluster is now active; the switchover took {took}");
         if facts.groups.partial > 0 {
             let groups = plural(facts.groups.partial.into(), "group lacks", "groups lack");
             message += &format!("; {groups} keys that this cluster had evicted");

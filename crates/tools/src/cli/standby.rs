@@ -50,6 +50,7 @@ pub(super) struct Promote {
     #[arg(long)]
     accept_data_loss: bool,
     /// Empty this database, because a lost write may have left stale entries; may be repeated.
+    /// The standalone port's database 0 has the number 16 here.
     #[arg(long, value_name = "DB", value_delimiter = ',')]
     flush: Vec<u8>,
     #[command(flatten)]
@@ -167,7 +168,7 @@ fn status(target: &Target) -> Result<bool, CallError> {
 pub(super) fn summary(facts: &StandbyFacts) -> String {
     let lag = seconds(facts.lag_ms);
     match (facts.role.as_str(), facts.is_paired) {
-        ("superseded", _) => "read-only, because its standby was promoted".into(),
+        ("superseded", _) => "superseded: read-only, because its standby was promoted".into(),
         ("standby", true) => format!("standby, read-only, {lag} behind the active cluster"),
         ("standby", false) => "standby, read-only, detached".into(),
         (role, true) if facts.error.is_some() => format!("{role}; its standby is not following"),
@@ -212,8 +213,10 @@ impl Status {
                 row("", &format!("history {}, term {}", peer.history.escape_debug(), peer.term));
             }
         }
-        if facts.role == "standby" && facts.is_paired {
-            row("groups", &self.groups());
+        match facts.role.as_str() {
+            "standby" if facts.is_paired => row("groups", &self.groups()),
+            "superseded" => row("next step", "see Failback in docs/operate/standby.md"),
+            _ => {}
         }
         let of_peer = self.peer.as_ref().and_then(|peer| peer.backlog_ms);
         if let Some(millis) = if facts.role == "standby" { of_peer } else { facts.backlog_ms } {
