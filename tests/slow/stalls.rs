@@ -52,7 +52,7 @@ fn failing_logs(nodes: &Nodes, asked: u16) -> Vec<u64> {
     findings.filter(|it| it["code"] == "log_failing").filter_map(|it| it["node"].as_u64()).collect()
 }
 
-fn metric(nodes: &Nodes, node: u16, name: &str) -> f64 {
+pub(crate) fn metric(nodes: &Nodes, node: u16, name: &str) -> f64 {
     let page = nodes.page(node, "/metrics");
     let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     value.expect("the metric").parse().expect("a number")

@@ -22,7 +22,7 @@ fn load_balancer(pair: &Pair, port: u16) -> String {
 mod quiet {
     use super::load_balancer;
     use crate::applications::{Application, Process, hurry};
-    use crate::standby::pair::{EAST, Pair, Region, WEST, single};
+    use crate::standby::pair::{EAST, Pair, Region, WEST, single, until_switchover};
     use std::net::{Ipv4Addr, TcpStream};
     use std::os::unix::process::CommandExt;
     use std::process::Command;
@@ -80,9 +80,7 @@ mod quiet {
         worker.check(&["BLPOP", "jobs", "0"], "*2\r\n$4\r\njobs\r\n$1\r\na\r\n");
         thread::scope(|scope| {
             scope.spawn(|| pair.switch_to(WEST));
-            // STANDBY STATUS would spend much of the worker's time on contacting the other cluster.
-            let state = ["STANDBY", "STATE", "1", ""];
-            eventually("the switchover", || worker.text(&state).contains("\"draining\""));
+            until_switchover(&mut worker);
             thread::park_timeout(Duration::from_millis(400));
             worker.check(&["SADD", "taken", "a"], ":1\r\n");
             let reply = answered(&mut worker, &["BLPOP", "jobs", "0"]);

@@ -1,6 +1,7 @@
 //! Pairs of real clusters over a link with a round trip of 80 ms. The simulation in `cluster`
 //! covers the interleavings; these tests cover the procedures of docs/operate/standby.md.
 
+mod faults;
 mod link;
 pub(crate) mod pair;
 
@@ -9,7 +10,8 @@ use pair::{EAST, Pair, Region, WEST, single};
 use serde_json::{Value, json};
 use testkit::import::{Run, noise};
 use testkit::nodes::answered;
-use testkit::{eventually, within_patience};
+use testkit::rest::Http;
+use testkit::{eventually, ports, within_patience};
 
 const FOLLOW: &str = "crabcache standby follow -a west:7001";
 const PREVIEW: &str = "crabcache standby promote -a west:7001";
@@ -106,6 +108,7 @@ fn a_drill_an_outage_and_failback_work_as_documented() {
     assert_read_only(&pair.regions[EAST]);
     assert_equal(&lost, &pair.regions[EAST].contents());
     pair.refuses("crabcache standby switchover -a east:7001", "has to follow it first");
+    pair.refuses("crabcache standby status -a east:7001", "next step     see Failback");
     eventually("the problem", || {
         pair.regions[WEST].status()["error"].to_string().contains("Failback")
     });
@@ -162,9 +165,7 @@ fn a_standby_that_falls_behind_costs_bounded_memory_and_catches_up() {
     pair.regions[WEST].nodes.pause(1);
     let (mut client, value) = (pair.regions[EAST].connect(), "v".repeat(1000));
     client.run((0..20_000).map(|i| format!("SET filler:{} {value}{i}", i % 100)));
-    let metrics = pair.regions[EAST].nodes.page(1, "/metrics");
-    let bytes = metrics.lines().find_map(|it| it.strip_prefix("crabcache_standby_backlog_bytes "));
-    let bytes: u64 = bytes.expect("a metric").parse().expect("a number");
+    let bytes = pair.regions[EAST].metric("crabcache_standby_backlog_bytes");
     assert!((1 << 19..=1 << 20).contains(&bytes), "{bytes}");
     pair.regions[WEST].nodes.signal(1, "CONT");
     pair.assert_equal(WEST);
@@ -280,6 +281,20 @@ fn keys_expire_on_the_standby_only_when_the_active_cluster_has_let_them() {
     pair.assert_equal(WEST);
     assert_eq!(west.get::<Vec<String>>("KEYS *"), ["{a}kept"]);
     eventually("the memory is freed", || west.get::<u64>("DBSIZE") == 1);
+}
+
+#[test]
+fn the_rest_api_of_a_standby_serves_reads_and_asks_to_retry_writes() {
+    let port = ports::free_port();
+    let pair = Pair::following(single(&[]), single(&[&format!("api.port={port}")]));
+    pair.regions[EAST].connect().run(["SET greeting hello"]);
+    pair.assert_equal(WEST);
+    let mut http = Http::connect(port);
+    assert_eq!(http.status("GET /v1/keys/greeting", &[], ""), 200);
+    for line in ["PUT /v1/keys/greeting", "DELETE /v1/keys/greeting"] {
+        let response = http.call(line, &[], "");
+        assert_eq!((response.status, &response.json()["code"]), (503, &json!("READONLY")));
+    }
 }
 
 #[test]

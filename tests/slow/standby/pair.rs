@@ -7,13 +7,13 @@ use std::process::Command;
 use tempfile::TempDir;
 use testkit::certificates::Pki;
 use testkit::import::{Connection, Run};
-use testkit::nodes::Nodes;
-use testkit::{binary, eventually, ports, within_patience};
+use testkit::nodes::{Nodes, answered};
+use testkit::{Client, binary, eventually, ports, within_patience};
 
 pub(crate) const PAGE: &str = include_str!("../../../docs/operate/standby.md");
 pub(crate) const EAST: usize = 0;
 pub(crate) const WEST: usize = 1;
-const NAMES: [&str; 2] = ["east", "west"];
+pub(crate) const NAMES: [&str; 2] = ["east", "west"];
 const DATABASES: [u8; 3] = [0, 1, 16];
 
 pub(crate) struct Region {
@@ -34,6 +34,15 @@ pub(crate) struct Pair {
 /// A cluster of one node.
 pub(crate) fn single(settings: &[&str]) -> Region {
     Region::new(1, 1, &[&["cluster.replication_factor=1"], settings].concat())
+}
+
+/// Waits until a client's cluster has begun a switchover. STANDBY STATUS would take too long for
+/// that, since it contacts the other cluster.
+pub(crate) fn until_switchover(client: &mut Client) {
+    eventually("the switchover", || {
+        let has_state = answered(client, &["STANDBY", "STATE", "1", ""]).starts_with('$');
+        has_state && client.line().contains("\"draining\"")
+    });
 }
 
 impl Region {
@@ -58,6 +67,10 @@ impl Region {
         let address = format!("127.0.0.1:{}", self.nodes.port(1));
         let output = Run::of(&["standby", "status", "--json", "-a", &address]).output;
         serde_json::from_str(&output).unwrap_or_default()
+    }
+
+    pub(crate) fn metric(&self, name: &str) -> u64 {
+        crate::stalls::metric(&self.nodes, 1, name) as u64
     }
 
     pub(crate) fn is_ready_as(&self, role: &str) -> bool {
