@@ -17,23 +17,37 @@ import threading
 from support import attempt, run
 
 
-class Kubelet:
-    def __init__(self, api, namespace, directory, is_ipv6=False):
-        self.api, self.namespace, self.dir = api, namespace, directory
-        self.base = f"/api/v1/namespaces/{namespace}"
-        self.network = f"crabcache-test-{os.getpid()}-{namespace}"
+class Network:
+    """A Docker network in which pods reach each other and nothing else."""
+
+    def __init__(self, name, is_ipv6=False):
+        self.name, self.is_ipv6 = f"crabcache-test-{os.getpid()}-{name}", is_ipv6
         # Docker finds a free subnet, but allows fixed addresses only in one that was named.
-        run("docker", "network", "create", self.network)
-        subnet = json.loads(run("docker", "network", "inspect", self.network))[0]["IPAM"]["Config"][0]["Subnet"]
-        run("docker", "network", "rm", self.network)
+        run("docker", "network", "create", self.name)
+        subnet = json.loads(run("docker", "network", "inspect", self.name))[0]["IPAM"]["Config"][0]["Subnet"]
+        run("docker", "network", "rm", self.name)
         options = ["--subnet", subnet]
-        # Docker's DNS would also return an IPv4 address, so IPv6 pods get a shared hosts file.
-        self.hosts = directory / "hosts" if is_ipv6 else None
         if is_ipv6:
             subnet = f"fd63:7261:{os.getpid() % 0x10000:x}::/64"
             options += ["--ipv6", "--subnet", subnet]
-        run("docker", "network", "create", "--internal", *options, self.network)
+        run("docker", "network", "create", "--internal", *options, self.name)
         self.unused = itertools.islice(ipaddress.ip_network(subnet).hosts(), 1, None)
+        self.lock = threading.Lock()
+
+    def next_address(self):
+        with self.lock:
+            return str(next(self.unused))
+
+    def close(self):
+        run("docker", "network", "rm", self.name)
+
+
+class Kubelet:
+    def __init__(self, api, namespace, directory, network, cluster_domain="cluster.local"):
+        self.api, self.namespace, self.dir, self.network = api, namespace, directory, network
+        self.base, self.domain = f"/api/v1/namespaces/{namespace}", f"{namespace}.svc.{cluster_domain}"
+        # Docker's DNS would also return an IPv4 address, so IPv6 pods get a shared hosts file.
+        self.hosts = directory / "hosts" if network.is_ipv6 else None
         self.pods, self.failures, self.stopping = {}, [], threading.Event()
         self.thread = threading.Thread(target=self.watch)
         self.thread.start()
@@ -45,7 +59,7 @@ class Kubelet:
                 if "nodeName" not in manifest["spec"]:
                     continue
                 if uid not in self.pods:
-                    self.pods[uid] = Pod(self, manifest, str(next(self.unused)))
+                    self.pods[uid] = Pod(self, manifest, self.network.next_address())
                     self.publish_names()
                     self.pods[uid].start()
                 if "deletionTimestamp" in manifest["metadata"]:
@@ -87,7 +101,6 @@ class Kubelet:
             pod.deleted.set()
             pod.join()
             attempt("docker", "rm", "--force", pod.uid)
-        run("docker", "network", "rm", self.network)
 
 
 class Pod(threading.Thread):
@@ -95,7 +108,7 @@ class Pod(threading.Thread):
         super().__init__(name=manifest["metadata"]["name"])
         self.kubelet, self.metadata, self.spec = kubelet, manifest["metadata"], manifest["spec"]
         self.uid, self.address, self.path = self.metadata["uid"], address, f"{kubelet.base}/pods/{self.name}"
-        self.host = f"{self.name}.{self.spec.get('subdomain')}.{kubelet.namespace}.svc.cluster.local"
+        self.host = f"{self.name}.{self.spec.get('subdomain')}.{kubelet.domain}"
         self.is_job, self.output = self.spec["restartPolicy"] == "Never", ""
         self.deleted, self.is_ready = threading.Event(), False
         self.init_error = None
@@ -109,8 +122,7 @@ class Pod(threading.Thread):
     def complete(self):
         """Runs the containers of a Job's pod in order. The Service's name leads to a ready pod."""
         volumes = {volume["name"]: self.volume(volume) for volume in self.spec.get("volumes", [])}
-        hosts = [f"--add-host=crabcache.{self.kubelet.namespace}.svc.cluster.local:{pod.address}"
-                 for pod in self.kubelet.ready()[:1]]
+        hosts = [f"--add-host=crabcache.{self.kubelet.domain}:{pod.address}" for pod in self.kubelet.ready()[:1]]
         for container in self.spec.get("initContainers", []) + self.spec["containers"]:
             done = attempt("docker", "run", "--rm", *self.network(), *hosts, *self.options(container, volumes))
             self.output += done.stdout + done.stderr
@@ -120,7 +132,7 @@ class Pod(threading.Thread):
         self.kubelet.api("PATCH", f"{self.path}/status", {"status": {"phase": phase}})
 
     def network(self):
-        return "--network", self.kubelet.network, "--ip6" if self.kubelet.hosts else "--ip", self.address
+        return "--network", self.kubelet.network.name, "--ip6" if self.kubelet.hosts else "--ip", self.address
 
     def live(self):
         api, (container,) = self.kubelet.api, self.spec["containers"]
@@ -135,8 +147,9 @@ class Pod(threading.Thread):
                     api("DELETE", f"{self.path}?gracePeriodSeconds=0")
                 return
         hosts = self.kubelet.hosts
-        names = f"--volume={hosts}:/etc/hosts:ro" if hosts else f"--network-alias={self.host}"
-        run("docker", "run", "--detach", "--name", self.uid, *self.network(), names, *self.options(container, volumes))
+        aliases = [f"--network-alias={name}" for name in (self.host, f"crabcache.{self.kubelet.domain}")]
+        names = [f"--volume={hosts}:/etc/hosts:ro"] if hosts else aliases
+        run("docker", "run", "--detach", "--name", self.uid, *self.network(), *names, *self.options(container, volumes))
         liveness, failed_for = container["livenessProbe"], 0
         while not self.deleted.wait(0.5):
             failed_for = 0 if self.probe(container, liveness) else failed_for + 0.5

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import socket
 import threading
 import unittest
@@ -10,7 +11,7 @@ from collections import Counter
 
 import redis
 from control_plane import ControlPlane
-from kubelet import Kubelet
+from kubelet import Kubelet, Network
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 from support import (
@@ -20,6 +21,7 @@ from support import (
     Case,
     documented,
     image,
+    require,
     require_that,
     run,
     until,
@@ -240,7 +242,8 @@ class Installed(Release):
         settings = (f"clusterSettings.{pair}" for pair in (*STEADY[2:], "resync_rate=0", "moves_max=128"))
         self.values = (f"image.tag={image().split(':')[1]}", "minReadySeconds=0", *settings, *values)
         self.login = {}
-        with contextlib.closing(Kubelet(PLANE.api, name, self.dir, "ipv6=true" in values)) as self.kubelet:
+        network = self.enterContext(contextlib.closing(Network(name, "ipv6=true" in values)))
+        with contextlib.closing(Kubelet(PLANE.api, name, self.dir, network)) as self.kubelet:
             try:
                 self.upgrade()
                 if name != "dev":
@@ -391,3 +394,72 @@ class Installed(Release):
             self.check_scheduled_backup()
             budget = "/apis/policy/v1/namespaces/prod/poddisruptionbudgets/crabcache"
             until("the budget", lambda: PLANE.api("GET", budget)["status"]["disruptionsAllowed"] == 1)
+
+
+class Paired(Release):
+    """Two releases with different cluster domains, set up as docs/operate/standby.md says."""
+
+    def blocks(self, region, peer):
+        """The section's code blocks for one region. Its namespace has the region's name."""
+        section = (ROOT / "docs/operate/standby.md").read_text().split("### Kubernetes")[1].split("\n## ")[0]
+        section = re.sub("east|west", lambda found: peer if found[0] == "east" else region, section)
+        return re.findall(r"```\w+\n(.*?)```", section.replace(".cache.svc", f".{peer}.svc"), re.DOTALL)
+
+    def apply(self, region, values, *options):
+        self.name = region
+        (self.dir / "values.yaml").write_text(values)
+        self.install("-f", self.dir / "values.yaml", "--wait", f"--timeout={PATIENCE}s", *options)
+
+    def start(self, region, peer, replicas, network):
+        self.prepare(region)
+        self.add_volumes("12Gi", range(1, replicas + 1))
+        (self.dir / region).mkdir()
+        kubelet = Kubelet(PLANE.api, region, self.dir / region, network, f"{region}.example")
+        self.kubelets[region] = self.enterContext(contextlib.closing(kubelet))
+        run("kubectl", "config", "set-context", region, "--cluster=test", "--user=test", f"--namespace={region}",
+            env={"KUBECONFIG": PLANE.config})
+        values = (f"image.tag={image().split(':')[1]}", "minReadySeconds=0", f"replicas={replicas}",
+                  f"replicationFactor={min(replicas, 2)}",
+                  *(f"clusterSettings.{pair}" for pair in (*STEADY[2:], "resync_rate=0", "moves_max=128")))
+        self.apply(region, self.blocks(region, peer)[0], "--set", ",".join(values))
+
+    def succeed(self, region, *words, showing=""):
+        """Repeats a command in a pod until it succeeds with this text."""
+        def is_done():
+            done = until("a ready pod", self.kubelets[region].ready)[0].crabcache(*words)
+            self.last_output = done.stdout + done.stderr
+            return done.returncode == 0 and showing in done.stdout
+        until(words, is_done, 1)
+
+    def assert_replicates(self, active, standby, value):
+        keys = [f"key:{number}" for number in range(100)]
+        address = ("cli", "-a", "localhost:7201")
+        self.succeed(active, *address, "MSET", *(word for key in keys for word in (key, value)), showing="OK")
+        self.succeed(standby, *address, "MGET", *keys, showing=f"{value}\n" * len(keys))
+        self.succeed(standby, "standby", "status", showing="read-only")
+
+    def test_releases_follow_each_other_and_swap_roles(self):
+        require("kubectl")
+        require_that(os.geteuid() == 0, "root, for the volumes")
+        self.kubelets, self.last_output = {}, ""
+        network = self.enterContext(contextlib.closing(Network("paired")))
+        try:
+            self.start("east", "west", 3, network)
+            self.start("west", "east", 1, network)
+            for region, peer in (("east", "west"), ("west", "east")):
+                _, commands, values = self.blocks(region, peer)
+                run("bash", "-ec", commands, env={"KUBECONFIG": PLANE.config, "KUBECACHEDIR": self.dir})
+                self.apply(region, values, "--reuse-values")
+            self.succeed("west", "standby", "follow")
+            self.assert_replicates("east", "west", "first")
+            # The pod returns with another address.
+            deleted = self.kubelets["east"].ready()[0]
+            PLANE.api("DELETE", deleted.path)
+            deleted.join()
+            until("three pods", lambda: len(self.kubelets["east"].ready()) == 3)
+            self.assert_replicates("east", "west", "second")
+            self.succeed("west", "standby", "switchover", showing="active")
+            self.assert_replicates("west", "east", "third")
+        except BaseException:
+            print(self.last_output, *(kubelet.logs() for kubelet in self.kubelets.values()))
+            raise

@@ -104,8 +104,9 @@ class Templates(Case):
     def test_documented_standby_values_configure_the_nodes(self):
         require("helm")
         values = self.dir / "values.yaml"
-        values.write_text((ROOT / "docs/operate/standby.md").read_text().split("```yaml")[1].split("```")[0])
-        text = run("helm", "template", CHART, "-f", values, "--set", "tls.enabled=true")
+        blocks = (ROOT / "docs/operate/standby.md").read_text().split("```yaml")[1:]
+        values.write_text("".join(block.split("```")[0] for block in blocks))
+        text = run("helm", "template", CHART, "-f", values)
         for expected in ('[standby] cacert = "/standby/ca.crt" peer = ["crabcache.cache.svc.east.example:7001"]',
                          'tls = true token_file = "/standby/token" user = "standby"',
                          "{name: standby-peer, mountPath: /standby,", 'name: standby-peer secret: {secretName: "east"',
