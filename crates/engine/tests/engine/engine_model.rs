@@ -5,6 +5,7 @@ use crate::engine_ops;
 
 use crabcache_engine::engine::{Engine, EngineOptions, Policy, glob_match};
 use crabcache_protocol::command::Time;
+use crabcache_protocol::command::memcached::Details;
 use crabcache_protocol::command::reply::{Reply, errors};
 use engine_ops::generate::{COMMANDS, START_MS, Step, command, large_steps, steps};
 use engine_ops::model::{Expect, Item, Model, glob, keys_of};
@@ -76,6 +77,13 @@ impl Pair {
         let reply = run(&self.engine, words, Time(self.now));
         if self.bounded && reply == Reply::error(errors::OUT_OF_MEMORY) {
             return self.refused(words, before, &names);
+        }
+        if self.bounded
+            && words[0] == b"mc get v w"
+            && without_claim(&expect) == Some(reply.clone())
+        {
+            self.model = before;
+            return;
         }
         self.check(words, &expect, &reply);
     }
@@ -163,6 +171,14 @@ impl Pair {
         }
         assert_eq!(run(&self.engine, &engine_ops::words("dbsize"), Time(0)), Reply::Integer(0));
     }
+}
+
+/// The reply to a memcached read that would claim a stale item, but finds no memory for the claim.
+fn without_claim(expect: &Expect) -> Option<Reply> {
+    let Expect::Reply(Reply::Array(parts)) = expect else { return None };
+    let details = Details::decode(bytes_of(&parts[0])).filter(|details| details.has_won)?;
+    let details = Details { has_won: false, ..details };
+    Some(Reply::Array(vec![Reply::bulk(details.encode()), parts[1].clone()]))
 }
 
 fn names_of(list: &[Reply]) -> BTreeSet<Vec<u8>> {
@@ -420,4 +436,16 @@ fn every_command_is_tried() {
         missing.remove(&words[0]);
     }
     assert_eq!(missing, BTreeSet::new());
+}
+
+#[test]
+fn a_stale_item_is_served_without_memory_for_its_claim() {
+    let (shards, max_memory, policy) = (1, Some(2 * 1024 * 1024), Policy::NoEviction);
+    let options = EngineOptions { shards, max_memory, policy, ..EngineOptions::default() };
+    let set = |i: usize, bytes| vec![b"set".into(), format!("key:{i}").into(), vec![b'v'; bytes]];
+    let on_first = |name: &str| vec![name.into(), b"key:0".into()];
+    let mut commands = vec![set(0, 60_000), on_first("mc delete I")];
+    commands.extend((1..600).map(|i| set(i, if i < 40 { 60_000 } else { 1000 })));
+    commands.push(on_first("mc get v w"));
+    play(&options, &Vec::from_iter(commands.into_iter().map(Step::Do)));
 }
