@@ -5,7 +5,7 @@ use crabcache::limits::connections::HANDSHAKES_MAX;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::version::{TLS12, TLS13};
-use std::io::{ErrorKind, Read, Write};
+use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -246,32 +246,6 @@ fn stalled_handshakes_make_way_and_time_out() {
     silent.expect_end();
     stalled.iter_mut().for_each(Client::expect_end);
     node.logged("timeout while waiting for the TLS handshake");
-}
-
-#[test]
-fn burst_of_connections_is_served() {
-    let pki = Pki::new();
-    let (_node, port) = start(&pki, &[]);
-    let config = pki.config(&TLS13, None);
-    let connect = |_| {
-        let TlsClient(mut client) = TlsClient::new(port, config.clone());
-        client.conn.write_tls(&mut client.sock).expect("the node reads the hello");
-        client.conn.writer().write_all(b"PING\r\n").expect("a buffer");
-        client.sock.set_nonblocking(true).expect("a socket");
-        client
-    };
-    // Like redis-benchmark, the client sends all hellos before it reads any answer.
-    let mut clients: Vec<_> = (0..HANDSHAKES_MAX + 20).map(connect).collect();
-    eventually("all clients have their reply", || {
-        clients.retain_mut(|client| match client.read(&mut [0; 7]) {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => true,
-            result => {
-                assert_eq!(result.expect("a reply"), PONG.len());
-                false
-            }
-        });
-        clients.is_empty()
-    });
 }
 
 #[test]

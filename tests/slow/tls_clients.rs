@@ -87,3 +87,39 @@ fn client_libraries_connect_over_tls() {
         use_clients(nodes.forward_port(1), "plain", files);
     }
 }
+
+/// All handshakes must end within their time limit, on a thread with a low priority.
+mod quiet {
+    use crabcache::limits::connections::HANDSHAKES_MAX;
+    use rustls::version::TLS13;
+    use std::io::{ErrorKind, Read, Write};
+    use testkit::certificates::{Pki, TlsClient};
+    use testkit::{Node, eventually, ports};
+
+    #[test]
+    fn burst_of_connections_is_served() {
+        let (pki, port) = (Pki::new(), ports::free_port());
+        let settings = [pki.settings(), vec![format!("tls.port={port}")]].concat();
+        let _node = Node::start(&Vec::from_iter(settings.iter().map(String::as_str)));
+        let config = pki.config(&TLS13, None);
+        let connect = |_| {
+            let TlsClient(mut client) = TlsClient::new(port, config.clone());
+            client.conn.write_tls(&mut client.sock).expect("the node reads the hello");
+            client.conn.writer().write_all(b"PING\r\n").expect("a buffer");
+            client.sock.set_nonblocking(true).expect("a socket");
+            client
+        };
+        // Like redis-benchmark, the client sends all hellos before it reads any answer.
+        let mut clients: Vec<_> = (0..HANDSHAKES_MAX + 20).map(connect).collect();
+        eventually("all clients have their reply", || {
+            clients.retain_mut(|client| match client.read(&mut [0; 7]) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => true,
+                result => {
+                    assert_eq!(result.expect("a reply"), "+PONG\r\n".len());
+                    false
+                }
+            });
+            clients.is_empty()
+        });
+    }
+}
