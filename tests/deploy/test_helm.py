@@ -38,6 +38,12 @@ def setUpModule():
     unittest.enterModuleContext(PLANE).start()
 
 
+def values_for_containers():
+    """Values for the test image, with fast moves and timeouts that tolerate a busy machine."""
+    settings = (f"clusterSettings.{pair}" for pair in (*STEADY[2:], "resync_rate=0", "moves_max=128"))
+    return (f"image.tag={image().split(':')[1]}", "minReadySeconds=0", *settings)
+
+
 class Release(Case):
     """The release `crabcache`, in a namespace and on hosts of its own."""
 
@@ -239,8 +245,7 @@ class Installed(Release):
         self.prepare(name)
         self.add_volumes("12Gi", range(1, 6))
         PLANE.add_volume(name, "crabcache-backups", "20Gi")
-        settings = (f"clusterSettings.{pair}" for pair in (*STEADY[2:], "resync_rate=0", "moves_max=128"))
-        self.values = (f"image.tag={image().split(':')[1]}", "minReadySeconds=0", *settings, *values)
+        self.values = (*values_for_containers(), *values)
         self.login = {}
         network = self.enterContext(contextlib.closing(Network(name, "ipv6=true" in values)))
         with contextlib.closing(Kubelet(PLANE.api, name, self.dir, network)) as self.kubelet:
@@ -418,9 +423,7 @@ class Paired(Release):
         self.kubelets[region] = self.enterContext(contextlib.closing(kubelet))
         run("kubectl", "config", "set-context", region, "--cluster=test", "--user=test", f"--namespace={region}",
             env={"KUBECONFIG": PLANE.config})
-        values = (f"image.tag={image().split(':')[1]}", "minReadySeconds=0", f"replicas={replicas}",
-                  f"replicationFactor={min(replicas, 2)}",
-                  *(f"clusterSettings.{pair}" for pair in (*STEADY[2:], "resync_rate=0", "moves_max=128")))
+        values = (*values_for_containers(), f"replicas={replicas}", f"replicationFactor={min(replicas, 2)}")
         self.apply(region, self.blocks(region, peer)[0], "--set", ",".join(values))
 
     def succeed(self, region, *words, showing=""):
