@@ -333,7 +333,7 @@ fn put_header(out: &mut Vec<u8>, header: &Header, expected: &Fields, payload_byt
     out.extend_from_slice(&[0; HEADER_BYTES_MAX]);
     let (bytes, fields) = (&mut out[start..][..HEADER_BYTES_MAX], fields(header));
     bytes[0] = header.kind.byte();
-    // The compiler does not reliably unroll a loop here, which then costs each write 2 % more.
+    // Every write passes here, so this does not rely on the compiler to unroll a loop.
     let end = put_field::<0>(bytes, 2, &fields, expected);
     let end = put_field::<1>(bytes, end, &fields, expected);
     let end = put_field::<2>(bytes, end, &fields, expected);
