@@ -5,6 +5,7 @@ use crate::forward::{HIGH, LOW, linked};
 
 use std::sync::Arc;
 use std::thread;
+use testkit::replies::Reply;
 use testkit::{Client, eventually};
 
 const CROSSED: &str = "-CROSSSLOT Keys in request don't hash to the same slot; use the \
@@ -211,4 +212,20 @@ fn counters_that_are_read_under_a_watch_lose_nothing() {
         .collect();
     adders.into_iter().for_each(|adder| adder.join().expect("it ends"));
     world.connect(1).check(&["GET", HIGH], &format!("$3\r\n{}\r\n", 4 * TIMES));
+}
+
+#[test]
+fn a_forwarded_transaction_returns_all_replies_or_does_not_run() {
+    let (world, _links) = linked(2);
+    let (mut client, value) = (world.nodes[0].connect(1), "v".repeat(1_000_000));
+    (1..=10).for_each(|len| assert_eq!(client.number(&["RPUSH", HIGH, &value]), len));
+    let mut read_and_delete = |reads: usize| {
+        let reads = vec![vec!["LRANGE", HIGH, "0", "-1"]; reads];
+        let commands = [vec![vec!["MULTI"]], reads, vec![vec!["DEL", HIGH], vec!["EXEC"]]];
+        client.run_all(&commands.concat()).pop().expect("a reply")
+    };
+    assert!(matches!(read_and_delete(60), Reply::Error(text) if text.starts_with("EXECABORT")));
+    let mut replies = read_and_delete(3).array();
+    assert_eq!(replies.pop(), Some(Reply::Integer(1)));
+    assert!(replies.into_iter().all(|list| list.array().len() == 10));
 }

@@ -14,7 +14,7 @@ use testkit::demo::Demo;
 use testkit::nodes::answered;
 use testkit::{Client, python, within_patience};
 
-const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clusters/redis_py.py");
+const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/slow/redis_py.py");
 
 /// redis-py at work.
 struct Steady {

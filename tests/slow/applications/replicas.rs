@@ -1,5 +1,5 @@
 //! Libraries that are given all addresses or read from replicas, and a lock that ends the
-//! connection of a frozen holder. `tests/clusters/libraries` covers the libraries that neither PyPI
+//! connection of a frozen holder. `tests/processes/libraries` covers the libraries that neither PyPI
 //! nor Debian has.
 
 use super::{Process, SCRIPTS};

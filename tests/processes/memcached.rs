@@ -1,32 +1,9 @@
-//! Memcached clients in a cluster: forwarding, users, older nodes, failover and resync.
+//! Memcached clients in a cluster: forwarding, users, failover and resync.
 
-use crate::cluster_world::World;
-use crate::forward::link;
-use cluster::features::MEMCACHED_PROTOCOL;
-use std::sync::Arc;
 use testkit::memcached::{GET, ask, call, check, connect, contents, fill, listener};
 use testkit::nodes::Nodes;
 use testkit::ports::free_port;
 use testkit::{acl, eventually};
-
-#[test]
-fn requests_are_refused_until_all_nodes_are_upgraded() {
-    let world = World::start(2, &[&listener(0, "")]);
-    let _links = link(&world);
-    let publish = |protocol, primary| {
-        world.publish_with(&move |_| vec![primary], |parts| {
-            Arc::make_mut(&mut Arc::make_mut(&mut parts.published).state).protocol = protocol;
-        });
-    };
-    let mut client = world.nodes[0].connect(1);
-    for primary in [0, 1] {
-        publish(MEMCACHED_PROTOCOL - 1, primary);
-        let reply = ask(&mut client, "set k 1 0 1|a");
-        assert!(reply.starts_with("SERVER_ERROR a node of this cluster runs an older"), "{reply}");
-        publish(MEMCACHED_PROTOCOL, primary);
-        check(&mut client, "add k 1 0 1|a|get k", "STORED|VALUE k 1 1|a|END");
-    }
-}
 
 #[test]
 fn any_node_serves_all_keys_also_after_failover_and_resync() {

@@ -1,27 +1,9 @@
-//! Forwarded transactions and scripts run whole or not at all, their replicas can hold the result,
-//! and the replicas of huge keys do not block a cache.
+//! Replicas can hold what a script has stored, and the replicas of huge keys do not block a cache.
 
-use crate::forward::{HIGH, linked};
 use crate::full_nodes::used_bytes;
 use testkit::eventually;
 use testkit::nodes::Nodes;
 use testkit::replies::Reply;
-
-#[test]
-fn a_forwarded_transaction_returns_all_replies_or_does_not_run() {
-    let (world, _links) = linked(2);
-    let (mut client, value) = (world.nodes[0].connect(1), "v".repeat(1_000_000));
-    (1..=10).for_each(|len| assert_eq!(client.number(&["RPUSH", HIGH, &value]), len));
-    let mut read_and_delete = |reads: usize| {
-        let reads = vec![vec!["LRANGE", HIGH, "0", "-1"]; reads];
-        let commands = [vec![vec!["MULTI"]], reads, vec![vec!["DEL", HIGH], vec!["EXEC"]]];
-        client.run_all(&commands.concat()).pop().expect("a reply")
-    };
-    assert!(matches!(read_and_delete(60), Reply::Error(text) if text.starts_with("EXECABORT")));
-    let mut replies = read_and_delete(3).array();
-    assert_eq!(replies.pop(), Some(Reply::Integer(1)));
-    assert!(replies.into_iter().all(|list| list.array().len() == 10));
-}
 
 #[cfg(feature = "scripts")]
 #[test]

@@ -1,0 +1,44 @@
+//! Short scenarios on clusters of real processes: clients, operators, and nodes that die and
+//! return. Plain `cargo test` leaves them out; run `cargo test --workspace --test processes`.
+//!
+//! Few real clusters run at once, so tests that need one for long belong in `tests/slow`.
+
+mod announced_addresses;
+mod atomicity;
+mod audit;
+mod ca_rotation;
+mod collections;
+mod dashboard_access;
+mod database_commands;
+mod databases;
+mod demo;
+mod demo_standby;
+mod demo_tls;
+mod forward_lanes;
+mod full_nodes;
+mod functions;
+mod health;
+mod held_shards;
+mod insight;
+mod job_queues;
+#[cfg(feature = "scripts")]
+mod libraries;
+mod memcached;
+mod messages;
+mod migrate;
+mod operator_api;
+mod outcomes;
+mod production;
+mod rest_api;
+mod server_sent_events;
+mod shared_settings;
+mod shell;
+mod standalone;
+mod standalone_clients;
+mod standalone_reports;
+mod tls;
+#[cfg(feature = "scripts")]
+mod user_isolation;
+mod users;
+mod versions;
+mod whole_cluster;
