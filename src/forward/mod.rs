@@ -14,6 +14,8 @@ mod server;
 mod space;
 mod waiters;
 
+#[doc(hidden)]
+pub use channels::REQUESTS as REQUEST_CHANNEL;
 pub use client::{Course, Exchange};
 pub use keys::BrokenOff;
 pub use reports::Feeds;

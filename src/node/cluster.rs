@@ -302,10 +302,7 @@ fn opening(
         here.set_feeds(post.feeds.clone());
         forward::start(&shared, here.clone(), endpoint.clone());
         probes::start(shared.clone(), endpoint.clone(), &call_thread.runtime);
-        let Some(lanes) = endpoint.lanes() else { return };
-        here.listen(lanes, call_thread.runtime.clone());
-        let _ = shared.others.lanes.set(lanes.clone());
-        tokio::spawn(async move { shared.inboxes.all_have_turned().await });
+        forward::open_lanes(shared, &here, &endpoint, call_thread.runtime.clone());
     })
 }
 

@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream;
 use std::sync::Arc;
 use std::task::Waker;
+use tokio::runtime::Handle;
 
 /// Creates the part of this node that executes forwarded commands. It answers the calls of
 /// `CallKind::Forward`.
@@ -30,6 +31,21 @@ pub fn start(shared: &Shared, server: Arc<ForwardServer>, endpoint: Endpoint) {
     let exchange = Arc::new(Exchange::new(server, endpoint));
     let _ = shared.others.forwarder.set(Box::new(exchange.clone()));
     let _ = shared.others.direct.set(Box::new(exchange));
+}
+
+/// Lets the workers drive the lanes of `endpoint`, if it has any, and serve the requests on them.
+/// Call it after [`start`], within the endpoint's runtime. `background` is as for
+/// [`ForwardServer::listen`].
+pub fn open_lanes(
+    shared: Arc<Shared>,
+    server: &Arc<ForwardServer>,
+    endpoint: &Endpoint,
+    background: Handle,
+) {
+    let Some(lanes) = endpoint.lanes() else { return };
+    server.listen(lanes, background);
+    let _ = shared.others.lanes.set(lanes.clone());
+    tokio::spawn(async move { shared.inboxes.all_have_turned().await });
 }
 
 /// The replies of a course.

@@ -2,10 +2,10 @@
 //! it, without a control plane. And replies as values.
 #![allow(dead_code, unreachable_pub, reason = "each test program uses a part of it")]
 
-use cluster::control::ControlState;
-use cluster::features::CALLER_PROTOCOL;
+use cluster::control::{ControlCommand, ControlState, Settings};
+use cluster::features::PROTOCOLS;
 use cluster::group_set::GroupSet;
-use cluster::node::{Addresses, Incarnation, Node, NodeId, Phase, Protocols};
+use cluster::node::{Addresses, ClusterId, Incarnation, Node, NodeId, Phase, Registration};
 use cluster::published::Published;
 use cluster::record::Epoch;
 use cluster::slot::{GROUPS, Group};
@@ -49,7 +49,8 @@ pub struct Local {
     thread: Option<JoinHandle<()>>,
 }
 
-/// Who keeps a group, as positions among the nodes: the primary first.
+/// The nodes that hold a slot group, as indexes, with the primary first. The pinned databases are
+/// placed like the first group.
 pub type Placement = dyn Fn(Group) -> Vec<usize>;
 
 impl World {
@@ -83,10 +84,11 @@ impl World {
             let primary = nodes.next();
             Holders { epoch: Epoch(version), primary, replicas: nodes.collect() }
         };
-        let holders = Group::all().map(holders).collect();
-        let mut state = ControlState::blank();
+        let first = Group::all().next().expect("a group");
+        let placed_like = |group: Group| if group.is_pinned() { first } else { group };
+        let holders = Group::with_pinned().map(placed_like).map(holders).collect();
+        let mut state = self.blank_state_with_databases();
         state.version = version;
-        state.protocol = CALLER_PROTOCOL;
         state.nodes.extend(self.nodes.iter().map(|node| (node.id, node.member())));
         let published = Arc::new(Published {
             topology: Arc::new(Topology::new(version, holders).expect("a topology")),
@@ -104,6 +106,17 @@ impl World {
             change(&mut parts);
             node.shared.views.publish(Some(Arc::new(ClusterView::new(parts))));
         }
+    }
+
+    /// A state at the newest message version, in which the pinned databases exist.
+    fn blank_state_with_databases(&self) -> ControlState {
+        let first = Registration { protocol: PROTOCOLS, ..Registration::new(self.nodes[0].id, 1) };
+        let (mut formed, mut state) = (ControlState::blank(), ControlState::blank());
+        let (cluster, settings) = (ClusterId(1), Settings::default());
+        formed.apply(&ControlCommand::Form { cluster, settings, nodes: vec![first] });
+        state.restore_pinned(formed.pinned_state().expect("pinned databases"));
+        state.protocol = PROTOCOLS.max;
+        state
     }
 
     /// A connection to a node by its first listener.
@@ -159,7 +172,7 @@ impl Local {
             },
             zone: String::new(),
             phase: Phase::Active,
-            protocol: Protocols { min: 1, max: 1 },
+            protocol: PROTOCOLS,
             fingerprint: None,
             voter: true,
         }

@@ -1,11 +1,12 @@
 //! Sends the same commands through every entry point of `dispatch`, and checks that rules, replies
-//! and side effects are the same at all of them.
+//! and side effects are the same at all of them. Each test runs once for each transport between
+//! the nodes.
 //!
 //! The intended differences: a script converts replies to Lua and back, and adds its location to
 //! errors; a transaction with a refused command is refused as a whole.
 
 use crate::cluster_world::{Value, World, ask, reply};
-use crate::forward::{Link, PLAIN, link};
+use crate::links::{Link, PLAIN, Transport, link};
 use crabcache::metrics::{Failure, Outcomes};
 use crabcache::wal::files::{Files, StuckFiles, SystemFiles};
 use serde_json::json;
@@ -116,20 +117,20 @@ impl Entry {
     }
 }
 
-fn cluster(sets: &[&str]) -> (World, Vec<Link>) {
+fn cluster(transport: Transport, sets: &[&str]) -> (World, Vec<Link>) {
     let world = World::start(2, &[&[PLAIN], sets].concat());
-    let links = link(&world);
+    let links = link(&world, transport);
     (world, links)
 }
 
 /// A cluster under `wal.policy = sync`, whose syncs can be held up.
-fn cluster_with_log() -> (TempDir, StuckFiles, World, Vec<Link>) {
+fn cluster_with_log(transport: Transport) -> (TempDir, StuckFiles, World, Vec<Link>) {
     let directory = tempfile::tempdir().expect("a directory");
     let data = format!("data.dir={}/{{node}}", directory.path().display());
     let disk = StuckFiles::new(Arc::new(SystemFiles));
     let files: Arc<dyn Files> = Arc::new(disk.clone());
     let world = World::start_on(2, &[PLAIN, "wal.policy=sync", &data], &files);
-    let links = link(&world);
+    let links = link(&world, transport);
     let mut admin = world.nodes[OWNER].connect(1);
     eventually("loaded nodes", || ask(&mut admin, &["DBSIZE"]) == Value::Integer(0));
     (directory, disk, world, links)
@@ -225,11 +226,10 @@ fn effects_of(
     Effects { reply, keys, messages, counts: [0, 1].map(|i| after[i] - before[i]) }
 }
 
-#[test]
-fn replies_and_side_effects_are_the_same() {
+fn replies_and_side_effects_are_the_same(transport: Transport) {
     // Keyspace notifications keep commands off the fast paths.
     for events in ["", "KA"] {
-        let (world, _links) = cluster(&[&format!("server.keyspace_events={events}")]);
+        let (world, _links) = cluster(transport, &[&format!("server.keyspace_events={events}")]);
         for command in COMMANDS {
             let expected = effects(&world, Entry(Form::Alone, Port::Direct), *command);
             assert_eq!(expected.counts[0], 1, "{command:?}");
@@ -261,12 +261,11 @@ fn over_http(port: u16, endpoint: &str, command: &[&str]) -> Value {
     json["error"].as_str().map_or_else(|| convert(&json["result"]), |it| Value::Error(it.into()))
 }
 
-#[test]
-fn the_rest_api_has_the_same_rules_replies_and_side_effects() {
+fn the_rest_api_has_the_same_rules_replies_and_side_effects(transport: Transport) {
     // `{node}` replaces the last digit of the port.
     let tens = ports::reserve(&Vec::from_iter(0..11)).div_ceil(10);
     let (world, _links) =
-        cluster(&[&format!("api.port={tens}{{node}}"), "server.keyspace_events=KA"]);
+        cluster(transport, &[&format!("api.port={tens}{{node}}"), "server.keyspace_events=KA"]);
     let entries = [OWNER, OTHER].into_iter().flat_map(|node| {
         ["", "/pipeline", "/multi-exec"].map(|endpoint| (tens * 10 + node as u16, endpoint))
     });
@@ -290,9 +289,8 @@ fn the_rest_api_has_the_same_rules_replies_and_side_effects() {
     assert_eq!(outcomes(&world, Outcomes::failed_total), [3, 3]);
 }
 
-#[test]
-fn a_rule_about_keys_holds_on_the_node_that_executes() {
-    let (world, _links) = cluster(&[]);
+fn a_rule_about_keys_holds_on_the_node_that_executes(transport: Transport) {
+    let (world, _links) = cluster(transport, &[]);
     let (mut admin, key) = (world.connect(OWNER), "{foo}\u{1}");
     admin.check(&["CONFIG", "SET", "server.validation", "strict"], "+OK\r\n");
     for entry in entries() {
@@ -306,9 +304,8 @@ fn a_rule_about_keys_holds_on_the_node_that_executes() {
     admin.check(&["DBSIZE"], ":0\r\n");
 }
 
-#[test]
-fn a_full_node_refuses_writes_that_need_memory_but_not_deletions() {
-    let (world, _links) = cluster(&[]);
+fn a_full_node_refuses_writes_that_need_memory_but_not_deletions(transport: Transport) {
+    let (world, _links) = cluster(transport, &[]);
     world.nodes[OWNER].shared.status.set_full(true);
     for entry in entries() {
         let client = &mut entry.connect(&world);
@@ -319,9 +316,8 @@ fn a_full_node_refuses_writes_that_need_memory_but_not_deletions() {
     }
 }
 
-#[test]
-fn a_failure_counts_once_on_the_node_of_its_client() {
-    let (world, _links) = cluster(&[]);
+fn a_failure_counts_once_on_the_node_of_its_client(transport: Transport) {
+    let (world, _links) = cluster(transport, &[]);
     world.connect(OWNER).check(&["SET", KEY, "1"], "+OK\r\n");
     world.nodes[OWNER].shared.status.set_full(true);
     let redirect = ask(&mut world.connect(OTHER), &["GET", KEY]);
@@ -338,9 +334,8 @@ fn a_failure_counts_once_on_the_node_of_its_client() {
     }
 }
 
-#[test]
-fn a_busy_or_loading_node_fails_commands_but_probes_do_not_count() {
-    let (world, _links) = cluster(&[]);
+fn a_busy_or_loading_node_fails_commands_but_probes_do_not_count(transport: Transport) {
+    let (world, _links) = cluster(transport, &[]);
     let (mut client, status) = (world.connect(OWNER), &world.nodes[OWNER].shared.status);
     for is_busy in [true, false] {
         status.set_busy(is_busy);
@@ -353,9 +348,8 @@ fn a_busy_or_loading_node_fails_commands_but_probes_do_not_count() {
     assert_eq!(outcomes(&world, |it| it.failed(Failure::Loading))[OWNER], 1);
 }
 
-#[test]
-fn a_wait_for_the_disk_is_reported_before_it_ends() {
-    let (_directory, disk, world, _links) = cluster_with_log();
+fn a_wait_for_the_disk_is_reported_before_it_ends(transport: Transport) {
+    let (_directory, disk, world, _links) = cluster_with_log(transport);
     let log = world.nodes[OWNER].shared.log.as_ref().expect("a log");
     let (stuck, mut expected) = (disk.stick(), [0, 0]);
     let mut clients = Vec::new();
@@ -378,9 +372,8 @@ fn a_wait_for_the_disk_is_reported_before_it_ends() {
     assert!(delayed[0] >= expected[0] && delayed[1] >= expected[1], "{delayed:?}");
 }
 
-#[test]
-fn requested_waits_are_not_reported() {
-    let (_directory, disk, world, _links) = cluster_with_log();
+fn requested_waits_are_not_reported(transport: Transport) {
+    let (_directory, disk, world, _links) = cluster_with_log(transport);
     let failed_while_loading = outcomes(&world, Outcomes::failed_total);
     let mut clients = Vec::new();
     let mut send = |command: &str| {
@@ -405,10 +398,9 @@ fn requested_waits_are_not_reported() {
     assert_eq!(outcomes(&world, Outcomes::failed_total), failed_while_loading);
 }
 
-#[test]
-fn no_touch_applies() {
+fn no_touch_applies(transport: Transport) {
     let sets = ["memory.max_items=10", "memory.shards=1", "memory.policy=allkeys-lru"];
-    let (world, _links) = cluster(&sets);
+    let (world, _links) = cluster(transport, &sets);
     let mut admin = world.connect(OWNER);
     for entry in entries() {
         for (mode, survives) in [("ON", ":0\r\n"), ("OFF", ":1\r\n")] {
@@ -426,9 +418,8 @@ fn no_touch_applies() {
     }
 }
 
-#[test]
-fn replies_wait_for_the_log() {
-    let (_directory, disk, world, _links) = cluster_with_log();
+fn replies_wait_for_the_log(transport: Transport) {
+    let (_directory, disk, world, _links) = cluster_with_log(transport);
     let mut admin = world.nodes[OWNER].connect(1);
     let engine = &world.nodes[OWNER].shared.engine;
     let group = engine.key(KEY.as_bytes()).group();
@@ -458,9 +449,8 @@ fn replies_wait_for_the_log() {
     }
 }
 
-#[test]
-fn a_blocked_client_is_served_before_the_next_command_of_its_waker() {
-    let (world, _links) = cluster(&[]);
+fn a_blocked_client_is_served_before_the_next_command_of_its_waker(transport: Transport) {
+    let (world, _links) = cluster(transport, &[]);
     let blocked = &world.nodes[OWNER].shared.metrics.worker(0).connections_blocked;
     for entry in entries() {
         let mut waiter = world.connect(OWNER);
@@ -476,9 +466,8 @@ fn a_blocked_client_is_served_before_the_next_command_of_its_waker() {
     }
 }
 
-#[test]
-fn a_blocked_command_is_counted_and_notified_once() {
-    let (world, _links) = cluster(&["server.keyspace_events=KA"]);
+fn a_blocked_command_is_counted_and_notified_once(transport: Transport) {
+    let (world, _links) = cluster(transport, &["server.keyspace_events=KA"]);
     let (mut admin, (mut listener, _)) = (world.connect(OWNER), listener(&world));
     for port in [Port::Direct, Port::OwnForwarding, Port::OtherForwarding] {
         let mut waiter = Entry(Form::Alone, port).connect(&world);
@@ -496,9 +485,8 @@ fn a_blocked_command_is_counted_and_notified_once() {
     }
 }
 
-#[test]
-fn a_pipeline_feeds_blocked_clients_without_a_sync_for_each() {
-    let (_directory, disk, world, _links) = cluster_with_log();
+fn a_pipeline_feeds_blocked_clients_without_a_sync_for_each(transport: Transport) {
+    let (_directory, disk, world, _links) = cluster_with_log(transport);
     let blocked = &world.nodes[OWNER].shared.metrics.worker(0).connections_blocked;
     let engine = &world.nodes[OWNER].shared.engine;
     let group = engine.key(KEY.as_bytes()).group();
@@ -522,4 +510,32 @@ fn a_pipeline_feeds_blocked_clients_without_a_sync_for_each() {
             assert_eq!(reply(waiter).list()[1].text(), job, "{port:?}");
         }
     }
+}
+
+/// Defines the tests `lanes::NAME` and `calls::NAME` for each function.
+macro_rules! on_both_transports {
+    ($($test:ident,)*) => {
+        mod lanes {
+            $(#[test] fn $test() { super::$test(super::Transport::Lanes) })*
+        }
+        mod calls {
+            $(#[test] fn $test() { super::$test(super::Transport::Calls) })*
+        }
+    };
+}
+
+on_both_transports! {
+    replies_and_side_effects_are_the_same,
+    the_rest_api_has_the_same_rules_replies_and_side_effects,
+    a_rule_about_keys_holds_on_the_node_that_executes,
+    a_full_node_refuses_writes_that_need_memory_but_not_deletions,
+    a_failure_counts_once_on_the_node_of_its_client,
+    a_busy_or_loading_node_fails_commands_but_probes_do_not_count,
+    a_wait_for_the_disk_is_reported_before_it_ends,
+    requested_waits_are_not_reported,
+    no_touch_applies,
+    replies_wait_for_the_log,
+    a_blocked_client_is_served_before_the_next_command_of_its_waker,
+    a_blocked_command_is_counted_and_notified_once,
+    a_pipeline_feeds_blocked_clients_without_a_sync_for_each,
 }

@@ -1,147 +1,15 @@
 //! Commands that go to the node that keeps their group, over real links between nodes in the
 //! process of the test: all scopes, hand-overs that clients do not notice, and bad days.
 
-use crate::cluster_world;
-use cluster::call::CallKind;
-
-use crate::cluster_world::{SHORT_WAIT_MS, with_short_wait};
-use bytes::Bytes;
-use cluster::node::NodeId;
+use crate::cluster_world::{SHORT_WAIT_MS, Value, World, ask, reply, with_short_wait};
+use crate::links::{HIGH, LOW, linked};
 use cluster::slot::{GROUPS, Group, Slot};
-use cluster_world::{Value, World, ask, reply};
 use crabcache::clock::monotonic_nanos;
-use crabcache::forward::ForwardServer;
-use crabcache::node;
-use crabcache::peer::{Address, Answer, Endpoint, EndpointOptions, Handler, Plane, Receiver};
-use crabcache::security::{Authority, Peer};
+use crabcache::limits::FORWARD_FRAME_BYTES_MAX;
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc;
-use std::thread::{self, JoinHandle};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use testkit::{Client, eventually};
-
-/// A listener that always forwards, behind the usual one.
-pub(crate) const PLAIN: &str = "server.listeners=plain 127.0.0.1:0 forward";
-/// Of a slot of the first half, and of the second.
-pub(crate) const LOW: &str = "bar";
-pub(crate) const HIGH: &str = "foo";
-
-/// What others ask of a node.
-struct Asked {
-    here: Arc<ForwardServer>,
-    /// It takes commands and says nothing.
-    silent: Arc<AtomicBool>,
-    calls: Arc<AtomicU64>,
-    refuses_waiters: Arc<AtomicBool>,
-}
-
-impl Handler for Asked {
-    fn on_datagram(&self, _: &Peer, _: Bytes) {}
-
-    fn on_call(&self, from: &Peer, kind: u8, body: Bytes) -> Answer {
-        if kind == CallKind::Waiters.number() {
-            return match self.refuses_waiters.load(Ordering::Relaxed) {
-                true => Box::pin(async { None }),
-                false => self.here.answer_waiters(from.name.node, body),
-            };
-        }
-        assert_eq!(kind, CallKind::Forward.number());
-        self.calls.fetch_add(1, Ordering::Relaxed);
-        if self.silent.load(Ordering::Relaxed) {
-            return Box::pin(std::future::pending());
-        }
-        self.here.answer(body)
-    }
-
-    fn on_stream(&self, _: NodeId, _: u8, _: Receiver) {}
-}
-
-/// A node's end of the data plane, on a thread of its own.
-pub(crate) struct Link {
-    pub(crate) endpoint: Endpoint,
-    silent: Arc<AtomicBool>,
-    /// Number of calls with forwarded commands that the node has received.
-    pub(crate) calls: Arc<AtomicU64>,
-    /// Whether it refuses to register blocked clients, as older versions do.
-    pub(crate) refuses_waiters: Arc<AtomicBool>,
-    stop: Option<tokio::sync::oneshot::Sender<()>>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl Link {
-    fn start(node: &cluster_world::Local, authority: &Authority) -> Link {
-        let identity = authority.identity(node.id).expect("a certificate");
-        let shared = node.shared.clone();
-        let (silent, calls) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let refuses_waiters = Arc::<AtomicBool>::default();
-        let asked = (silent.clone(), calls.clone(), refuses_waiters.clone());
-        let (bound, is_bound) = mpsc::channel();
-        let (stop, stopped) = tokio::sync::oneshot::channel();
-        let thread = thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime.expect("a runtime").block_on(async {
-                let here = node::forward::server(&shared);
-                let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-                let handler = Asked {
-                    here: here.clone(),
-                    silent: asked.0,
-                    calls: asked.1,
-                    refuses_waiters: asked.2,
-                };
-                let options = EndpointOptions::new(any, Plane::Data);
-                let endpoint = Endpoint::bind(&options, &identity, Arc::new(handler));
-                let endpoint = endpoint.expect("an endpoint");
-                node::forward::start(&shared, here, endpoint.clone());
-                bound.send(endpoint.clone()).expect("somebody waits");
-                let _ = stopped.await;
-                endpoint.close().await;
-            });
-        });
-        let endpoint = is_bound.recv().expect("an endpoint");
-        Link { endpoint, silent, calls, refuses_waiters, stop: Some(stop), thread: Some(thread) }
-    }
-
-    pub(crate) fn stop(&mut self) {
-        self.stop.take().into_iter().for_each(|stop| {
-            let _ = stop.send(());
-        });
-        self.thread.take().into_iter().for_each(|thread| {
-            let _ = thread.join();
-        });
-    }
-}
-
-impl Drop for Link {
-    fn drop(&mut self) {
-        self.stop();
-    }
-}
-
-/// Nodes that share the groups evenly, and that reach each other.
-pub(crate) fn linked(count: usize) -> (World, Vec<Link>) {
-    let world = World::start(count, &[PLAIN]);
-    let links = link(&world);
-    (world, links)
-}
-
-/// Connects the nodes of a world with each other.
-pub(crate) fn link(world: &World) -> Vec<Link> {
-    let authority = Authority::new().expect("a CA");
-    let links: Vec<Link> = world.nodes.iter().map(|node| Link::start(node, &authority)).collect();
-    let address = |link: &Link| link.endpoint.local_address().to_string();
-    let peers: Vec<(NodeId, Address)> =
-        world.nodes.iter().zip(&links).map(|(node, link)| (node.id, address(link))).collect();
-    links.iter().for_each(|link| link.endpoint.set_peers(peers.clone()));
-    let others = |i: usize| peers.iter().enumerate().filter(move |(j, _)| *j != i);
-    let reaches_all = |(i, link): (usize, &Link)| {
-        others(i).all(|(_, (node, _))| link.endpoint.ready(*node).is_ok())
-    };
-    eventually("nodes that reach each other", || links.iter().enumerate().all(reaches_all));
-    links
-}
 
 fn group_of(key: &str) -> Group {
     Slot::of(key.as_bytes()).group()
@@ -161,6 +29,22 @@ fn a_while(ms: u64) {
 
 fn names(value: &Value) -> BTreeSet<String> {
     value.list().iter().map(|name| name.text().to_owned()).collect()
+}
+
+#[test]
+fn short_requests_travel_on_lanes_and_long_ones_in_calls() {
+    let (world, links) = linked(2);
+    let mut client = world.nodes[0].connect(1);
+    client.check(&["SET", HIGH, "opens the channel"], "+OK\r\n");
+    // A channel that has stalled on a busy machine is avoided for a while.
+    eventually("a request without a call", || {
+        let before = links[1].calls();
+        client.check(&["SET", HIGH, "short"], "+OK\r\n");
+        links[1].calls() == before
+    });
+    let before = links[1].calls();
+    client.check(&["SET", HIGH, &"v".repeat(FORWARD_FRAME_BYTES_MAX)], "+OK\r\n");
+    assert_eq!(links[1].calls(), before + 1);
 }
 
 #[test]
@@ -367,12 +251,12 @@ fn what_may_have_been_carried_out_is_not_sent_again() {
     let mut writer = world.nodes[0].connect(1);
     let mut reader = world.nodes[0].connect(1);
     writer.check(&["SET", HIGH, "1"], "+OK\r\n");
-    links[1].silent.store(true, Ordering::Relaxed);
-    let before = links[1].calls.load(Ordering::Relaxed);
+    links[1].silence();
+    let before = links[1].requests();
     writer.send_command(&["SET", HIGH, "2"]);
-    eventually("a call", || links[1].calls.load(Ordering::Relaxed) == before + 1);
+    eventually("a request", || links[1].requests() == before + 1);
     reader.send_command(&["GET", HIGH]);
-    eventually("a call", || links[1].calls.load(Ordering::Relaxed) == before + 2);
+    eventually("a request", || links[1].requests() == before + 2);
     // A failover: another has the group now, empty.
     world.publish(&|_| vec![0]);
     let answer = reply(&mut writer);
@@ -386,11 +270,11 @@ fn a_dead_node_without_a_successor_is_not_waited_for_longer_than_anybody_else() 
     let (world, links) = linked(2);
     let (mut writer, mut reader) = (world.nodes[0].connect(1), world.nodes[0].connect(1));
     writer.check(&["SET", HIGH, "1"], "+OK\r\n");
-    links[1].silent.store(true, Ordering::Relaxed);
-    let before = links[1].calls.load(Ordering::Relaxed);
+    links[1].silence();
+    let before = links[1].requests();
     writer.send_command(&["SET", HIGH, "2"]);
     reader.send_command(&["GET", HIGH]);
-    eventually("calls", || links[1].calls.load(Ordering::Relaxed) > before);
+    eventually("requests", || links[1].requests() > before);
     let away = world.nodes[1].id;
     let halves = |group: Group| vec![usize::from(group.number() >= GROUPS / 2)];
     world.publish_with(&halves, |parts| {
@@ -458,13 +342,13 @@ fn what_goes_together_travels_together() {
     let (world, links) = linked(2);
     let mut client: Client = world.nodes[0].connect(1);
     client.check(&["SET", HIGH, "0"], "+OK\r\n");
-    let before = links[1].calls.load(Ordering::Relaxed);
+    let before = links[1].requests();
     client.send(testkit::resp(&["INCR", HIGH]).repeat(1000));
     for i in 1..=1000 {
         assert_eq!(reply(&mut client), Value::Integer(i));
     }
-    let calls = links[1].calls.load(Ordering::Relaxed) - before;
-    assert!(calls < 100, "{calls} calls for 1000 commands");
+    let requests = links[1].requests() - before;
+    assert!(requests < 100, "{requests} requests for 1000 commands");
 }
 
 #[test]
@@ -476,11 +360,10 @@ fn long_answers_come_as_the_client_takes_them() {
     for i in 0..count {
         client.check(&["SET", &name(i), &long], "+OK\r\n");
     }
-    let before = links[1].calls.load(Ordering::Relaxed);
+    let before = links[1].requests();
     (0..count).for_each(|i| client.send_command(&["GET", &name(i)]));
-    let calls = || links[1].calls.load(Ordering::Relaxed) - before;
     assert_eq!(client.line(), format!("${}", long.len()));
-    assert_eq!(calls(), 1, "the second value was fetched ahead");
+    assert_eq!(links[1].requests() - before, 1, "the second value was fetched ahead");
     client.expect(format!("{long}\r\n"));
     for _ in 1..count {
         assert_eq!(reply(&mut client), Value::Bulk(long.clone()));
@@ -532,12 +415,12 @@ fn a_group_that_moves_away_leaves_the_others_of_its_message_alone() {
         |key: &String| group_of(key).number() >= GROUPS / 2 && group_of(key) != group_of(HIGH);
     let other = other.into_iter().find(is_other).expect("a key");
     client.check(&["SET", HIGH, "0"], "+OK\r\n");
-    links[1].silent.store(true, Ordering::Relaxed);
-    let before = links[1].calls.load(Ordering::Relaxed);
+    links[1].silence();
+    let before = links[1].requests();
     client
         .send([testkit::resp(&["SET", HIGH, "1"]), testkit::resp(&["SET", &other, "1"])].concat());
     // A write that has not been sent yet would simply go to its new primary.
-    eventually("a call", || links[1].calls.load(Ordering::Relaxed) > before);
+    eventually("a request", || links[1].requests() > before);
     waiting(&world, 0, 1);
     let of_high = group_of(HIGH);
     let half = |group: Group| usize::from(group.number() >= GROUPS / 2);

@@ -1,7 +1,7 @@
 //! A connection waits only once while some of its keys have no reachable primary.
 
 use crate::cluster_world::{Value, reply, with_short_wait};
-use crate::forward::{HIGH, LOW, linked};
+use crate::links::{HIGH, LOW, linked};
 use cluster::slot::Slot;
 use testkit::{eventually, resp};
 

@@ -1,14 +1,11 @@
 //! Scripts on keys of another node, over real links: the node that leads the slot runs them.
 
 use crate::cluster_world::World;
-use crate::forward::{HIGH, LOW, linked};
+use crate::links::{HIGH, LOW, linked};
 use bytes::Bytes;
-use cluster::database::DATABASES_PROTOCOL;
 use cluster::message::{Forward, Forwarded, ForwardedCaller, Message, Undone};
 use crabcache::limits::FORWARD_HELD_BYTES_MAX;
 use futures_util::FutureExt;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use testkit::resp;
 
 const ADD: &str = "return redis.call('INCRBY', KEYS[1], ARGV[1])";
@@ -69,15 +66,13 @@ fn they_follow_a_slot_that_moves() {
 #[test]
 fn the_source_is_sent_only_when_the_primary_lacks_it() {
     let (world, links) = linked(2);
-    world.publish_with(&|_| vec![1], |parts| {
-        Arc::make_mut(&mut Arc::make_mut(&mut parts.published).state).protocol = DATABASES_PROTOCOL;
-    });
+    world.publish(&|_| vec![1]);
     let (mut client, mut there) = (world.nodes[0].connect(1), world.connect(1));
-    let mut check = |commands: &str, replies: &str, calls: u64| {
-        let before = links[1].calls.load(Ordering::Relaxed);
+    let mut check = |commands: &str, replies: &str, requests: u64| {
+        let before = links[1].requests();
         client.send(commands);
         client.expect(replies);
-        assert_eq!(links[1].calls.load(Ordering::Relaxed) - before, calls, "{commands}");
+        assert_eq!(links[1].requests() - before, requests, "{commands}");
     };
     check(&format!("SCRIPT LOAD \"{ADD}\"\n"), &format!("$40\r\n{ADD_SHA1}\r\n"), 0);
     let add = format!("EVALSHA {ADD_SHA1} 1 {HIGH} 1\n");

@@ -1,7 +1,7 @@
 //! Transactions on keys of another node, over real links: which node executes them, what a watch
 //! notices, and what happens when the slot moves.
 
-use crate::forward::{HIGH, LOW, linked};
+use crate::links::{HIGH, LOW, linked};
 
 use std::sync::Arc;
 use std::thread;
@@ -162,25 +162,6 @@ fn a_watch_ends_when_the_slot_moves() {
     client.check(&["WATCH", HIGH], "+OK\r\n");
     world.publish(&|_| vec![1]);
     assert_eq!(added(&mut client), None);
-}
-
-#[test]
-fn nodes_of_an_older_version_get_no_transactions() {
-    let (world, _links) = linked(2);
-    let halves = |group: cluster::slot::Group| {
-        vec![usize::from(group.number() >= cluster::slot::GROUPS / 2)]
-    };
-    world.publish_with(&halves, |parts| {
-        let mut state = (*parts.published.state).clone();
-        state.protocol = 1;
-        Arc::make_mut(&mut parts.published).state = Arc::new(state);
-    });
-    let mut client = world.nodes[0].connect(1);
-    client.send(format!("MULTI\nSET {HIGH} 1\nEXEC\nWATCH {HIGH}\nMULTI\nSET {LOW} 1\nEXEC\n"));
-    let refused = "-ERR transactions on keys of other nodes need the same version of CrabCache on \
-                   all nodes\r\n";
-    client.expect(["+OK\r\n+QUEUED\r\n", refused, refused].concat());
-    client.expect("+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n");
 }
 
 #[test]

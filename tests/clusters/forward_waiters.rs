@@ -1,12 +1,7 @@
 //! Clients that are blocked on keys of another node, over real links: the primary notifies them.
 
 use crate::cluster_world::{Value, World, ask, reply};
-use crate::forward::{HIGH, LOW, linked};
-use cluster::database::DATABASES_PROTOCOL;
-use cluster::slot::Group;
-use cluster::topology::{Holders, Topology};
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use crate::links::{HIGH, LOW, linked};
 use testkit::{Client, eventually};
 
 /// The node of the blocked clients, and the primary of [`HIGH`].
@@ -40,13 +35,13 @@ fn a_push_wakes_only_the_first_waiter_of_any_node() {
     local.send_command(&["BRPOP", HIGH, "0"]);
     until_queued(&world, FAR, 9);
     waiters.extend([local, blocked(&world, &["BRPOP", HIGH, "0"])]);
-    let before = links[FAR].calls.load(Ordering::Relaxed);
+    let before = links[FAR].requests();
     for (i, waiter) in waiters.iter_mut().enumerate() {
         producer.check(&["LPUSH", HIGH, &i.to_string()], ":1\r\n");
         assert_eq!(popped(waiter), i.to_string());
         until_queued(&world, FAR, 9 - i);
     }
-    assert_eq!(links[FAR].calls.load(Ordering::Relaxed) - before, 9, "one request for each job");
+    assert_eq!(links[FAR].requests() - before, 9, "one request for each job");
 }
 
 #[test]
@@ -128,12 +123,12 @@ fn waiters_of_a_dead_node_do_not_block_the_queue() {
 }
 
 #[test]
-fn an_older_primary_is_polled() {
+fn a_primary_that_refuses_waiters_is_polled() {
     let (world, links) = linked(2);
-    links[FAR].refuses_waiters.store(true, Ordering::Relaxed);
+    links[FAR].refuse_waiters();
     let mut waiter = world.nodes[NEAR].connect(1);
     waiter.send_command(&["BLPOP", HIGH, "0"]);
-    eventually("polling", || links[FAR].calls.load(Ordering::Relaxed) > 3);
+    eventually("polling", || links[FAR].requests() > 3);
     world.connect(FAR).check(&["RPUSH", HIGH, "job"], ":1\r\n");
     assert_eq!(popped(&mut waiter), "job");
 }
@@ -141,16 +136,9 @@ fn an_older_primary_is_polled() {
 #[test]
 fn the_same_name_in_another_database_is_another_key() {
     let (world, links) = linked(2);
-    let primary = Some(world.nodes[FAR].id);
-    let holders = Group::with_pinned().map(|_| Holders { primary, ..Holders::default() }).collect();
-    let topology = Arc::new(Topology::new(9, holders).expect("a topology"));
-    world.publish_with(&|_| vec![FAR], |parts| {
-        let published = Arc::make_mut(&mut parts.published);
-        Arc::make_mut(&mut published.state).protocol = DATABASES_PROTOCOL;
-        published.topology = topology.clone();
-    });
+    world.publish(&|_| vec![FAR]);
     let mut spread = blocked(&world, &["BRPOP", HIGH, "0"]);
-    let before = links[FAR].calls.load(Ordering::Relaxed);
+    let before = links[FAR].requests();
     let mut pinned = [(NEAR, "1"), (FAR, "16")].map(|(node, database)| {
         let mut client = world.connect(node);
         client.check(&["SELECT", database], "+OK\r\n");
@@ -165,5 +153,5 @@ fn the_same_name_in_another_database_is_another_key() {
         producer.check(&["LPUSH", HIGH, database], ":1\r\n");
         assert_eq!(popped(waiter), database);
     }
-    assert_eq!(links[FAR].calls.load(Ordering::Relaxed) - before, 3, "all keys in one request");
+    assert_eq!(links[FAR].requests() - before, 3, "all keys in one request");
 }

@@ -12,6 +12,7 @@ mod forward_replies;
 mod forward_scripts;
 mod forward_transactions;
 mod forward_waiters;
+mod links;
 mod one_node;
 mod one_node_clients;
 mod one_node_forward;

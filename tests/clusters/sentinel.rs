@@ -1,11 +1,6 @@
 //! The standalone and Sentinel ports.
 
 use crate::cluster_world::World;
-use cluster::database::DATABASES_PROTOCOL;
-use cluster::published::Published;
-use cluster::record::Epoch;
-use cluster::slot::Group;
-use cluster::topology::{Holders, Topology};
 use crabcache::config::Config;
 use crabcache::node::{Environment, run_with};
 use std::net::{TcpListener, TcpStream};
@@ -35,17 +30,9 @@ fn start(sets: &[&str]) -> World {
 
 /// Gives all groups to these nodes, the primary first.
 fn publish(world: &World, holders: &[usize], down: Option<usize>) {
-    let id = |i: &usize| world.nodes[*i].id;
-    world.publish_with(&|_| vec![0], |parts| {
-        let mut published = Published::clone(&parts.published);
-        let version = published.topology.version();
-        let (primary, replicas) = (holders.first().map(id), holders[1..].iter().map(id).collect());
-        let holders = Holders { epoch: Epoch(version), primary, replicas };
-        let all = Group::with_pinned().map(|_| holders.clone()).collect();
-        published.topology = Arc::new(Topology::new(version, all).expect("a topology"));
-        Arc::make_mut(&mut published.state).protocol = DATABASES_PROTOCOL;
-        published.down.extend(down.iter().map(id));
-        parts.published = Arc::new(published);
+    let holders = holders.to_vec();
+    world.publish_with(&move |_| holders.clone(), |parts| {
+        Arc::make_mut(&mut parts.published).down.extend(down.map(|i| world.nodes[i].id));
     });
 }
 

@@ -4,9 +4,10 @@ use crate::peer_world;
 
 use bytes::Bytes;
 use cluster::control::{ControlCommand, ControlState, Settings};
+use cluster::features::PROTOCOLS;
 use cluster::group_set::GroupSet;
 use cluster::message::{Hello, Message, Plane, STREAM_SALT};
-use cluster::node::{Addresses, ClusterId, Incarnation, Member, Protocols, Registration};
+use cluster::node::{Addresses, ClusterId, Incarnation, Member, Registration};
 use cluster::record::frame::FrameWriter;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
 use cluster::slot::{Group, Slot};
@@ -36,6 +37,7 @@ fn formed(address: String) -> ControlState {
     let addresses = Addresses { data: address, ..Addresses::default() };
     let registration = |number| Registration {
         addresses: addresses.clone(),
+        protocol: PROTOCOLS,
         ..Registration::new(id(number), number)
     };
     let nodes = (1..=2).map(registration).collect();
@@ -126,8 +128,7 @@ fn a_replica_that_gets_an_invalid_record_keeps_its_data_and_requests_a_full_sync
         let replica = replicator(&authority, &engine, world);
         primary.endpoint.set_peers(vec![(id(2), replica.endpoint().local_address().to_string())]);
         let sender = primary.endpoint.open(id(2), RECORDS, LONG).await.expect("a stream");
-        let protocol = Protocols { min: 1, max: 1 };
-        let (cluster, plane) = (ClusterId(1), Plane::Data);
+        let (cluster, protocol, plane) = (ClusterId(1), PROTOCOLS, Plane::Data);
         say(&sender, &Message::Hello(Hello { cluster, from: member(1), protocol, plane }));
         let (_, _, mut replies) = primary.stream().await;
         assert!(has(&mut replies, group).await && engine.is_whole(group));

@@ -13,8 +13,9 @@ mod server;
 pub(super) use client::{ChannelClient, SentRequest};
 pub(super) use server::listen;
 
-/// The kinds of the two channels.
-const REQUESTS: u8 = 1;
+/// The kind of the channels that carry forwarded requests and their short replies.
+pub const REQUESTS: u8 = 1;
+/// The kind of the channels for long replies.
 const LONG_REPLIES: u8 = 2;
 
 /// The same as that of records, so that a flood of one kind cannot starve the other.

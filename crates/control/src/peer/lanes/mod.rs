@@ -177,6 +177,11 @@ impl Lanes {
         self.0.listeners.lock().insert(kind, Arc::new(listener));
     }
 
+    /// The listener that accepts channels of this kind.
+    pub fn listener(&self, kind: u8) -> Option<Arc<Listener>> {
+        self.0.listeners.lock().get(&kind).cloned()
+    }
+
     /// Opens a channel to a node, which must have lanes too. Messages wait until it is connected.
     ///
     /// # Errors
@@ -351,7 +356,7 @@ impl Lanes {
             let handler = match recipient {
                 Recipient::Handler(handler) => Some(handler),
                 Recipient::Listener(kind) => {
-                    let listener = self.0.listeners.lock().get(&kind).cloned();
+                    let listener = self.listener(kind);
                     listener.map(|accept| accept(&channel)).inspect(|it| channel.set_handler(it))
                 }
             };
