@@ -1,7 +1,11 @@
 //! The first version of the protocol between nodes that has each feature.
 //!
-//! A cluster uses a version that all its members support, so a node must check that version before
-//! it sends something that older nodes cannot decode. Released numbers never change.
+//! A cluster's version is the newest that all its members have registered, including those that
+//! are down. Released numbers never change.
+//!
+//! Every running node supports [`OLDEST_PEER_PROTOCOL`], so only a message of a later version needs
+//! a check before it is sent. Applying a Raft entry also depends on earlier versions, because a
+//! stored log must replay to the same state.
 
 use crate::node::Protocols;
 
@@ -46,7 +50,13 @@ pub const REPLICA_READS_PROTOCOL: u16 = 14;
 /// Pairing with a standby cluster, and the effect Upstream in replicated records.
 pub const STANDBY_PROTOCOL: u16 = 15;
 
-/// The versions that this release supports.
+/// The version that another running node must support: that of the previous release.
+pub const OLDEST_PEER_PROTOCOL: u16 = STANDBY_PROTOCOL;
+/// The first release that supports [`OLDEST_PEER_PROTOCOL`].
+pub const OLDEST_PEER_RELEASE: &str = "0.1.1";
+
+/// The versions of the clusters in which this release can run. A cluster that an earlier release
+/// has stored keeps its version until all its nodes have started again, so this begins at 1.
 pub const PROTOCOLS: Protocols = Protocols { min: 1, max: STANDBY_PROTOCOL };
 
 #[cfg(test)]

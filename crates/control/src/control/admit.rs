@@ -108,6 +108,9 @@ impl Core {
         {
             answers = self.look_around(self.all_addresses()).await;
         }
+        if let Some(reason) = &self.shared.get().must_end {
+            return Some(reason.clone());
+        }
         let twin = self.twin.lock().clone();
         if let Some(address) = twin {
             return Some(self.yield_to(&address));
@@ -274,6 +277,9 @@ impl Core {
             }
             if iam.registration.node != self.me() {
                 self.seen.lock().insert(iam.registration.node, iam.clone());
+                if iam.registered {
+                    self.end_beside_older(iam.registration.node, iam.registration.protocol);
+                }
             } else if iam.registration.start != self.registration.start && iam.registered {
                 twin = Some(at.clone());
             }

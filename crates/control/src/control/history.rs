@@ -14,7 +14,6 @@ use cluster::control::{
 };
 use cluster::database::{DatabaseSet, name_groups};
 use cluster::discard::{Grounds, may_discard};
-use cluster::features::RECOVERY_PROTOCOL;
 use cluster::node::{ClusterId, NodeId, Registration};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -22,8 +21,6 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-const OLDER_SEED: &str = "a seed has data, and a seed runs an older version that would discard it: \
-    upgrade all seeds before they form the cluster";
 const HOW_TO_IMPORT: &str = "start a single node on that directory, save its keys with `crabcache \
     backup`, and add them to the cluster with `crabcache import`";
 
@@ -116,24 +113,12 @@ impl Core {
         Ok(found)
     }
 
-    /// Whether all these seeds can report their data. It is an error if they cannot but have some.
-    fn can_survey(&self, seeds: &[Registration]) -> Result<bool, String> {
-        let is_current = |seed: &Registration| seed.protocol.max >= RECOVERY_PROTOCOL;
-        let are_current = seeds.iter().all(is_current);
-        if !are_current && is_current(&self.registration) && seeds.iter().any(|it| it.restored) {
-            return Err(OLDER_SEED.into());
-        }
-        Ok(are_current)
-    }
-
     /// Checks that these blank seeds can form a cluster. If their histories conflict, those with
     /// data end.
     pub(super) async fn compare_seeds(self: &Arc<Core>, answers: &[Answer]) -> Result<(), String> {
         let seeds = answers.iter().filter_map(|(_, iam)| iam.as_ref().ok());
         let mut seeds: Vec<_> = seeds.map(|iam| iam.registration.clone()).collect();
-        if !self.can_survey(&seeds)? {
-            return Ok(());
-        }
+        seeds.iter().try_for_each(|seed| self.check_version(seed))?;
         seeds.retain(|seed| seed.restored);
         let seeds = self.survey(seeds, false).await?;
         let holdings = seeds.iter().map(|(seed, data)| (seed.node, &data.holdings));
@@ -178,9 +163,7 @@ impl Core {
         nodes: Vec<Registration>,
         is_late: bool,
     ) -> Result<ControlCommand, String> {
-        if !self.can_survey(&nodes)? {
-            return Ok(ControlCommand::form(cluster, settings, nodes));
-        }
+        nodes.iter().try_for_each(|seed| self.check_version(seed))?;
         let seeds = self.survey(nodes, is_late).await?;
         for (seed, data) in seeds.iter().filter(|(seed, _)| seed.restored) {
             let (node, groups) = (seed.node.number(), data.holdings.groups.len());
@@ -205,13 +188,9 @@ impl Core {
             return Ok(());
         }
         let iam = self.ask_who(address).await?;
+        self.check_version(&iam.registration)?;
         let history = match iam.affiliation {
             Affiliation::Member { cluster: ClusterId(0), .. } | Affiliation::Blank { .. } => None,
-            Affiliation::Member { cluster, .. }
-                if iam.registration.protocol.max < RECOVERY_PROTOCOL =>
-            {
-                Some(History::of_older_cluster(cluster))
-            }
             Affiliation::Member { .. } => match self.ask_history(address).await? {
                 Report::Formed(history) => Some(history),
                 Report::Seed(..) | Report::SynchronousSeed(..) => None,

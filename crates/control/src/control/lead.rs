@@ -15,7 +15,6 @@ use crate::limits::{
 };
 use crate::logging;
 use cluster::control::{ControlState, Health, Position, plan, plan_departure, positions_wanted};
-use cluster::features::SYNC_PROTOCOL;
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::slot::Group;
 use cluster::time::Millis;
@@ -128,10 +127,6 @@ impl Core {
         let mut settings = self.options.settings.clone();
         if settings.hash_seed == 0 {
             settings.hash_seed = clock::random_u64();
-        }
-        if settings.are_extended() && nodes.iter().any(|node| node.protocol.max < SYNC_PROTOCOL) {
-            let reason = "a seed runs an older version without synchronous replication";
-            return self.shared.trouble(Some(reason.into()));
         }
         let formed = match self.first_command(cluster, settings, nodes, late).await {
             Ok(command) => self.write(command).await,

@@ -70,6 +70,7 @@ impl Core {
         if let Some(how) = Layout::new(state.settings.hash_seed).difference(join.layout) {
             return Err(format!("node {} cannot join the cluster: {how}", node.number()));
         }
+        self.check_version(&join.registration)?;
         let protocol = join.registration.protocol;
         if !(protocol.min..=protocol.max).contains(&state.protocol) {
             let rejected = Outcome::Rejected(Rejection::Protocol);

@@ -25,6 +25,7 @@ mod members;
 pub mod memory;
 mod message;
 mod network;
+mod older_nodes;
 mod pace;
 mod positions;
 #[doc(hidden)]

@@ -74,10 +74,13 @@ impl Core {
 
     /// Proposes a command of another node, if this node leads and nothing prevents it.
     pub(super) async fn take(self: &Arc<Core>, command: ControlCommand) -> Proposed {
-        if let ControlCommand::Register(registration) = &command
-            && let Some(address) = self.runs_at(registration).await
-        {
-            return Proposed::Elsewhere(address);
+        if let ControlCommand::Register(registration) = &command {
+            if let Err(reason) = self.check_version(registration) {
+                return Proposed::Refused(reason);
+            }
+            if let Some(address) = self.runs_at(registration).await {
+                return Proposed::Elsewhere(address);
+            }
         }
         // A node that learns that it was removed would drop its data.
         if matches!(&command, ControlCommand::Register(it) if self.state().is_excluded(it.node)) {
@@ -89,7 +92,7 @@ impl Core {
                 "{waiting} changes are waiting for the leader's disk"
             ));
         }
-        // An older node could not read the entry.
+        // Applying these depends on the version of the cluster, which includes nodes that are down.
         if command.mentions_databases() && !self.state().has_databases() {
             return Proposed::Refused("not all nodes support databases yet".into());
         }

@@ -55,6 +55,7 @@ impl Core {
             Ok(Message::Heartbeat(beat)) if is_superseded(beat.applied_index) => {}
             Ok(Message::HeartbeatAck(ack)) if is_superseded(ack.applied_index) => {}
             Ok(Message::Heartbeat(beat)) if beat.from.node == from => {
+                self.end_if_sender_is_older(beat.from);
                 self.live(&Input::Heartbeat(beat));
                 // It may report a silent node from which this node receives nothing either.
                 let has_news = self.liveness.lock().as_mut().is_some_and(Liveness::take_news);
