@@ -1,18 +1,14 @@
 //! Carries published messages to the subscribers of other nodes, and changes of keys to nodes whose
 //! clients keep copies. Each node has a queue, whose messages travel in one call after the other,
 //! so that they stay in order. They are not repeated: a node that cannot be reached misses
-//! messages, and then forgets all copies. Nodes of protocol 1 receive none. From protocol 7 on,
-//! changes of keys travel in a `feed` instead.
+//! messages, and then forgets all copies. The changes of keys themselves travel in a `feed`.
 //!
 //! ```text
 //! Messages call      (message)*, answered as in `shard_filters`; word: length u32 | bytes
 //!   published        kind of the channel u8 | channel as word | value as word
-//!   key changed      16 u8 | key as word
-//!   all changed      17 u8
-//!   BCAST, a key     18 u8 | key as word                          these three only to nodes that
-//!   BCAST, any key   19 u8                                        asked for them; see `relay`
-//!   event            20 u8 | class u8 | name as word | key as word
-//!   in a database    21 u8 | database u8 | key changed, or event  only for pinned databases
+//!   all changed      17 u8                                        after messages were lost
+//!   event            20 u8 | class u8 | name as word | key as word   if requested; see `relay`
+//!   in a database    21 u8 | database u8 | event                  only for pinned databases
 //! Subscribers call   see `crate::messages::Survey`, and `subscriber_counts`
 //! Track call         keys as words, with an empty answer once they are registered
 //!                    those of a pinned database follow 0xFFFFFFFF u32 | database u8
@@ -41,7 +37,6 @@ use crate::worker::{Messenger, Shared};
 use bytes::{Buf, Bytes};
 use cluster::call::CallKind;
 use cluster::database::Database;
-use cluster::features::MESSAGES_PROTOCOL;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use futures_util::future::join_all;
@@ -54,16 +49,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// The first byte of a changed key.
-const CHANGED: u8 = 16;
 /// The message that any key may have changed.
 const ALL_CHANGED: &[u8] = &[17];
-/// The same two for clients in BCAST mode.
-const BROADCAST: u8 = 18;
-const ALL_BROADCAST: &[u8] = &[19];
 /// The first byte of an event.
 const EVENT: u8 = 20;
-/// The prefix of a message about a key of a pinned database.
+/// The prefix of an event about a key of a pinned database.
 const IN_DATABASE: u8 = 21;
 /// The prefix of keys of a pinned database that are registered: a length that no key has.
 const TRACK_IN_DATABASE: &[u8] = &[0xFF; 4];
@@ -181,14 +171,8 @@ impl Post {
             database = Database::new(body.try_get_u8().ok()?)?;
             first = body.try_get_u8().ok()?;
         }
-        if first == CHANGED {
-            tracking.changed_elsewhere(database, &take(body)?, 0);
-        } else if first == ALL_CHANGED[0] {
+        if first == ALL_CHANGED[0] {
             tracking.all_changed_elsewhere();
-        } else if first == BROADCAST {
-            tracking.broadcast_elsewhere(None, &[take(body)?], 0);
-        } else if first == ALL_BROADCAST[0] {
-            tracking.broadcast_all_elsewhere();
         } else if first == EVENT {
             events.happened_elsewhere(
                 database,
@@ -243,14 +227,12 @@ impl Post {
         Box::pin(async { found })
     }
 
-    /// The other nodes that are up and know these calls.
+    /// The other nodes that are up.
     pub(super) fn others(&self) -> Vec<NodeId> {
         let Some(view) = self.shared.views.get() else { return Vec::new() };
         let nodes = view.state().nodes.iter();
-        let takes = nodes.filter(|(id, node)| {
-            let knows = node.is_member() && node.protocol.max >= MESSAGES_PROTOCOL;
-            **id != view.me() && knows && view.is_up(**id)
-        });
+        let takes =
+            nodes.filter(|(id, node)| node.is_member() && **id != view.me() && view.is_up(**id));
         takes.map(|(id, _)| *id).collect()
     }
 
@@ -283,14 +265,6 @@ fn take_database(body: &mut Bytes) -> Option<Database> {
     }
     body.advance(TRACK_IN_DATABASE.len());
     Database::new(body.try_get_u8().ok()?)
-}
-
-/// Begins a message of this kind about a key of a database.
-fn put_kind(kind: u8, database: Database, message: &mut Vec<u8>) {
-    if database.is_pinned() {
-        message.extend([IN_DATABASE, database.number()]);
-    }
-    message.push(kind);
 }
 
 /// Copies a large value to a buffer of the engine, in whose account it is; `None` without memory.
@@ -434,34 +408,24 @@ impl fmt::Debug for Line {
 
 impl Remote for Line {
     fn forget(&self, database: Database, keys: &[&[u8]], writer: u64) {
-        if self.feed.is_supported() {
-            let kind = if self.is_broadcast { feed::Kind::Broadcast } else { feed::Kind::Changed };
-            return self.feed.add(kind, database, writer, keys);
-        }
-        let mut message = Vec::new();
-        for key in keys {
-            put_kind(if self.is_broadcast { BROADCAST } else { CHANGED }, database, &mut message);
-            put(key, &mut message);
-        }
-        self.queue.add(message.into());
+        let kind = if self.is_broadcast { feed::Kind::Broadcast } else { feed::Kind::Changed };
+        self.feed.add(kind, database, writer, keys);
     }
 
     fn forget_all(&self) {
-        if self.feed.is_supported() {
-            let kind =
-                if self.is_broadcast { feed::Kind::AllBroadcast } else { feed::Kind::AllChanged };
-            return self.feed.add(kind, Database::SPREAD, 0, &[]);
-        }
-        let message = if self.is_broadcast { ALL_BROADCAST } else { ALL_CHANGED };
-        self.queue.add(Bytes::from_static(message));
+        let kind =
+            if self.is_broadcast { feed::Kind::AllBroadcast } else { feed::Kind::AllChanged };
+        self.feed.add(kind, Database::SPREAD, 0, &[]);
     }
 }
 
 impl Relay for Line {
     fn happened(&self, database: Database, class: u8, name: &str, key: &[u8]) {
         let mut message = Vec::new();
-        put_kind(EVENT, database, &mut message);
-        message.push(class);
+        if database.is_pinned() {
+            message.extend([IN_DATABASE, database.number()]);
+        }
+        message.extend([EVENT, class]);
         put(name.as_bytes(), &mut message);
         put(key, &mut message);
         self.queue.add(message.into());

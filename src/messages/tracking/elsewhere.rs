@@ -54,7 +54,7 @@ impl Tracking {
     }
 
     /// Tells these clients that keys of another node have changed, with one message per prefix.
-    /// Older nodes do not name the database.
+    /// Without a database, a client must be allowed to read the keys in all of them.
     pub fn broadcast_elsewhere(&self, database: Option<Database>, keys: &[Bytes], writer: u64) {
         let trackers = self.trackers.read();
         for tracker in trackers.forwarding().filter(|one| one.hears(Writer::Client(writer))) {

@@ -1,5 +1,5 @@
 //! Carries invalidations and reports about scripts from node to node, in order and without
-//! duplicates. Only nodes that speak protocol 7 have feeds.
+//! duplicates.
 //!
 //! A feed is a stream of entries. Its segments travel in calls of their own, and also behind the
 //! replies to forwarded commands. Their positions let the receiver skip what it has, and notice
@@ -30,7 +30,6 @@ use backlog::Backlog;
 use bytes::{Buf, BufMut, Bytes};
 use cluster::call::CallKind;
 use cluster::database::Database;
-use cluster::features::USERS_PROTOCOL;
 use cluster::node::NodeId;
 use entry::Entry;
 use parking_lot::Mutex;
@@ -54,13 +53,10 @@ pub(super) struct NodeFeeds {
 
 /// The feed to one node.
 pub(super) struct Feed {
-    shared: Arc<Shared>,
     id: u64,
     node: NodeId,
     endpoint: Endpoint,
     runtime: Handle,
-    /// Whether the node has requested a report. It may learn of a new protocol before this one.
-    is_requested: AtomicBool,
     backlog: Mutex<Backlog>,
 }
 
@@ -79,12 +75,10 @@ impl NodeFeeds {
     /// The feed to a node.
     pub(super) fn to(&self, node: NodeId, (endpoint, runtime): &(Endpoint, Handle)) -> Arc<Feed> {
         let new = || Feed {
-            shared: self.shared.clone(),
             id: self.id,
             node,
             endpoint: endpoint.clone(),
             runtime: runtime.clone(),
-            is_requested: AtomicBool::new(false),
             backlog: Mutex::default(),
         };
         self.has_outgoing.store(true, Ordering::SeqCst);
@@ -187,12 +181,6 @@ impl Feeds for NodeFeeds {
 }
 
 impl Feed {
-    /// Whether the node can receive it.
-    pub(super) fn is_supported(&self) -> bool {
-        self.is_requested.load(Ordering::Relaxed)
-            || self.shared.views.get().is_some_and(|view| view.protocol() >= USERS_PROTOCOL)
-    }
-
     /// Adds entries about keys, or one without keys.
     pub(super) fn add(
         self: &Arc<Feed>,
@@ -201,7 +189,6 @@ impl Feed {
         client: u64,
         keys: &[&[u8]],
     ) {
-        self.is_requested.fetch_or(kind == Kind::Read, Ordering::Relaxed);
         for keys in keys.chunks(BROADCAST_KEYS_MAX).chain(keys.is_empty().then_some(keys)) {
             self.push(entry::encode(kind, database, client, keys));
         }

@@ -39,16 +39,13 @@ impl Batch<'_> {
         }
         self.show_forwarded(session, spec, args);
         tracked::request_reports(&mut self.dispatch, session, false);
-        let read = tracked::note_forwarded(
-            (self.worker, &self.dispatch.caller),
-            session,
-            spec,
-            args,
-            false,
-        );
         session.forget_caching();
         let forwarding = Forwarding::new(session.version, session.readonly);
-        if !self.forward_reading(session, forwarding.of_transaction(spec, scope, request), read) {
+        if !self.forward_reading(
+            session,
+            forwarding.of_transaction(spec, scope, request),
+            Vec::new(),
+        ) {
             self.refuse(spec, NO_FORWARDER);
             return None;
         }

@@ -8,10 +8,8 @@ use crate::command::spec::{Flag, Spec};
 use crate::dispatch::{Caller, Dispatch, Plan};
 use crate::messages::{Cause, InForce, Tracked};
 use crate::worker::Later;
-use crate::worker::Worker;
 use crate::worker::session::Session;
 use bytes::Bytes;
-use cluster::features::USERS_PROTOCOL;
 use futures_util::{StreamExt, stream};
 
 /// A batch of a tracking client. Its own changes are known as such.
@@ -72,45 +70,30 @@ fn runs_script(spec: &Spec) -> bool {
     matches!(spec.session_op(), Some(SessionOp::Run(_)))
 }
 
+/// Whether the keys of the client's next read are registered. `anyway` ignores CLIENT CACHING.
+fn registers(tracked: &Tracked, anyway: bool) -> bool {
+    tracked.registers(tracked.caching) || anyway && tracked.options().broadcast.is_none()
+}
+
 /// Requests reports about the scripts that are about to be forwarded. `anyway`: whatever CLIENT
 /// CACHING says.
 pub(crate) fn request_reports(dispatch: &mut Dispatch<'_>, session: &Session, anyway: bool) {
-    let registers = |tracked: &Tracked| {
-        tracked.registers(tracked.caching) || anyway && tracked.options().broadcast.is_none()
-    };
-    if dispatch.view.is_some_and(|view| view.protocol() >= USERS_PROTOCOL) {
-        dispatch.caller.reports.reads = session.tracked.as_deref().is_some_and(registers);
-        dispatch.caller.reports.calls = dispatch.is_monitored();
-    }
+    dispatch.caller.reports.reads =
+        session.tracked.as_deref().is_some_and(|tracked| registers(tracked, anyway));
+    dispatch.caller.reports.calls = dispatch.is_monitored();
 }
 
-/// Registers and returns the keys that a command is about to read on another node. Those of a
-/// script are all that it declares, unless that node reports them. `anyway`: whatever CLIENT
-/// CACHING says.
+/// Registers and returns the keys that a command is about to read on another node. That node
+/// reports the keys that a script reads. `anyway`: whatever CLIENT CACHING says.
 pub(crate) fn note_forwarded(
-    (worker, caller): (&Worker, &Caller),
     session: &Session,
     spec: &Spec,
     args: Args<'_>,
     anyway: bool,
 ) -> Vec<Bytes> {
-    if caller.reports.reads && runs_script(spec) {
-        return Vec::new();
-    }
-    let is_read = spec.flags.contains(Flag::ReadOnly) || runs_script(spec);
-    let Some(tracked) = session.tracked.as_ref().filter(|_| is_read) else { return Vec::new() };
-    let registers = tracked.registers(tracked.caching);
-    if let Some(SessionOp::Run(op)) = spec.session_op()
-        && registers
-        && !worker.scripts.is_modest(&worker.shared.scripting, op, args)
-    {
-        // Nobody registers the keys that it does not declare, so no copy outlives its reply.
-        tracked.forget_all();
-    }
-    let is_wanted = registers || anyway && tracked.options().broadcast.is_none();
-    if !is_wanted {
-        return Vec::new();
-    }
+    let is_read = spec.flags.contains(Flag::ReadOnly) && !runs_script(spec);
+    let tracked = session.tracked.as_deref().filter(|it| is_read && registers(it, anyway));
+    let Some(tracked) = tracked else { return Vec::new() };
     let keys = spec.key_positions(args).map(|at| args.get(at));
     keys.inspect(|key| tracked.remember(session.database, key))
         .map(Bytes::copy_from_slice)

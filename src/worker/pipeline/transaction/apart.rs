@@ -193,13 +193,7 @@ impl Batch<'_> {
         }
         let is_on_all = matches!(plan, Plan::Data { command: Command::Space(_), .. });
         let scope = if is_on_all { Scope::Everywhere } else { scope(spec, args) };
-        read.extend(tracked::note_forwarded(
-            (self.worker, &self.dispatch.caller),
-            session,
-            spec,
-            args,
-            false,
-        ));
+        read.extend(tracked::note_forwarded(session, spec, args, false));
         if spec.is_write() {
             session.note_writes(concerned(session.database, scope, spec, args));
             session.note_writes(self.dispatch.groups_across_databases(spec, args).iter());

@@ -112,13 +112,7 @@ impl Batch<'_> {
             if let Ok(Request { spec, .. }) = parse::parse(args, self.dispatch.now, 0) {
                 self.show_forwarded(session, spec, args);
                 others = others.union(&self.dispatch.groups_across_databases(spec, args));
-                read.extend(tracked::note_forwarded(
-                    (self.worker, &self.dispatch.caller),
-                    session,
-                    spec,
-                    args,
-                    anyway,
-                ));
+                read.extend(tracked::note_forwarded(session, spec, args, anyway));
             }
         }
         session.note_writes(others.iter());
