@@ -67,7 +67,7 @@ impl Fake {
             state.apply(&command);
         }
         let mut changes = Vec::new();
-        for (group, config) in state.groups() {
+        for (group, config) in state.groups_with_pinned() {
             let (Some(by), Some(first)) = (config.primary, config.target.first()) else { continue };
             if !self.up.contains(&by.node) {
                 continue;

@@ -1,9 +1,7 @@
 //! Transactions on keys of another node, over real links: which node executes them, what a watch
 //! notices, and what happens when the slot moves.
 
-use crate::links::{HIGH, LOW, linked};
-
-use std::sync::Arc;
+use crate::links::{HIGH, linked};
 use std::thread;
 use testkit::replies::Reply;
 use testkit::{Client, eventually};

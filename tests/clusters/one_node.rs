@@ -257,7 +257,8 @@ fn a_node_that_is_away_is_told_so() {
 
 #[test]
 fn replicas_answer_readers_who_say_so() {
-    let world = World::start(2, &[]);
+    // These nodes are not linked, so no primary can confirm that a replica is fresh.
+    let world = World::start(2, &["cluster.replica_staleness_max=0s"]);
     world.publish(&|_| vec![0]);
     let (mut one, mut two) = (world.connect(0), world.connect(1));
     // Copies are made by hand here: the second was primary once.

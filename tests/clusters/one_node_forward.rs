@@ -323,7 +323,8 @@ fn who_hangs_up_is_not_waited_for() {
 #[test]
 fn half_of_the_groups_are_here() {
     let world = World::start(2, &[]);
-    let here = world.nodes[0].shared.views.get().expect("a view").primary_of().len();
+    let view = world.nodes[0].shared.views.get().expect("a view");
+    let here = view.primary_of().iter().filter(|group| !group.is_pinned()).count();
     assert_eq!(here, usize::from(GROUPS) / 2);
     let mut client: Client = world.connect(0);
     assert_eq!(ask(&mut client, &["WAIT", "0", "0"]), Value::Integer(0));
