@@ -1,6 +1,7 @@
-//! Nodes of different versions as one cluster. They are whole nodes that run as a part of the test,
-//! and say that they speak other protocols than this program does.
+//! Upgrades between message versions. The nodes are whole ones within the test's process, which
+//! register other versions than this program has. `tests/slow/upgrade.rs` uses a real release.
 
+use cluster::features::{OLDEST_PEER_PROTOCOL, PROTOCOLS};
 use cluster::node::Protocols;
 use crabcache::config::Config;
 use crabcache::node::{Environment, NodeError, run_with};
@@ -8,10 +9,15 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::thread::{self, JoinHandle};
 use testkit::nodes::{Nodes, check_answered};
-use testkit::{event_streams, eventually, ports};
+use testkit::{eventually, ports};
 
 /// Keys that are written before anything happens.
 const KEYS: u32 = 500;
+/// The message versions of this release, of the next one, and of one that is too old.
+const CURRENT: u16 = PROTOCOLS.max;
+const NEXT: u16 = CURRENT + 1;
+const TOO_OLD: u16 = OLDEST_PEER_PROTOCOL - 1;
+const WAYS_TO_UPGRADE: &str = "Either upgrade all nodes to 0.1.1 first, one at a time, or stop all";
 
 /// A cluster of which each node has its version.
 struct World {
@@ -97,10 +103,10 @@ fn keys() -> impl Iterator<Item = String> {
 fn two_versions_are_one_cluster_until_the_last_node_has_the_newer() {
     let nodes = Nodes::prepare(3, &[], (0, ""));
     let mut world = World { nodes, running: BTreeMap::new() };
-    for (number, max) in [(1, 1), (2, 1), (3, 2)] {
+    for (number, max) in [(1, CURRENT), (2, CURRENT), (3, NEXT)] {
         world.start(number, 1, max);
     }
-    world.until_well(1);
+    world.until_well(CURRENT);
     world.nodes.steady_from_now();
     world.nodes.hurry();
     world.write(3, "old");
@@ -111,8 +117,8 @@ fn two_versions_are_one_cluster_until_the_last_node_has_the_newer() {
     world.stop(3);
     world.until_followed(3);
     world.check("old");
-    world.start(3, 2, 2);
-    world.until_refused(3, "this node supports protocol 2 to 2, but the cluster uses 1");
+    world.start(3, NEXT, NEXT);
+    world.until_refused(3, &format!("protocol {NEXT} to {NEXT}, but the cluster uses {CURRENT}"));
     let mut client = world.nodes.plain(3);
     client.send_command(&["GET", "key:1"]);
     let answer = client.line();
@@ -121,70 +127,81 @@ fn two_versions_are_one_cluster_until_the_last_node_has_the_newer() {
     world.check("old");
 
     // One after the other gets the newer version.
-    for (number, spoken) in [(3, 1), (1, 1), (2, 2)] {
+    for (number, spoken) in [(3, CURRENT), (1, CURRENT), (2, NEXT)] {
         if world.running.contains_key(&number) {
             world.stop(number);
         }
-        world.start(number, 1, 2);
+        world.start(number, 1, NEXT);
         world.until_well(spoken);
         world.write(number, &format!("by {number}"));
         world.check(&format!("by {number}"));
     }
     world.stop(1);
-    world.start(1, 1, 1);
-    world.until_refused(1, "this node supports protocol 1 to 1, but the cluster uses 2");
+    world.start(1, 1, CURRENT);
+    world.until_refused(1, &format!("protocol 1 to {CURRENT}, but the cluster uses {NEXT}"));
     world.stop(1);
     world.until_followed(1);
     world.check("by 2");
 }
 
-#[test]
-fn subscribers_and_clients_of_other_nodes_count_after_the_last_upgrade() {
-    let nodes = Nodes::prepare(3, &[], (0, ""));
+/// Three nodes that are too old, with keys on their disks.
+fn old_cluster() -> World {
+    let nodes = Nodes::prepare(3, &["wal.policy=sync", "cluster.replication_factor=3"], (0, ""));
     let mut world = World { nodes, running: BTreeMap::new() };
-    for (number, max) in [(1, 14), (2, 14), (3, 13)] {
-        world.start(number, 1, max);
-    }
-    world.until_well(13);
-    let (mut subscriber, mut publisher) = (world.nodes.plain(1), world.nodes.plain(2));
-    subscriber.check(&["SUBSCRIBE", "a"], "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n");
-    let mut seen = || {
-        let listed = publisher.text(&["CLIENT", "LIST", "TYPE", "pubsub"]).lines().count();
-        (publisher.number(&["PUBLISH", "a", "x"]), listed)
-    };
-    assert_eq!(seen(), (0, 0));
+    (1..=3).for_each(|number| world.start(number, 1, TOO_OLD));
+    world.until_well(TOO_OLD);
+    world.nodes.steady_from_now();
+    world.nodes.hurry();
+    world.write(1, "old");
+    world
+}
+
+#[test]
+fn upgraded_node_ends_beside_nodes_that_are_too_old() {
+    let mut world = old_cluster();
     world.stop(3);
-    world.start(3, 1, 14);
-    eventually("the subscriber from before the upgrade", || seen() == (1, 1));
-    (1..=3).for_each(|number| world.nodes.client(number).send_command(&["SHUTDOWN", "NOSAVE"]));
+    world.start(3, 1, CURRENT);
+    eventually("the end of the node", || world.running[&3].is_finished());
+    let ended = world.running.remove(&3).expect("it ran").join().expect("no panic");
+    let error = ended.expect_err("a refusal").to_string();
+    assert!(error.contains("runs a release before 0.1.1") && error.contains(WAYS_TO_UPGRADE));
+    world.check("old");
+
+    world.start(3, 1, TOO_OLD);
+    world.until_well(TOO_OLD);
+    (1..=3).for_each(|number| world.stop(number));
 }
 
 #[test]
-fn local_listener_reads_from_primaries_while_a_node_is_older() {
-    let port = ports::free_port();
-    let listener = format!("server.listeners=near 127.0.0.1:{port} forward local");
-    let nodes = Nodes::prepare(3, &["cluster.replication_factor=3"], (1, &listener));
-    let mut world = World { nodes, running: BTreeMap::new() };
-    for (number, max) in [(1, 14), (2, 14), (3, 13)] {
-        world.start(number, 1, max);
-    }
-    world.until_well(13);
-    let mut client = testkit::Client::connect(port);
-    keys().take(50).for_each(|key| check_answered(&mut client, &["EXISTS", &key], ":0\r\n"));
-    assert!(client.text(&["INFO", "everything"]).contains("\r\nreplica_reads:0\r\n"));
-    (1..=3).for_each(|number| world.nodes.client(number).send_command(&["SHUTDOWN", "NOSAVE"]));
+fn node_that_is_too_old_cannot_return_after_the_others_were_upgraded() {
+    let mut world = old_cluster();
+    world.stop(3);
+    world.until_followed(3);
+    (1..=2).for_each(|number| world.stop(number));
+    (1..=2).for_each(|number| world.start(number, 1, CURRENT));
+    world.until_followed(3);
+    world.check("old");
+    world.write(1, "new");
+
+    world.start(3, 1, TOO_OLD);
+    world.until_refused(3, WAYS_TO_UPGRADE);
+    world.stop(3);
+    world.check("new");
+    world.start(3, 1, CURRENT);
+    world.until_well(CURRENT);
+    world.check("new");
+    (1..=3).for_each(|number| world.stop(number));
 }
 
 #[test]
-fn event_streams_are_refused_while_a_node_is_older() {
-    let port = ports::free_port();
-    let nodes = Nodes::prepare(3, &[], (1, &format!("api.port={port}")));
-    let mut world = World { nodes, running: BTreeMap::new() };
-    for (number, max) in [(1, 8), (2, 8), (3, 7)] {
+fn seeds_form_no_cluster_until_the_one_that_is_too_old_is_upgraded() {
+    let mut world = World { nodes: Nodes::prepare(3, &[], (0, "")), running: BTreeMap::new() };
+    for (number, max) in [(1, CURRENT), (2, CURRENT), (3, TOO_OLD)] {
         world.start(number, 1, max);
     }
-    world.until_well(7);
-    assert_eq!(event_streams::get(port, "/v1/channels/a/events", "").status, 503);
-    let (status, problem) = event_streams::post(port, "/v1/channels/a", "", b"1");
-    assert!(status == 503 && problem.to_string().contains("upgrade"), "{problem}");
+    world.until_refused(1, WAYS_TO_UPGRADE);
+    world.stop(3);
+    world.start(3, 1, CURRENT);
+    world.until_well(CURRENT);
+    (1..=3).for_each(|number| world.stop(number));
 }

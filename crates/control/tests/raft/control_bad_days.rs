@@ -4,6 +4,7 @@
 use crate::control_world;
 
 use cluster::control::{ControlCommand, Join, Outcome, Rejection, Settings};
+use cluster::features::PROTOCOLS;
 use cluster::node::{NodeId, Phase, Protocols};
 use cluster::slot::Group;
 use control_world::{World, node};
@@ -212,42 +213,44 @@ fn full_disks_everywhere_lose_nothing_that_was_decided() {
 }
 
 #[test]
-fn versions_side_by_side() {
+fn versions_run_side_by_side_during_an_upgrade() {
+    let (old, new) = (PROTOCOLS.max, PROTOCOLS.max + 1);
+    let refusal = format!("this node supports protocol 1 to {old}, but the cluster uses {new}");
     let mut world = World::new(3);
     let run = |world: &mut World, number, min, max| {
         world.start_with(number, |options| options.protocol = Protocols { min, max });
     };
-    ALL.into_iter().for_each(|number| run(&mut world, number, 1, 1));
+    ALL.into_iter().for_each(|number| run(&mut world, number, 1, old));
     ALL.into_iter().for_each(|number| back(&world, number, 1));
-    assert_eq!(world.published(1).state.protocol, 1);
+    assert_eq!(world.published(1).state.protocol, old);
     // One after the other gets the new version; the old protocol is spoken until the last has it.
-    for (number, spoken) in [(3, 1), (2, 1), (1, 2)] {
+    for (number, spoken) in [(3, old), (2, old), (1, new)] {
         world.stop(number);
-        run(&mut world, number, 1, 2);
+        run(&mut world, number, 1, new);
         back(&world, number, 2);
         world.set_moves(number, 60 + u16::try_from(number).unwrap());
         assert_eq!(world.published(number).state.protocol, spoken);
     }
     // The old version is not let in any more, whether it was there or not, and is told why.
     world.stop(3);
-    run(&mut world, 3, 1, 1);
-    troubled(&world, 3, "this node supports protocol 1 to 1, but the cluster uses 2");
+    run(&mut world, 3, 1, old);
+    troubled(&world, 3, &refusal);
     let hash = world.token(1, 4);
     world.start_with(4, |options| {
-        (options.token, options.protocol) = (Some(hash), Protocols { min: 1, max: 1 });
+        (options.token, options.protocol) = (Some(hash), Protocols { min: 1, max: old });
     });
-    troubled(&world, 4, "this node supports protocol 1 to 1, but the cluster uses 2");
+    troubled(&world, 4, &refusal);
     world.stop(4);
     // Nothing of that cost the token or the seat.
-    run(&mut world, 4, 2, 9);
+    run(&mut world, 4, new, new + 7);
     world.wait(1, "told of the token", |p| p.state.tokens.contains_key(&hash));
     world.stop(4);
     world.start_with(4, |options| {
-        (options.token, options.protocol) = (Some(hash), Protocols { min: 2, max: 9 });
+        (options.token, options.protocol) = (Some(hash), Protocols { min: new, max: new + 7 });
     });
     back(&world, 4, 1);
     world.stop(3);
-    run(&mut world, 3, 2, 2);
+    run(&mut world, 3, new, new);
     back(&world, 3, 3);
 }
 
