@@ -1,5 +1,4 @@
-//! Rolling upgrades under load. `CRABCACHE_PREVIOUS` is the binary of the previous release, and
-//! `CRABCACHE_OLDEST` that of the oldest supported one, which speaks an older protocol.
+//! Rolling upgrades under load. `CRABCACHE_PREVIOUS` is the binary of the previous release.
 
 use crabcache::config::Config;
 use crabcache::node::Environment;
@@ -12,9 +11,9 @@ use std::thread;
 use std::time::Duration;
 use testkit::acl::{as_user, call};
 use testkit::dashboard::Browser;
-use testkit::nodes::{Nodes, STEADY, answered, check_answered};
+use testkit::nodes::{Nodes, STEADY, check_answered};
 use testkit::replies::{Frame, read_frame};
-use testkit::{PATIENCE, eventually, insight, require_some, resp, variable};
+use testkit::{PATIENCE, eventually, require_some, resp, variable};
 
 /// Most rounds of a writer, and the pause that keeps its load light.
 const ROUNDS_MAX: usize = 30_000;
@@ -25,9 +24,6 @@ const ROUNDS_PER_STAGE: usize = 40;
 const SCRIPT: &str = "return redis.call('SET', KEYS[1], ARGV[1])";
 /// The errors that a client must expect while a node restarts.
 const TRANSIENT: [&str; 4] = ["-CLUSTERDOWN ", "-TRYAGAIN ", "-UNCERTAIN ", "-LOADING "];
-const NOT_UPGRADED: &str =
-    "-ERR databases other than 0 are available once all nodes are upgraded\r\n";
-const UNKNOWN_TO_OLDEST: &[&str] = &["server.standalone_port", "server.sentinel_port"];
 /// A pinned database with asynchronous replication, and a synchronous one.
 const DATABASES: [&str; 2] = ["2", "3"];
 
@@ -134,15 +130,16 @@ fn assert_databases_work(nodes: &Nodes) {
     }
 }
 
-fn release(name: &str) -> Option<PathBuf> {
-    require_some(&format!("the binary of an earlier release ({name})"), variable(name))
+fn previous_release() -> Option<PathBuf> {
+    let name = "CRABCACHE_PREVIOUS";
+    require_some(&format!("the binary of the previous release ({name})"), variable(name))
         .map(PathBuf::from)
 }
 
 /// Three nodes of an earlier release.
-fn start_release(program: &Path, unknown: &[&str]) -> Nodes {
+fn start_release(program: &Path) -> Nodes {
     let mut nodes = Nodes::prepare(3, &["cluster.leave_wait=1m"], (0, ""));
-    (1..=3).for_each(|number| nodes.start_program(number, program, unknown));
+    (1..=3).for_each(|number| nodes.start_program(number, program, &[]));
     // The cluster may form with the default timeouts, and fail over before they are changed.
     eventually("steady timeouts", || nodes.try_operate(1, STEADY).status.success());
     nodes.hurry();
@@ -194,44 +191,6 @@ fn wait_for_newest_protocol(nodes: &Nodes, count: u16) {
     });
 }
 
-#[test]
-fn transaction_empties_a_cluster_that_has_no_databases_yet() {
-    let Some(oldest) = release("CRABCACHE_OLDEST") else { return };
-    let mut nodes = start_release(&oldest, UNKNOWN_TO_OLDEST);
-    upgrade_node(&mut nodes, 1);
-    for other in ["2", "3"] {
-        nodes.operate(1, &["drain", other]);
-    }
-    let mut client = nodes.plain(1);
-    check_answered(&mut client, &["SET", "key", "value"], "+OK\r\n");
-    client.send_all(&[["MULTI"], ["FLUSHALL"], ["EXEC"], ["DBSIZE"]]);
-    client.expect("+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n:0\r\n");
-}
-
-#[test]
-fn rolling_upgrade_under_load_loses_no_key() {
-    let Some(oldest) = release("CRABCACHE_OLDEST") else { return };
-    let mut nodes = start_release(&oldest, UNKNOWN_TO_OLDEST);
-    under_load(&mut nodes, [1, 2, 3], |nodes, write_more| {
-        for number in 1..=3 {
-            upgrade_node(nodes, number);
-            if number < 3 {
-                nodes.plain(number).check(&["SELECT", "1"], NOT_UPGRADED);
-                let refused = nodes.try_operate(number, &["config", "set", "replication=sync"]);
-                let reason = String::from_utf8_lossy(&refused.stderr);
-                assert!(reason.contains("a node runs an older version"), "{reason}");
-            }
-            // The upgraded node gets its share of primaries, so that the others forward to it.
-            nodes.operate(number, &["rebalance"]);
-            write_more();
-            assert_tracking_works(nodes, 1, 3);
-            assert_tracking_works(nodes, 3, 1);
-        }
-        wait_for_newest_protocol(nodes, 3);
-        assert_databases_work(nodes);
-    });
-}
-
 /// Creates a user through one node. The user then writes to [`DATABASES`] through every node.
 fn add_user_and_keys(nodes: &Nodes, asked: u16, user: &str) {
     let words = ["ACL", "SETUSER", user, "on", ">pw", &format!("~{user}:*"), "+@all"];
@@ -269,56 +228,32 @@ fn wait_for_synchronous_replicas(nodes: &Nodes) {
     });
 }
 
-/// Checks that the reports of an upgraded node say what the nodes after it have not contributed.
-fn assert_older_nodes_are_not_counted_as_empty(nodes: &Nodes, asked: u16) {
-    let (older, browser) = (asked + 1..=3, Browser::new(nodes.http_port(asked)));
-    let missing: Value =
-        older.clone().map(|it| json!({ "node": it, "reason": "no_reply" })).collect();
-    eventually("insight without the older nodes", || {
-        browser.get("/v1/insight").json()["missing"] == missing
+/// Checks that a node's reports include the nodes of the other release, and that all of them take
+/// over a shared setting.
+fn assert_reports_and_settings_cover_all_nodes(nodes: &Nodes, asked: u16, slowlog_len: u16) {
+    let browser = Browser::new(nodes.http_port(asked));
+    eventually("insight of all nodes", || {
+        browser.get("/v1/insight").json()["missing"] == json!([])
     });
-    let text = insight::run(nodes.port(asked), &[]).expect("a report");
-    for number in older {
-        let note =
-            format!("Node {number} is not included: it did not reply in time, or runs an older");
-        assert!(text.contains(&note), "{text}");
-    }
-
-    // Older nodes report their keys, but not their CPU time or the latency of their clients.
-    let is_older = |node: &Value| {
-        node["version"].is_string() && node["cpu"].is_null() && node["client_p99_us"].is_null()
-    };
-    eventually("a status with the keys of all nodes", || {
-        // The writers only add keys.
-        let keys = answered(&mut nodes.plain(asked), &["DBSIZE"]);
-        let keys: u64 = keys.trim_start_matches(':').parse().expect("a number");
+    eventually("a status with the figures of all nodes", || {
         let status = nodes.status(asked).unwrap_or_default();
-        status["database_0"]["keys"].as_u64() >= Some(keys)
-            && status["nodes"][2]["keys"].as_u64() > Some(0)
-            && is_older(&status["nodes"][2])
+        let reports = |node: &Value| node["keys"].as_u64() > Some(0) && node["cpu"].is_number();
+        (0..3).all(|index| reports(&status["nodes"][index]))
     });
     eventually("a healthy status", || nodes.try_operate(asked, &["status"]).status.success());
-    eventually("an older node on the dashboard", || {
-        is_older(&browser.get("/v1/vitals").json()["nodes"][2])
+    nodes.operate(asked, &["config", "set", &format!("slowlog.max_len={slowlog_len}")]);
+    eventually("the setting on every node", || {
+        (1..=3).all(|number| {
+            let reply = call(&mut nodes.client(number), &["CONFIG", "GET", "slowlog-max-len"]);
+            reply.contains(&slowlog_len.to_string())
+        })
     });
-    let databases = browser.get("/v1/databases?all=true").json();
-    assert_eq!(databases[0]["partial"], true, "{databases}");
-}
-
-/// Checks that an upgraded node refuses changes which the older ones could not read.
-fn assert_nothing_unreadable_is_stored(nodes: &Nodes, asked: u16) {
-    let refused = answered(&mut nodes.client(asked), &["ACL", "SETUSER", "x", "+psync"]);
-    assert!(refused.contains("once all nodes are upgraded"), "{refused}");
-    let refused = nodes.try_operate(asked, &["config", "set", "slowlog.max_len=7"]);
-    let reason = String::from_utf8_lossy(&refused.stderr);
-    assert!(reason.contains("a node runs an older version"), "{reason}");
-    [asked, 3].into_iter().for_each(|node| nodes.operate(node, &["config", "get", "lease"]));
 }
 
 #[test]
 fn rolling_upgrade_from_the_previous_release_keeps_keys_users_and_databases() {
-    let Some(previous) = release("CRABCACHE_PREVIOUS") else { return };
-    let mut nodes = start_release(&previous, &[]);
+    let Some(previous) = previous_release() else { return };
+    let mut nodes = start_release(&previous);
     let words = ["config", "set", &format!("sync_databases={}", DATABASES[1])];
     eventually("synchronous mode", || nodes.try_operate(1, &words).status.success());
     wait_for_synchronous_replicas(&nodes);
@@ -332,8 +267,8 @@ fn rolling_upgrade_from_the_previous_release_keeps_keys_users_and_databases() {
             wait_for_synchronous_replicas(nodes);
             write_more();
             if number < 3 {
-                assert_older_nodes_are_not_counted_as_empty(nodes, number);
-                assert_nothing_unreadable_is_stored(nodes, number);
+                assert_reports_and_settings_cover_all_nodes(nodes, 1, 700 + number);
+                assert_reports_and_settings_cover_all_nodes(nodes, 3, 800 + number);
             }
             add_user_and_keys(nodes, 2, &format!("app{number}"));
             (0..=number).for_each(|round| assert_user_and_keys(nodes, &format!("app{round}")));
@@ -342,23 +277,22 @@ fn rolling_upgrade_from_the_previous_release_keeps_keys_users_and_databases() {
         }
         wait_for_newest_protocol(nodes, 3);
         assert_databases_work(nodes);
-        nodes.operate(1, &["config", "set", "slowlog.max_len=7"]);
     });
 }
 
 mod quiet {
     use super::{
-        NOT_UPGRADED, Nodes, STEADY, UNKNOWN_TO_OLDEST, eventually, release, under_load,
-        upgrade_node, wait_for_newest_protocol,
+        Nodes, STEADY, eventually, previous_release, under_load, upgrade_node,
+        wait_for_newest_protocol,
     };
 
-    /// Eight nodes give up the full mesh of heartbeats and connections once all are upgraded.
+    /// Eight nodes have no full mesh of heartbeats and connections.
     #[test]
     fn large_cluster_serves_before_and_after_its_last_upgrade() {
-        let Some(oldest) = release("CRABCACHE_OLDEST") else { return };
+        let Some(previous) = previous_release() else { return };
         let mut nodes = Nodes::prepare(8, &["cluster.leave_wait=1m"], (0, ""));
         // A voter, so that the cluster cannot form without it at a newer protocol.
-        nodes.start_program(5, &oldest, UNKNOWN_TO_OLDEST);
+        nodes.start_program(5, &previous, &[]);
         (1..=8).filter(|number| *number != 5).for_each(|number| nodes.start_one(number));
         eventually("a cluster", || nodes.status(1).is_some_and(|status| status["lease"] == true));
         nodes.operate(1, STEADY);
@@ -366,7 +300,6 @@ mod quiet {
         nodes.until_well();
         nodes.operate(1, &["rebalance"]);
         under_load(&mut nodes, [1, 5, 8], |nodes, _| {
-            nodes.plain(1).check(&["SELECT", "1"], NOT_UPGRADED);
             upgrade_node(nodes, 5);
             wait_for_newest_protocol(nodes, 8);
             nodes.operate(1, &["rebalance"]);
@@ -378,7 +311,7 @@ mod quiet {
 #[test]
 fn previous_release_is_backed_up_and_starts_from_its_backups() {
     use testkit::{binary, dataset, import::Run};
-    let Some(previous) = release("CRABCACHE_PREVIOUS") else { return };
+    let Some(previous) = previous_release() else { return };
     let mut nodes = Nodes::prepare(1, &[], (0, ""));
     nodes.start_program(1, &previous, &[]);
     nodes.until_well();
@@ -387,6 +320,7 @@ fn previous_release_is_backed_up_and_starts_from_its_backups() {
         ("node", "--replace", binary(), 1),
         ("cluster", "--cluster", binary(), 1),
         ("keys", "--without=functions,users,settings", previous.clone(), 0),
+        ("whole", "--cluster", previous.clone(), 1),
     ] {
         let (file, port) = (nodes.folder(1).join(name), nodes.port(1).to_string());
         Run::of(&["backup", option, "--to", &file.to_string_lossy(), "-a", &port])

@@ -7,7 +7,7 @@
 //! | `CRABCACHE_REQUIRE_ALL` | With `1`, a missing prerequisite fails the test |
 //! | `CRABCACHE_REFERENCE` | Path of a current `redis-server` |
 //! | `CRABCACHE_VALKEY` | Path of `valkey-server` |
-//! | `CRABCACHE_PREVIOUS`, `CRABCACHE_OLDEST` | Binaries of 8782606 and 551afba |
+//! | `CRABCACHE_PREVIOUS` | Binary of the previous release |
 //! | `CRABCACHE_PYTHON` | The Python interpreter to try first |
 //! | `CRABCACHE_CLUSTER_SLOTS` | How many real clusters run at once; 3 by default |
 //! | `CRABCACHE_SLOT_TIMES` | A file that records how long tests awaited and held their slots |
