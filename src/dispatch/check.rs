@@ -13,7 +13,6 @@ use crate::command::{Args, Command, KeyOp};
 use crate::config::Validation;
 use crate::engine::{Growth, Key};
 use crate::script::ScriptRun;
-use cluster::features::REPLICA_READS_PROTOCOL;
 use std::borrow::Cow;
 
 pub(super) const NOT_IN_SCRIPT: &str = "ERR This Redis command is not allowed from script";
@@ -172,7 +171,7 @@ impl Dispatch<'_> {
                     return refused(Some(spec), text);
                 }
                 if let KeyOp::Memcached(_) = op
-                    && let Some(refusal) = self.memcached_refusal(spec, args)
+                    && let Some(refusal) = self.memcached_refusal(args)
                 {
                     return Plan::Refused(refusal);
                 }
@@ -282,10 +281,6 @@ impl Dispatch<'_> {
             // It is admitted as a read, so it must not write.
             op.drop_claim();
         }
-        if self.cannot_confine_script(spec) && !matches!(plan, Plan::Refused(_)) {
-            *plan = refused(Some(spec), REPLICA_ADDRESS);
-            return;
-        }
         let is_paused_reader =
             || self.rules.flags.is_paused() && self.is_read_only_script(spec, args);
         let (row, place) = match plan {
@@ -314,16 +309,6 @@ impl Dispatch<'_> {
 
     fn node_state(&self) -> NodeState {
         NodeState { is_standby: self.is_standby(), ..self.node.state(self.rules.flags) }
-    }
-
-    /// Whether a script from a replica's address might reach a primary that is too old to refuse
-    /// its writes.
-    fn cannot_confine_script(&self, spec: &Spec) -> bool {
-        self.caller.is_replica
-            && self.caller.authenticated
-            && spec.is_write()
-            && matches!(spec.session_op(), Some(SessionOp::Run(_)))
-            && self.view.is_some_and(|view| view.protocol() < REPLICA_READS_PROTOCOL)
     }
 
     /// Whether the state of the node allows all commands of a transaction now. It may have changed

@@ -6,7 +6,6 @@ use crate::command::reply::errors::NO_DATABASE;
 use crate::command::spec::{self, CommandId, Spec};
 use crate::command::{Args, Command, KeysOp, SpaceOp};
 use cluster::database::{Database, Numbering};
-use cluster::features::DATABASES_PROTOCOL;
 use cluster::group_set::GroupSet;
 
 /// The error for a pinned database while the cluster has a node that does not know them.
@@ -89,7 +88,7 @@ impl Dispatch<'_> {
 impl ClusterView {
     /// Whether the cluster has pinned databases.
     pub fn has_databases(&self) -> bool {
-        self.protocol() >= DATABASES_PROTOCOL
+        self.state().has_databases()
     }
 
     /// The groups of all existing databases that the clients of a listener can select.

@@ -7,30 +7,17 @@ use crate::command::memcached::{IMPORT_PREFIX, MemcachedOp};
 use crate::command::spec::Spec;
 use crate::command::{Args, parse};
 use cluster::database::Database;
-use cluster::features::MEMCACHED_PROTOCOL;
-
-const MIXED: &str = "ERR a node of this cluster runs an older version that does not support \
-    memcached clients: upgrade it first";
 
 impl Dispatch<'_> {
     /// The refusal of such a command, unless it may run. The client's node has decided about a
     /// forwarded one.
     #[inline(never)]
-    pub(super) fn memcached_refusal<'c>(
-        &self,
-        spec: &'static Spec,
-        args: Args<'c>,
-    ) -> Option<Refusal<'c>> {
-        let is_import = || args.get(0).starts_with(IMPORT_PREFIX.as_bytes());
-        let (spec, text) = match self.caller.origin {
-            Origin::Peer | Origin::Loopback => return None,
-            Origin::Client if !self.is_memcached && !is_import() => {
-                (None, parse::unknown_command(args).into())
-            }
-            Origin::Client if self.view?.protocol() >= MEMCACHED_PROTOCOL => return None,
-            Origin::Client => (Some(spec), MIXED.into()),
-        };
-        Some(Refusal { spec, text, denial: None })
+    pub(super) fn memcached_refusal<'c>(&self, args: Args<'c>) -> Option<Refusal<'c>> {
+        let is_unknown = self.caller.origin == Origin::Client
+            && !self.is_memcached
+            && !args.get(0).starts_with(IMPORT_PREFIX.as_bytes());
+        let text = is_unknown.then(|| parse::unknown_command(args).into())?;
+        Some(Refusal { spec: None, text, denial: None })
     }
 }
 

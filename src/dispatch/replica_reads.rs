@@ -7,7 +7,6 @@ use crate::command::{Args, KeyOp};
 use crate::engine::ShardGuard;
 use crate::limits::replica_reads::UNCONFIRMED_FORWARD_MS_MAX;
 use crate::resp::Scope;
-use cluster::features::REPLICA_READS_PROTOCOL;
 use cluster::freshness::Freshness;
 use cluster::slot::{Group, Slot};
 
@@ -82,17 +81,11 @@ impl Dispatch<'_> {
         if !self.caller.readonly || usage == SlotUse::Write || !view.keeps().contains(group) {
             return ReplicaRead::Decline;
         }
-        // Older primaries answer no probes.
-        let is_unchecked = view.protocol() < REPLICA_READS_PROTOCOL;
         // Clients of a local listener have not asked for replicas, so they keep reading their own
         // writes, and keep the guarantees of a synchronous database.
-        let needs_primary =
-            (is_unchecked || self.is_sync(group)) && view.is_local_entrance(self.caller.entrance);
+        let needs_primary = self.is_sync(group) && view.is_local_entrance(self.caller.entrance);
         if needs_primary || usage == SlotUse::Wait {
             return ReplicaRead::Forward;
-        }
-        if is_unchecked {
-            return ReplicaRead::Serve;
         }
         self.read_if_fresh(slot, if let SlotUse::ReadKey(key) = usage { Some(key) } else { None })
     }

@@ -8,9 +8,8 @@ use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NO_REPLICAS, NOT_SERV
 use crate::command::session::SessionOp;
 use crate::command::spec::{Flag, Spec};
 use crate::command::types::{SeveralOp, Take};
-use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp};
+use crate::command::{Args, Command, KeysOp, SpaceOp};
 use crate::resp::Scope;
-use cluster::features::COLLECTIONS_PROTOCOL;
 use cluster::slot::{Group, Slot};
 
 const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
@@ -18,8 +17,6 @@ const CROSS_SLOT_FORWARDING: &str = "CROSSSLOT Keys in request don't hash to the
     the standalone port or a database from 1 to 15";
 pub(crate) const NOT_IN_CLUSTER: &str =
     "ERR Commands on the whole keyspace are not allowed inside a transaction in cluster mode";
-const MIXED: &str = "ERR a node of this cluster runs an older version that does not support \
-    collections: upgrade it first";
 const COPYING: &str = "LOADING This standby is copying the slot from the active cluster";
 const REMOVED: &str = "CLUSTERDOWN This node was removed from its cluster";
 
@@ -54,7 +51,7 @@ impl Dispatch<'_> {
     pub(super) fn route<'c>(&self, view: &ClusterView, plan: &mut Plan<'c>, args: Args<'c>) {
         let is_here = matches!(plan, Plan::Key { key, .. }
             if self.serves_led_groups && view.async_primary_of.contains(key.group()));
-        if !is_here || view.protocol() < COLLECTIONS_PROTOCOL {
+        if !is_here {
             self.route_slowly(view, plan, args);
         }
     }
@@ -64,10 +61,6 @@ impl Dispatch<'_> {
         let Some(spec) = plan.spec() else { return };
         let writes = spec.is_write();
         let elsewhere = match &*plan {
-            _ if view.protocol() < COLLECTIONS_PROTOCOL && writes && is_on_collections(plan) => {
-                // A node that is still catching up has not seen the current protocol.
-                if self.is_leased { refused(MIXED) } else { Some(unleased(view)) }
-            }
             Plan::Key { .. } | Plan::Data { .. } | Plan::Session { op: SessionOp::Migrate, .. }
                 if writes && self.caller.is_replica && !self.caller.forwards =>
             {
@@ -299,15 +292,6 @@ fn unleased(view: &ClusterView) -> Elsewhere {
         true => Elsewhere::Refused(REMOVED.into()),
         false => Elsewhere::NoPrimary(NO_LEASE),
     }
-}
-
-/// Whether a plan uses a type that nodes of the first protocol cannot read.
-fn is_on_collections(plan: &Plan<'_>) -> bool {
-    matches!(
-        plan,
-        Plan::Key { op: KeyOp::Typed(_), .. }
-            | Plan::Data { command: Command::Keys(KeysOp::Typed(..)), .. }
-    )
 }
 
 fn refused(text: &str) -> Option<Elsewhere> {

@@ -204,7 +204,7 @@ impl Exchange {
         {
             return Sent::Over(Err(unsent(DOWN)));
         }
-        let attempt = match Attempt::new(&self.server, unit.remote_request(), view) {
+        let attempt = match Attempt::new(&self.server, unit.remote_request()) {
             Ok(attempt) => attempt,
             Err(not_done) => return Sent::Over(Err(not_done)),
         };

@@ -6,7 +6,6 @@ use super::{Course, Exchange};
 use crate::dispatch::{Caller, DirectReplies, RemoteRequest, RequestTag};
 use crate::limits::{FORWARD_BATCH_REPLY_BYTES_MAX, FORWARD_FRAME_BYTES_MAX};
 use crate::resp::{Forwarding, Routed, Scope};
-use cluster::features::LANES_PROTOCOL;
 use cluster::node::NodeId;
 use std::task::Waker;
 
@@ -36,7 +35,7 @@ impl Exchange {
             is_transaction: commands.is_transaction,
             reply_bytes_max: self.reply_space(),
         };
-        self.send_on_channel(node, &Attempt::new(&self.server, request, view).ok()?, waker)
+        self.send_on_channel(node, &Attempt::new(&self.server, request).ok()?, waker)
     }
 
     /// Takes the replies to `count` commands of [`Exchange::send_direct`].
@@ -61,8 +60,7 @@ impl Exchange {
         attempt: &Attempt<'_>,
         waker: Waker,
     ) -> Option<RequestTag> {
-        let fits = attempt.protocol >= LANES_PROTOCOL
-            && attempt.request.groups.is_none()
+        let fits = attempt.request.groups.is_none()
             && attempt.request.commands.len() <= FORWARD_FRAME_BYTES_MAX;
         let channels = self.channels.as_ref().filter(|_| fits)?;
         channels.send((node, attempt.reader()), waker, |frame| attempt.encode(frame))

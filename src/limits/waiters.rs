@@ -26,7 +26,7 @@ pub const CHECK_MS: u64 = 250;
 pub const LOCKED_RETRY_MS: u64 = 5;
 /// Time for which clients poll a node after a call has failed.
 pub const FAILED_PAUSE_MS: u64 = 50;
-/// Time for which clients poll a node that has refused a call, as older versions do.
+/// Time for which clients poll a node that has refused a call.
 pub const REFUSED_PAUSE_MS: u64 = 5000;
 
 const _: () = assert!(HOLD_MS_MAX < CALL_MS_MAX);

@@ -7,15 +7,12 @@ use crate::worker::Shared;
 use bytes::Bytes;
 use cluster::call::CallKind;
 use cluster::database::Database;
-use cluster::features::RECOVERY_PROTOCOL;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Sends the requests of one round.
 pub(super) fn request_evictions(shared: &Shared, endpoint: &Endpoint) {
-    let Some(view) = shared.views.get().filter(|view| view.protocol() >= RECOVERY_PROTOCOL) else {
-        return;
-    };
+    let Some(view) = shared.views.get() else { return };
     for key in shared.engine.replicas_to_evict() {
         let group = Database::SPREAD.group_of(&key);
         // A replica that is about to be dropped is no reason to evict.

@@ -1,7 +1,7 @@
 //! Lets clients that forward commands see the cluster as one node also in what they are told
 //! without having read a key: events of keys, and changes in BCAST mode. Their node asks all others
 //! to relay these, again and again, so that nodes that are new or have restarted learn of it, and
-//! forget a node that is gone. A node of an older version refuses the call.
+//! forget a node that is gone.
 //!
 //! ```text
 //! Relay call   a wish; the answer is the wish before, as far as the node still has it

@@ -10,7 +10,6 @@ use crate::worker::Shared;
 use bytes::Bytes;
 use cluster::call::CallKind;
 use cluster::database::Database;
-use cluster::features::MEMCACHED_PROTOCOL;
 use cluster::node::NodeId;
 use futures_util::future::{BoxFuture, join_all};
 use std::sync::{Arc, Weak};
@@ -124,11 +123,6 @@ impl Cluster for StreamLinks {
             true => self.view().map(|view| view.me().number()),
             false => Some(SINGLE_NODE),
         }
-    }
-
-    fn is_supported(&self) -> bool {
-        self.endpoint.is_none()
-            || self.view().is_some_and(|view| view.protocol() >= MEMCACHED_PROTOCOL)
     }
 
     fn primary(&self, channel: &[u8]) -> Option<u64> {

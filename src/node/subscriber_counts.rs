@@ -21,7 +21,6 @@ use crate::vitals::Later;
 use crate::worker::Shared;
 use bytes::Bytes;
 use cluster::call::CallKind;
-use cluster::features::SUBSCRIBERS_PROTOCOL;
 use cluster::node::{Member, NodeId};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -83,7 +82,7 @@ impl SubscriberCounts {
 
     /// The number of subscriptions on other nodes that match a channel.
     pub(super) fn count(&self, kind: Kind, channel: &[u8]) -> usize {
-        let Some(view) = self.view() else { return 0 };
+        let Some(view) = self.shared.views.get() else { return 0 };
         self.remote.read().count(kind, channel, |it| view.is_up(it.node) && is_current(&view, it))
     }
 
@@ -112,11 +111,6 @@ impl SubscriberCounts {
         remote.retain(|member| is_current(&view, member));
         Some(remote.apply(node, &report).map_or(Bytes::from_static(FULL), |()| Bytes::new()))
     }
-
-    /// The view, if all nodes exchange counts.
-    fn view(&self) -> Option<Arc<ClusterView>> {
-        self.shared.views.get().filter(|view| view.protocol() >= SUBSCRIBERS_PROTOCOL)
-    }
 }
 
 fn is_current(view: &ClusterView, member: Member) -> bool {
@@ -130,7 +124,7 @@ pub(super) async fn report(post: Arc<Post>, endpoint: Endpoint) {
     let mut tick = Box::pin(clock::ticks::next(COUNTS_REPORT_MS));
     loop {
         let me = shared.others.admin.get().and_then(|admin| admin.published().me);
-        let view = counts.view().filter(|_| me.is_some());
+        let view = shared.views.get().filter(|_| me.is_some());
         let member = |node| view.as_ref()?.state().member(node);
         let others: Vec<Member> = post.others().into_iter().filter_map(member).collect();
         let now_ms = clock::boot_millis();

@@ -163,7 +163,7 @@ impl Drive {
 
     /// Does the work that other threads have left.
     pub(super) fn work(&self) {
-        self.0.borrow().use_lanes();
+        self.shared().use_lanes();
         self.shared().send_batch();
         self.pump();
     }
@@ -195,7 +195,7 @@ impl Drive {
     pub(super) fn tick(&self) {
         let mut inner = self.0.borrow_mut();
         let shared = inner.shared.clone();
-        inner.use_lanes();
+        shared.use_lanes();
         shared.send_batch();
         let ending = inner.followers.ending();
         shared.with_core(|core| core.set_ending(ending));

@@ -19,7 +19,6 @@ use crate::peer::Endpoint;
 use bytes::Bytes;
 use cluster::control::{GroupChange, Position};
 use cluster::database::DatabaseSet;
-use cluster::features::LANES_PROTOCOL;
 use cluster::group_set::GroupSet;
 use cluster::message::{Hello, Message, Plane, ResyncEnd};
 use cluster::node::{ClusterId, NodeId};
@@ -103,13 +102,6 @@ impl Inner {
         }
     }
 
-    /// Moves replication to the lanes once all nodes have them.
-    pub(super) fn use_lanes(&self) {
-        if self.world.as_ref().is_some_and(|world| world.state.protocol >= LANES_PROTOCOL) {
-            self.shared.use_lanes();
-        }
-    }
-
     pub(super) fn hello(&self) -> Option<Bytes> {
         let world = self.world.as_ref()?;
         let hello = Hello {
@@ -144,7 +136,7 @@ impl Inner {
             self.followers.set_ends(node, false);
         }
         tracing::debug!(node = node.number(), "replication stream established");
-        self.use_lanes();
+        self.shared.use_lanes();
     }
 
     /// Computes now and then how far replicas are behind.

@@ -14,7 +14,6 @@ use crate::vitals::{Finding, SwapReport, balance_findings};
 use crate::worker::ClusterAdmin;
 use cluster::control::{Balance, Balancer, ControlState, NodeLoad, Outcome};
 use cluster::database::Database;
-use cluster::features::SCALE_PROTOCOL;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::slot::Group;
@@ -50,7 +49,7 @@ impl Server {
             clock::ticks::next(BALANCE_POLL_MS).await;
             let Some(admin) = self.shared.others.admin.get() else { continue };
             let state = admin.published().state.clone();
-            let leads = self.is_leader() && state.protocol >= SCALE_PROTOCOL;
+            let leads = self.is_leader();
             let mut empty = GroupSet::default();
             if leads && state.is_large() && !state.is_settled() {
                 let replies = self.ask_every_node::<Vec<Group>>(PeerQuery::EmptyGroups).await;

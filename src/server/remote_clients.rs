@@ -9,7 +9,6 @@ use crate::limits::clients::{
     CLIENTS_DOWN_WAIT_MS_MAX,
 };
 use crate::worker::Session;
-use cluster::features::SUBSCRIBERS_PROTOCOL;
 use cluster::node::NodeId;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
@@ -52,8 +51,7 @@ impl Server {
         session: &Session,
         includes: impl Fn(NodeId) -> bool,
     ) -> Option<OtherNodes> {
-        let view = self.shared.views.get().filter(|_| session.forwards)?;
-        if view.protocol() < SUBSCRIBERS_PROTOCOL || !self.queries.is_open() {
+        if !session.forwards || self.shared.views.get().is_none() || !self.queries.is_open() {
             return None;
         }
         let peers = self.peers();

@@ -1,7 +1,6 @@
 //! Decides when to probe the data links to other nodes, and which of them are broken. A single
 //! reply proves that a link works, however late it is, so a slow link does not count as broken.
 
-use crate::features::IMPAIRMENTS_PROTOCOL;
 use crate::node::NodeId;
 use crate::published::Published;
 use crate::time::Millis;
@@ -32,8 +31,7 @@ impl DataLinks {
     /// Chooses the links to watch.
     pub(super) fn follow(&mut self, cluster: &Published) {
         let before = std::mem::take(&mut self.0);
-        let are_answered = cluster.state.protocol >= IMPAIRMENTS_PROTOCOL;
-        let Some(me) = cluster.me.filter(|_| are_answered) else { return };
+        let Some(me) = cluster.me else { return };
         let partners = cluster.state.partners(me.node);
         let circle = partners.range(me.node..).chain(partners.range(..me.node));
         for node in circle.filter(|node| !cluster.down.contains(node)).take(WATCHED_MAX) {

@@ -5,7 +5,6 @@
 use super::data_links::DataLinks;
 use super::impairment::{Fault, Fitness, Impairment, Impairments, heartbeat_ms};
 use crate::control::{CHANGES_MAX, Change, GroupChange, GroupConfig};
-use crate::features::IMPAIRMENTS_PROTOCOL;
 use crate::node::{Member, NodeId};
 use crate::published::Published;
 use crate::slot::Group;
@@ -91,9 +90,7 @@ impl Withdrawal {
     ) -> Fitness {
         let state = &cluster.state;
         self.last_fault = now;
-        // Older nodes would hand the groups straight back to a node that can write its Raft log.
-        let is_supported = state.protocol >= IMPAIRMENTS_PROTOCOL || fault == Fault::DiskStalled;
-        if !is_supported || !is_replaceable(me, reports, cluster) {
+        if !is_replaceable(me, reports, cluster) {
             (self.replaceable_since, self.must_stay) = (None, true);
             return Fitness::Faulty(fault);
         }

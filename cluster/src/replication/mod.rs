@@ -48,7 +48,6 @@ pub use retention::IGNORED_MS;
 use crate::control::{ControlState, GroupChange, Position};
 use crate::database::DatabaseSet;
 use crate::discard::{Grounds, may_discard};
-use crate::features::RECOVERY_PROTOCOL;
 use crate::group_set::GroupSet;
 use crate::liveness::Impairments;
 use crate::message::{Have, Message, ResyncDone, ResyncEnd};
@@ -218,8 +217,6 @@ pub struct Replication<P> {
     resyncs: Vec<(NodeId, Group)>,
     resync_next: u64,
     retention: Retention,
-    /// Whether all nodes know [`Message::DiscardRequest`].
-    has_discard_requests: bool,
     /// Bytes logged since backpressure was last updated.
     looked_bytes: u64,
     /// Sampled arrival times of log pieces, by piece number.
@@ -325,7 +322,6 @@ impl<P: Piece> Replication<P> {
             resyncs: Vec::new(),
             resync_next: 1,
             retention: Retention::new(backlog_bytes_max),
-            has_discard_requests: false,
             looked_bytes: 0,
             times: VecDeque::new(),
             outputs: VecDeque::new(),
@@ -510,7 +506,6 @@ impl<P: Piece> Replication<P> {
         self.synchronous = state.settings.synchronous();
         self.sync_groups = GroupSet::of_all(self.synchronous.iter());
         self.min_isr = state.settings.extended.min_isr.into();
-        self.has_discard_requests = state.protocol >= RECOVERY_PROTOCOL;
         self.leases.applied(state);
         let current = |node: &NodeId| Some((*node, state.member(*node)?.incarnation));
         self.incarnations = state.nodes.keys().filter_map(current).collect();

@@ -29,14 +29,7 @@ impl<P: Piece> Replication<P> {
             return;
         }
         self.held_mut(group).requested_discard = Some(id);
-        if self.has_discard_requests {
-            self.outputs.push_back(Output::Send(from, Message::DiscardRequest { group, id }));
-        } else {
-            // During an upgrade, this node's own view has to do. The primary is sending the group.
-            let is_in_sync = self.is_in_sync(group);
-            let is_granted = may_discard(Grounds::Redundant { is_in_sync, primary_holds: true });
-            self.discard_decided(from, group, id, is_granted);
-        }
+        self.outputs.push_back(Output::Send(from, Message::DiscardRequest { group, id }));
     }
 
     /// Whether the incoming resync of the group waits for the primary's decision.

@@ -280,18 +280,3 @@ fn the_only_replica_leaves_the_in_sync_set_even_below_min_isr() {
     primary.pass(1000);
     assert!(!primary.is_in_sync(replica) && primary.request_discard(replica));
 }
-
-#[test]
-fn during_an_upgrade_an_in_sync_replica_keeps_its_data_without_asking() {
-    let Primary { mut state, replicas, now, .. } = Primary::new(2, false);
-    state.protocol = 9;
-    let (me, primary) = (state.member(replicas[0]).unwrap(), state.group(group()).primary.unwrap());
-    let mut core = Replication::<Records>::new(me, [(group(), at(7))], BACKLOG_BYTES);
-    core.handle(Input::Applied(&state), now);
-    while core.poll().is_some() {}
-    let begin = ResyncBegin { group: group(), epoch: Epoch(1), id: 1 };
-    core.handle(Input::Message(primary.node, Message::ResyncBegin(begin)), now);
-    core.request_discard(primary.node, group(), 1);
-    assert_eq!((core.poll(), core.position(group())), (None, Some(at(7))));
-    assert!(!core.takes_chunk(primary.node, group(), 1));
-}

@@ -8,7 +8,7 @@ use cluster::control::{
     Change, ControlCommand, ControlState, GroupChange, Health, Position, Settings, plan,
     positions_wanted,
 };
-use cluster::features::{IMPAIRMENTS_PROTOCOL, PROTOCOLS};
+use cluster::features::PROTOCOLS;
 use cluster::liveness::{Fault, Fitness, Impairment, ImpairmentReports, Withdrawal};
 use cluster::message::{Have, Message};
 use cluster::node::{ClusterId, NodeId, Registration};
@@ -255,9 +255,6 @@ fn node_withdraws_only_if_others_can_take_over() {
     assert_eq!(withdrawals(World::new(3, 3), 2), 0, "no majority would remain");
     assert_eq!(withdrawals(World::new(5, 2), 2), 0, "some groups are only on these two");
     assert_eq!(withdrawals(World::new(5, 3), 2), 2);
-    let mut mixed = World::new(3, 2);
-    Arc::make_mut(&mut mixed.cluster.state).protocol = IMPAIRMENTS_PROTOCOL - 1;
-    assert_eq!(withdrawals(mixed, 1), 0, "older nodes would hand the groups back");
 }
 
 #[test]

@@ -106,11 +106,6 @@ fn streams(request: &Request) -> Result<Arc<Streams>, Problem> {
     if streams.node().is_none() {
         return Err(Problem::unavailable("this node has not joined its cluster yet"));
     }
-    if !streams.is_supported() {
-        return Err(Problem::unavailable(
-            "not all nodes are known to support event streams: finish the cluster's upgrade",
-        ));
-    }
     Ok(streams.clone())
 }
 

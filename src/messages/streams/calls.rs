@@ -15,7 +15,10 @@ pub trait Cluster: Send + Sync {
     fn me(&self) -> Option<u64>;
 
     /// Whether all nodes know these calls.
-    fn is_supported(&self) -> bool;
+    #[deprecated(since = "0.1.2", note = "all nodes support event streams")]
+    fn is_supported(&self) -> bool {
+        true
+    }
 
     /// The primary of a channel's slot.
     fn primary(&self, channel: &[u8]) -> Option<u64>;
@@ -51,8 +54,9 @@ impl Streams {
     }
 
     /// Whether all nodes of the cluster are new enough for streams.
+    #[deprecated(since = "0.1.2", note = "all nodes support event streams")]
     pub fn is_supported(&self) -> bool {
-        self.cluster.get().is_some_and(|cluster| cluster.is_supported())
+        self.cluster.get().is_some()
     }
 
     pub(super) fn primary(&self, channel: &[u8]) -> Option<u64> {

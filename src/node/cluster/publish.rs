@@ -9,7 +9,6 @@ use crate::nonblocking::NonBlocking;
 use crate::replication::World;
 use crate::{clock, limits};
 use cluster::control::GroupChange;
-use cluster::features::PATCHES_PROTOCOL;
 use cluster::node::NodeId;
 use cluster::slot::Group;
 use cluster::topology::Topology;
@@ -172,7 +171,6 @@ impl Glue {
 
     /// Publishes the state to the workers.
     fn publish(&self, published: &Arc<Published>) {
-        self.shared.engine.log_whole_values(published.state.protocol < PATCHES_PROTOCOL);
         self.served.set(published.me.is_some() && returned::is_served(published));
         let entrances: Arc<[Entrance]> = self.shared.entrances.clone();
         self.shared.views.publish(Some(Arc::new(ClusterView::new(ViewParts {

@@ -4,14 +4,14 @@
 //! configured users imports them. A node keeps a copy in its data directory, because it accepts
 //! connections before it has caught up with Raft.
 
-use crate::acl::{Definitions, Edit, User, quoted};
+use crate::acl::{Definitions, Edit, User};
 use crate::clock;
 use crate::config::{self, Config};
 use crate::limits::acl::{CHANGE_ATTEMPTS_MAX, RETRY_MS, SPREAD_MS_MAX, SPREAD_POLL_MS};
 use crate::server::Server;
 use crate::server::peers::PeerQuery;
 use cluster::control::{ControlCommand, LoginKey, Outcome, Rejection, Users};
-use cluster::features::{SHARED_SETTINGS_PROTOCOL, USERS_PROTOCOL};
+use cluster::features::USERS_PROTOCOL;
 use cluster::published::Published;
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
@@ -23,9 +23,6 @@ use tokio::time::{sleep, timeout};
 pub(super) const NO_MEMBER: &str =
     "TRYAGAIN users cannot be changed now: this node does not belong to a cluster yet";
 const NOT_UPGRADED: &str = "ERR users can be changed once all nodes are upgraded";
-/// The message version from which nodes can read rules about commands that only Redis has. An
-/// older node would turn such a user off, and could not start from its copy of the users.
-const FOREIGN_RULES_PROTOCOL: u16 = SHARED_SETTINGS_PROTOCOL;
 /// The copies of the cluster's users, below the data directory. Older releases know only the first.
 /// The second stays with the data if the control directory is lost.
 const COPIES: [&str; 2] = ["control/users.acl", "cluster-users.acl"];
@@ -211,15 +208,6 @@ impl Server {
             if state.protocol < USERS_PROTOCOL {
                 let changes = next != before || matches!(edit, Edit::Keep);
                 return if changes { Err(NOT_UPGRADED.into()) } else { Ok(0) };
-            }
-            if state.protocol < FOREIGN_RULES_PROTOCOL
-                && let Some(rule) = next.foreign_rule()
-            {
-                return Err(format!(
-                    "ERR the rule '{}' has no effect here, and can be stored only once all nodes \
-                     are upgraded: leave it out",
-                    quoted(rule.as_bytes())
-                ));
             }
             let mut change = next.change_from(&state.users.rules);
             if state.users.rules.is_empty() && next == Definitions::default() && next == before {

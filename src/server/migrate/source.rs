@@ -9,13 +9,11 @@ use crate::limits::migrate::{MIGRATE_SOURCE_RETRY_MS, MIGRATE_SOURCE_WAIT_MS_MAX
 use crate::resp::{Forwarding, Scope, Version, number, outcomes, write_command};
 use crate::worker::Shared;
 use bytes::Bytes;
-use cluster::features::COLLECTIONS_PROTOCOL;
 use futures_util::StreamExt;
 use std::sync::Arc;
 use std::time::Duration;
 
 const NO_CLUSTER: &str = "CLUSTERDOWN This node cannot reach the other nodes yet";
-const OLD_NODES: &str = "ERR MIGRATE needs the same version of CrabCache on all nodes";
 const BUSY: &str = "ERR MIGRATE timed out waiting for a pause, a script or the log";
 const NOT_DURABLE: &str = "ERR MIGRATE failed because the log was not written";
 const INVALID_REPLY: &str = "ERR invalid reply from another node";
@@ -108,9 +106,6 @@ impl Source {
         }
         if !self.shared.views.is_on() {
             return self.execute_here(&request).await;
-        }
-        if self.shared.views.get().is_some_and(|view| view.protocol() < COLLECTIONS_PROTOCOL) {
-            return Err(Failure::command(OLD_NODES));
         }
         let forwarder =
             self.shared.others.forwarder.get().ok_or_else(|| Failure::command(NO_CLUSTER))?;

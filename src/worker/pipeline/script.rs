@@ -10,11 +10,8 @@ use crate::command::spec::Spec;
 use crate::resp::{Forwarding, Scope, write_command};
 use crate::script::Scripting;
 use crate::worker::session::Session;
-use cluster::features::COLLECTIONS_PROTOCOL;
 use cluster::slot::Group;
 
-const OLD_NODES: &str =
-    "ERR scripts on keys of other nodes need the same version of CrabCache on all nodes";
 pub(super) const TOO_LONG: &str = "ERR script and arguments are too long to be forwarded";
 
 impl Batch<'_> {
@@ -27,10 +24,6 @@ impl Batch<'_> {
         (op, args): (RunOp, Args<'_>),
         scope: Scope,
     ) -> Option<Pause> {
-        if self.dispatch.view.is_none_or(|view| view.protocol() < COLLECTIONS_PROTOCOL) {
-            self.refuse(spec, OLD_NODES);
-            return None;
-        }
         let mut request = Vec::new();
         write_script(&self.worker.shared.scripting, op, args, &mut request);
         if request.len() > REQUEST_BYTES_MAX {

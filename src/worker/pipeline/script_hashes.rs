@@ -14,7 +14,6 @@ use crate::dispatch::Caller;
 use crate::resp::{Forwarding, split_command, value_end, write_command};
 use crate::script::Scripting;
 use crate::worker::{Client, Later, Shared, traced};
-use cluster::features::DATABASES_PROTOCOL;
 use futures_util::{StreamExt, stream};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -43,9 +42,6 @@ fn send_by_hash(shared: &Arc<Shared>, caller: Caller, forwarding: Forwarding) ->
     };
     if sources.is_empty() {
         return send(shared, caller, forwarding);
-    }
-    if shared.views.get().is_none_or(|view| view.protocol() < DATABASES_PROTOCOL) {
-        return send_with_sources(shared, caller, forwarding, &sources);
     }
     let (token, mut request) = (clock::random_u64().to_string(), Vec::new());
     let mut header = vec![BY_HASH, token.as_bytes()];

@@ -12,7 +12,6 @@ use crate::worker::latency::Source;
 use crate::worker::session::Session;
 use crate::worker::slowlog::{SlowEntry, SlowRoute, shortened};
 use crate::worker::{Later, Shared, Worker};
-use cluster::features::SLOWLOG_PROTOCOL;
 use cluster::node::NodeId;
 use futures_util::StreamExt;
 
@@ -82,11 +81,10 @@ impl Shared {
         }
         let Some((spec, args)) = slowest_words(request) else { return false };
         self.trace_slow(None, spec, nanos);
-        if origin != Origin::Peer {
-            return true;
+        if origin == Origin::Peer {
+            self.slowlog.push(SlowEntry::new(None, clock::now(), nanos, args));
         }
-        self.slowlog.push(SlowEntry::new(None, clock::now(), nanos, args));
-        self.views.get().is_some_and(|view| view.protocol() >= SLOWLOG_PROTOCOL)
+        true
     }
 
     /// Records a forwarded request of the client with this ID, which was slow on `node`, or on this

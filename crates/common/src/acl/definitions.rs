@@ -1,6 +1,5 @@
 //! The rules of all users as text: how they are read from files, and changed by commands.
 
-use super::foreign::is_foreign;
 use super::user::user_name;
 use super::{DEFAULT_USER, Password, User, quoted};
 use cluster::control::{Rules, USERS_BYTES_MAX, UsersChange};
@@ -154,14 +153,6 @@ impl Definitions {
     /// The text of an ACL file with these users.
     pub fn file(&self) -> String {
         self.iter().flat_map(|(name, rules)| ["user ", name, " ", rules, "\n"]).collect()
-    }
-
-    /// The first rule about a command or category that only Redis or Valkey has.
-    #[doc(hidden)]
-    pub fn foreign_rule(&self) -> Option<&str> {
-        let words = self.iter().flat_map(|(_, rules)| rules.split(' '));
-        let mut rules = words.map(|word| word.trim_end_matches(')'));
-        rules.find(|rule| rule.strip_prefix(['+', '-']).is_some_and(is_foreign))
     }
 
     /// Whether `default` needs no password by its rules.

@@ -230,18 +230,6 @@ const RULES: &[&str] = &[
     "connections:2",
 ];
 
-#[test]
-fn rules_that_older_nodes_cannot_read_are_found() {
-    for (rules, found) in [
-        ("~psync &-psync +@all -set +select|0", None),
-        ("+get +PSYNC", Some("+psync")),
-        ("(+@all -@json)", Some("-@json")),
-    ] {
-        let users = Definitions::default().edited(&set("app", rules)).unwrap();
-        assert_eq!(users.foreign_rule(), found, "{rules}");
-    }
-}
-
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 

@@ -19,14 +19,11 @@ use crate::worker::pipeline::script::write_script;
 use crate::worker::pipeline::{script_hashes, tracked};
 use crate::worker::session::Session;
 use bytes::Bytes;
-use cluster::features::{COLLECTIONS_PROTOCOL, FUNCTIONS_PROTOCOL};
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
 use futures_util::{StreamExt, future, stream};
 use std::sync::{Arc, OnceLock};
 
-const OLD_NODES: &str =
-    "ERR transactions on keys of other nodes need the same version of CrabCache on all nodes";
 const TOO_LONG: &str = "ERR transaction is too long to be forwarded";
 const LOST: &str = "UNCERTAIN The transaction may or may not have been executed";
 
@@ -138,13 +135,9 @@ impl Batch<'_> {
     ) -> Option<Pause> {
         const GET: CommandId = spec::id_of("get");
         const SET: CommandId = spec::id_of("set");
-        let queue = session.transaction.as_ref().and_then(|transaction| transaction.queue.as_ref());
-        let has_scripts = queue.is_some_and(|queue| queue.has_scripts);
-        let needed = if has_scripts { FUNCTIONS_PROTOCOL } else { COLLECTIONS_PROTOCOL };
-        let speaks = self.dispatch.view.is_some_and(|view| view.protocol() >= needed);
-        if !speaks || self.worker.shared.others.forwarder.get().is_none() {
+        if self.worker.shared.others.forwarder.get().is_none() {
             session.end_transaction();
-            self.refuse(spec, if speaks { NO_FORWARDER } else { OLD_NODES });
+            self.refuse(spec, NO_FORWARDER);
             return None;
         }
         let row = spec::by_id(if writes { SET } else { GET });
