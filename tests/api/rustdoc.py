@@ -17,6 +17,13 @@ PRELUDE = {
     *("FnOnce", "From", "Future", "Into", "IntoIterator", "Iterator", "Option", "Ord", "PartialEq"),
     *("PartialOrd", "Result", "Send", "Sized", "String", "Sync", "Unpin", "Vec"),
 }
+# Where the test finds the items of crates on which it does not depend.
+REEXPORTS = {
+    "axum_core::Body": "axum::body::Body",
+    "axum_core::FromRequestParts": "axum::extract::FromRequestParts",
+    "futures_core::Stream": "futures_util::Stream",
+    "http_body::Body": "axum::body::HttpBody",
+}
 
 
 @dataclass
@@ -105,7 +112,10 @@ class Workspace:
             return "::".join(["std", *parts[1:depth], parts[-1]])
         if parts[0] == "serde_core":
             return "::".join(["serde", *parts[1:]])
-        return f"{parts[0]}::{parts[-1]}"
+        if parts[0] == "http":
+            return f"axum::http::{parts[-1]}"
+        name = f"{parts[0]}::{parts[-1]}"
+        return REEXPORTS.get(name, name)
 
 
 def last(path: str) -> str:
@@ -156,6 +166,9 @@ class Printer:
             case "function_pointer":
                 inputs = [one for _, one in it["sig"]["inputs"]]
                 return f"{self.binder(it)}fn{self.call(inputs, it['sig']['output'])}"
+            # rustdoc omits the trait's arguments if the source does not name the trait.
+            case "qualified_path" if "generic" in it["self_type"] and not it["trait"]["path"]:
+                return f"{self.type(it['self_type'])}::{it['name']}"
             case "qualified_path":
                 return f"<{self.type(it['self_type'])} as {self.path(it['trait'])}>::{it['name']}"
         raise ValueError(f"unknown kind of type in {self.item.name}: {kind}")
