@@ -45,6 +45,8 @@ mod slot_maps;
 mod slow_links;
 mod stalls;
 mod standby;
+#[cfg(feature = "scripts")]
+mod stored_clusters;
 mod synchronous;
 mod tls_clients;
 mod transfers;
