@@ -49,7 +49,7 @@ const MASTERS: [(&str, Kind); 3] =
 /// Enough keys for every node to have some.
 const KEYS: u32 = 24;
 /// Long enough for an overloaded machine. Only a wait for too many replicas lasts that long.
-const WAIT_MS: u32 = 30_000;
+pub(crate) const WAIT_MS: u32 = 30_000;
 
 type Outcome<T = ()> = Result<T, String>;
 
@@ -74,6 +74,10 @@ impl Kind {
 
     fn has_slots(self) -> bool {
         matches!(self, Kind::Main | Kind::Tls | Kind::Local | Kind::ClusterReplica)
+    }
+
+    fn is_replicated(self) -> bool {
+        matches!(self, Kind::Replicated | Kind::Synchronous | Kind::ClusterReplica)
     }
 
     /// Whether its replies may name a listener of another kind.
@@ -130,6 +134,22 @@ fn number(text: &str) -> Outcome<u16> {
 
 fn claim(source: &'static str, port: &str, is_master: bool) -> Outcome<Claim> {
     Ok(Claim { source, port: number(port)?, is_master, slots: None })
+}
+
+/// The ports of the replicas in INFO, which must list as many as it counts.
+#[track_caller]
+pub(crate) fn replicas_in_info(info: &str) -> Vec<u16> {
+    let port = |line: &str| line.split_once(",port=")?.1.split(',').next()?.parse().ok();
+    let lines = (0..).map_while(|index| port(field(info, &format!("slave{index}"))));
+    let ports: Vec<u16> = lines.collect();
+    assert_eq!(field(info, "connected_slaves"), ports.len().to_string(), "{info}");
+    ports
+}
+
+/// The ports of the replicas in a reply to ROLE.
+pub(crate) fn replicas_in_role(role: &Reply) -> Vec<u16> {
+    let listed = items(role).get(2).map_or(&[][..], items).iter();
+    listed.map(|replica| text(&items(replica)[1]).parse().expect("a port")).collect()
 }
 
 fn keys() -> impl Iterator<Item = String> {
@@ -245,10 +265,19 @@ impl Deployment {
             ensure!(text(entry(&replies[2], "slaveof")).ends_with(master), "{:?}", replies[2]);
             return Ok(vec![claim("master_port", master, true)?]);
         }
-        let lines = info.lines().filter_map(|line| line.split_once(",port=")?.1.split(',').next());
-        let listed = role.get(2).map_or(&[][..], items).iter().map(|it| text(&items(it)[1]));
-        ensure!(lines.clone().eq(listed), "{role:?} and {info}");
-        lines.map(|port| claim("INFO", port, false)).collect()
+        let listed = replicas_in_info(&info);
+        ensure!(listed == replicas_in_role(&replies[1]), "{role:?} and {info}");
+        let (own_node, own_kind) = self.ports[&port];
+        let claim = |port: u16| {
+            let (node, kind) = *self.ports.get(&port).ok_or_else(|| info.clone())?;
+            match own_kind {
+                Kind::Local => ensure!(node % 3 == own_node % 3, "another zone: {info}"),
+                _ => ensure!(node != own_node, "its own node: {info}"),
+            }
+            // An ordinary listener calls itself a master on every node.
+            Ok(Claim { source: "INFO", port, is_master: !kind.is_replicated(), slots: None })
+        };
+        listed.into_iter().map(claim).collect()
     }
 
     /// The addresses in the replies of CLUSTER, and in redirections.
@@ -376,9 +405,6 @@ impl Deployment {
         self.check_claims(kind, &claims, roles)?;
         let count = self.check_writes(port, kind, roles[&port])?;
         ensure!(self.down.is_some() || (count > 0) == roles[&port], "it counts {count} replicas");
-        if matches!(kind, Kind::Replicated | Kind::Synchronous) && roles[&port] {
-            ensure!(claims.len() == usize::from(count), "{count} replicas, but {claims:?}");
-        }
         Ok(())
     }
 
@@ -408,6 +434,29 @@ impl Deployment {
             last.is_ok()
         });
         assert!(has_passed, "{situation}: {last:?}");
+    }
+
+    /// Checks what must hold in every reply to INFO and ROLE, also while nodes disagree. Returns
+    /// whether a listener still names the node that is down.
+    fn check_listed_replicas(&self) -> bool {
+        let mut names_lost_node = false;
+        for (port, kind) in
+            self.live().filter(|it| ![Kind::Sentinel, Kind::Memcached].contains(&it.1))
+        {
+            // A change of role or an outage closes the connections of some listeners.
+            let Ok(replies) = self.ask_all(port, &["INFO replication", "ROLE"]) else { continue };
+            if matches!(replies[0], Reply::Error(_)) {
+                continue;
+            }
+            for listed in
+                [replicas_in_info(&text(&replies[0])), replicas_in_role(&replies[1])].concat()
+            {
+                let (node, other) = self.ports[&listed];
+                assert!(kind.may_announce(other), "{kind:?} names {other:?}");
+                names_lost_node |= self.down == Some(node);
+            }
+        }
+        names_lost_node
     }
 
     fn connect(&self, node: u16, kind: Kind) -> Client {
@@ -455,6 +504,13 @@ fn announced_addresses_hold_with_a_node_down() {
 
     deployment.nodes.kill(primary);
     deployment.down = Some(primary);
+    eventually("a failover", || {
+        let has_primaries = |node| {
+            let status = deployment.nodes.status(node);
+            status.is_some_and(|status| status["groups"]["without_primary"] == 0)
+        };
+        !deployment.check_listed_replicas() && has_primaries(one) && has_primaries(other)
+    });
     deployment.check("with a node down");
     let address = format!("slave 127.0.0.1:{} ", deployment.port(primary, Kind::Replicated));
     while !text(&read_reply(events.stream()).array()[2]).starts_with(&address) {}

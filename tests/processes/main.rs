@@ -23,6 +23,7 @@ mod insight;
 mod job_queues;
 #[cfg(feature = "scripts")]
 mod libraries;
+mod listed_replicas;
 mod memcached;
 mod messages;
 mod migrate;

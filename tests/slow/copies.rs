@@ -214,7 +214,9 @@ fn who_is_behind_is_told() {
     });
     let info = nodes.client(1).text(&["INFO", "replication"]);
     assert!(info.contains("role:master\r\n") && info.contains("connected_slaves:1\r\n"), "{info}");
-    assert!(!info.contains("slave0:") && !info.contains("master_repl_offset:0\r\n"), "{info}");
+    let line = |number| format!("slave0:ip=127.0.0.1,port={},state=online,", nodes.port(number));
+    assert!(info.contains(&line(2)) || info.contains(&line(3)), "{info}");
+    assert!(!info.contains("slave1:") && !info.contains("master_repl_offset:0\r\n"), "{info}");
 }
 
 #[test]

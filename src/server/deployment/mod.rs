@@ -2,12 +2,13 @@
 //! replicas. INFO, ROLE, HELLO, CONFIG GET, WAIT and the Sentinel port all derive their replies
 //! from here, because libraries combine these replies and rely on their agreement.
 //!
-//! Two rules hold. An address is named as a replica only if it also calls itself one, and serves
-//! the same data under the same database numbers. And the number of replicas never exceeds what
-//! WAIT returns for a write.
+//! Three rules hold. An address is named as a replica only if it serves the same data under the
+//! same database numbers. INFO counts exactly the replicas that it names. And their number never
+//! exceeds what WAIT returns for a write.
 
 mod progress;
 mod replica_set;
+mod replicas;
 
 pub(super) use progress::{KnownOffsets, Progress};
 pub(super) use replica_set::{Located, ReplicaSet};
@@ -15,7 +16,7 @@ pub(super) use replica_set::{Located, ReplicaSet};
 use super::Server;
 use crate::dispatch::{ClusterView, Entrance, Reached};
 use crate::worker::{Session, acts_as_primary, replicated_database};
-use cluster::database::Database;
+use cluster::database::{Database, Numbering};
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::slot::Group;
@@ -29,6 +30,8 @@ pub(super) struct Deployment {
     is_cluster_node: bool,
     /// The connection's listener with its index, unless the client is on another node.
     listener: Option<(u8, Entrance)>,
+    /// The numbers under which the connection sees the databases.
+    numbering: Numbering,
     /// The selected database.
     pub(super) database: Database,
     /// Whether the connection forwards, and so sees one server instead of a cluster.
@@ -67,6 +70,7 @@ impl Server {
         let general = self.deployment_of(session.database);
         Deployment {
             listener: listener.map(|listener| (index, listener.clone())),
+            numbering: session.numbering,
             forwards: session.forwards,
             port: if has_own_port { own_port } else { general.port },
             ..general
@@ -79,6 +83,7 @@ impl Server {
             view: self.shared.views.get(),
             is_cluster_node: self.is_cluster_node(),
             listener: None,
+            numbering: Numbering::default(),
             database,
             forwards: true,
             port: self.address().port(),
@@ -95,6 +100,7 @@ impl Deployment {
             view: None,
             is_cluster_node: false,
             listener: None,
+            numbering: Numbering::default(),
             database: Database::SPREAD,
             forwards: false,
             port,
@@ -121,32 +127,6 @@ impl Deployment {
         Role::Replica(
             primary.map(|(node, address)| Upstream { address, is_linked: is_linked(node) }),
         )
-    }
-
-    /// The number of replicas that WAIT can count for any write in the selected database.
-    pub(super) fn replica_count(&self) -> usize {
-        let Some(view) = self.view.as_deref().filter(|_| self.role() == Role::Primary) else {
-            return 0;
-        };
-        let groups = groups_in_scope(view, self.database);
-        groups.iter().map(|group| live_replicas(view, group).count()).min().unwrap_or(0)
-    }
-
-    /// The addresses that act as replicas of this listener, at most [`Deployment::replica_count`].
-    pub(super) fn replicas(&self) -> Vec<(NodeId, Reached)> {
-        let (Some(view), Some((index, listener))) = (self.view.as_deref(), &self.listener) else {
-            return Vec::new();
-        };
-        let mut replicas: Vec<_> = match self.replica_set() {
-            Some(set) => set.replicas().filter(|it| set.has_copy(it.0)).map(reached).collect(),
-            None if listener.forwards => Vec::new(),
-            None => {
-                let all = view.listener_map(*index).own_replicas();
-                all.filter(|it| view.is_up(it.0)).map(|(node, at)| (node, at.clone())).collect()
-            }
-        };
-        replicas.truncate(self.replica_count());
-        replicas
     }
 
     /// The database whose replication is reported: that of a `replicated` database listener, or

@@ -56,7 +56,10 @@ impl Server {
         }
         let offset = known.load(Ordering::Relaxed);
         let replicas = view.topology().holders(group).replicas.len();
-        if copies.copies(group, Seq(offset)) as usize >= replicas {
+        // On a node that does not lead the database, the lags are those of other groups.
+        if !view.primary_of().contains(group)
+            || copies.copies(group, Seq(offset)) as usize >= replicas
+        {
             lags.clear();
         }
         Progress { primary_run_id: None, offset, lags }

@@ -9,8 +9,9 @@ pub(super) fn replication(text: &mut Text, report: &Report<'_>) {
         Role::Primary => text.field("role", "master"),
         Role::Replica(upstream) => replica(text, report, upstream.as_ref()),
     }
-    text.field("connected_slaves", deployment.replica_count());
-    for (i, (node, at)) in deployment.replicas().into_iter().enumerate() {
+    let replicas = deployment.replicas();
+    text.field("connected_slaves", replicas.len());
+    for (i, (node, at)) in replicas.into_iter().enumerate() {
         let (offset, lag) = progress.of_replica(node);
         text.line(format_args!(
             "slave{i}:ip={},port={},state=online,offset={offset},lag={lag}",

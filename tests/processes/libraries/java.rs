@@ -91,7 +91,8 @@ fn listed_replicas(master: &mut Client) -> BTreeSet<u16> {
         let field = |name| line.split(',').find_map(|it| it.strip_prefix(name)).expect(name);
         port(field("ip="), field("port="))
     };
-    (0..).map_while(|index| info.get(&format!("slave{index}"))).map(replica).collect()
+    let count: usize = info["connected_slaves"].parse().expect("a number");
+    (0..count).map(|index| replica(&info[&format!("slave{index}")])).collect()
 }
 
 pub(super) fn lettuce_with_one_address(ports: &Ports) {
@@ -103,8 +104,9 @@ pub(super) fn lettuce_with_one_address(ports: &Ports) {
         let master = &mut Client::connect(*port);
         let replicas = listed_replicas(master);
         // INFO lists only replicas with a copy, of which a failover may leave none.
-        let is_healthy_master = *port == ports.master && ports.replicas.len() == 2;
-        assert!(!is_healthy_master || !replicas.is_empty(), "ReadFrom.REPLICA would fail");
+        let is_healthy = ports.replicas.len() == 2;
+        assert!(!is_healthy || !replicas.is_empty(), "ReadFrom.REPLICA would fail");
+        assert!(!replicas.contains(port), "port {port} is its own replica");
         for replica in replicas {
             check_replicates(master, &mut Client::connect(replica), "k");
         }
