@@ -92,6 +92,10 @@ fn commands_recognise_the_ports_of_a_cluster() {
     let to = other.port(1).to_string();
     migrate(&main, &to, &["--match=ke"]).expect(0, &["--match 'ke' selects no keys"]);
     migrate(&standalone, &to, &[]).expect(1, &["copied: 1 keys", "real database 0"]);
+    client.check(&["FLUSHDB"], "+OK\r\n");
+    migrate(&standalone, &to, &["--replace"])
+        .expect(0, &["copied: 1 keys"])
+        .expect_no("real database 0");
 
     let file = nodes.folder(1).join("all.crab").display().to_string();
     let backup = |port: u16| Run::of(&["backup", "--to", &file, "-a", &port.to_string()]);

@@ -26,6 +26,8 @@ pub(super) struct Plan {
     pub(super) routes: Vec<Route>,
     /// Databases of the source that have no place on the target, with the reason.
     refused: BTreeMap<u64, String>,
+    /// Whether the user accepts that the source's port hides the spread database.
+    allows_partial: bool,
 }
 
 impl Plan {
@@ -44,14 +46,6 @@ impl Plan {
         let zero = offer.numbering.zero;
         let mut sources = map.sources(with_keys.keys().copied(), zero)?;
         overlap::check_databases(options, &sources, source, target)?;
-        if source.zero != 0 {
-            let line = format!(
-                "not copied: any keys in the source's real database 0, since this port serves \
-                 database {} as 0; name the main port to copy both",
-                source.zero
-            );
-            report.partial_source(line, options.allow_partial || map.chosen().is_some());
-        }
         let mut refused = BTreeMap::new();
         sources.retain(|database, from| {
             let refusal = offer.refusals.get(database);
@@ -72,7 +66,9 @@ impl Plan {
         }
         let route =
             |(database, from)| Some(Route { from, to: offer.numbering.shown(database)?.into() });
-        Ok(Plan { routes: sources.into_iter().filter_map(route).collect(), map, refused })
+        let routes = sources.into_iter().filter_map(route).collect();
+        let allows_partial = options.allow_partial || map.chosen().is_some();
+        Ok(Plan { map, routes, refused, allows_partial })
     }
 
     /// Reports the databases that have keys now and were not copied.
@@ -83,6 +79,14 @@ impl Plan {
     ) -> Result<(), MigrateError> {
         const LATE: &str = "it was empty when the copy began; run the same command again";
         let counts = key_counts(&self.map, source, report)?;
+        if source.zero != 0 && !is_spread_database_empty(&mut source.seed)? {
+            let line = format!(
+                "not copied: any keys in the source's real database 0, since this port serves \
+                 database {} as 0; name the main port to copy both",
+                source.zero
+            );
+            report.partial_source(line, self.allows_partial);
+        }
         match (self.map.omission(&counts), self.map.skipped(&counts)) {
             (Some(omission), _) => report.problem(format!("not copied: {omission}")),
             (None, Some(names)) => report.note(format!("ignored: {names}")),
@@ -97,6 +101,11 @@ impl Plan {
         }
         Ok(())
     }
+}
+
+/// Whether the status of a CrabCache cluster shows that its database 0 has no keys.
+fn is_spread_database_empty(server: &mut Server) -> Result<bool, MigrateError> {
+    Ok(server.cluster_status()?.and_then(|status| status.database_0?.keys) == Some(0))
 }
 
 /// Copies the function libraries, unless the user asked for only some keys.
