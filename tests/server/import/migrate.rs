@@ -1,8 +1,9 @@
 //! What `migrate` accepts as a source, and what it reports as left behind.
 
 use crate::import::proxy::{Action, proxy};
+use testkit::dataset::LIBRARY;
 use testkit::import::{Connection, migrate, noise, start_node};
-use testkit::{Redis, ports};
+use testkit::{Redis, eventually, ports};
 
 fn keys(prefix: &str, count: usize) -> impl Iterator<Item = String> {
     (0..count).map(move |n| format!("SET {prefix}{n} value"))
@@ -75,12 +76,52 @@ fn read_only_user_copies_a_server_but_not_one_node_of_a_cluster() {
     let url = |redis: &Redis| format!("redis://reader:secret@{}", redis.address);
     migrate(&url(&member), &to, &[]).expect(1, &["is part of a cluster", "+cluster|slots"]);
     single.connect().run(keys("key", 3));
-    migrate(&url(&single), &to, &[]).expect(1, &["copied: 3 keys", "+function|list"]);
+    let unchecked = "not checked: whether the source has function libraries";
+    migrate(&url(&single), &to, &[]).expect(0, &["copied: 3 keys", unchecked, "+function|list"]);
     single.connect().run(["ACL SETUSER reader +function|list"]);
     migrate(&url(&single), &to, &["--replace"])
-        .expect(0, &["copied: 3 keys", "not checked: evictions"]);
+        .expect(0, &["copied: 3 keys", "not checked: evictions"])
+        .expect_no(unchecked);
     single.connect().run(["SELECT 2", "SET other value"]);
     migrate(&url(&single), &to, &[]).expect(0, &["databases: 0, 2"]);
+}
+
+#[test]
+fn read_only_user_copies_a_cluster_with_only_the_slot_map() {
+    let user = "--user reader on >secret ~* +@read +@connection +cluster|slots";
+    let cluster = format!("{user} --cluster-enabled yes --cluster-port {}", ports::free_port());
+    let Some(member) = Redis::start(&cluster) else { return };
+    let ((_node, to, _), mut source) = (start_node(&[]), member.connect());
+    source.run(["CLUSTER ADDSLOTSRANGE 0 16383"]);
+    eventually("a cluster", || source.get::<String>("CLUSTER INFO").contains("cluster_state:ok"));
+    source.run(keys("key", 3));
+    migrate(&format!("redis://reader:secret@{}", member.address), &to, &[])
+        .expect(0, &["copied: 3 keys", "not checked: half-moved slots", "+cluster|nodes"]);
+}
+
+#[test]
+fn libraries_that_the_user_may_count_but_not_list_are_missing() {
+    let Some(redis) = Redis::start("--user reader on >secret ~* +@read +@connection +info") else {
+        return;
+    };
+    let ((_node, to, _), from) =
+        (start_node(&[]), format!("redis://reader:secret@{}", redis.address));
+    migrate(&from, &to, &[]).expect(0, &[]).expect_no("function libraries");
+    redis.connect().get_with::<()>("FUNCTION LOAD", &[LIBRARY.as_bytes()]);
+    migrate(&from, &to, &[]).expect(1, &["not copied: the function libraries", "+function|list"]);
+}
+
+#[cfg(feature = "scripts")]
+#[test]
+fn library_that_the_target_already_has_needs_no_right_to_load_it() {
+    let (_source, from, mut source) = start_node(&[]);
+    let (_target, to, mut target) = start_node(&[]);
+    target.run(["ACL SETUSER writer on >secret ~* +@all -function|load"]);
+    let to = format!("redis://writer:secret@{to}");
+    source.get_with::<()>("FUNCTION LOAD", &[LIBRARY.as_bytes()]);
+    migrate(&from, &to, &[]).expect(1, &["not copied: function library 'dataset': NOPERM"]);
+    target.get_with::<()>("FUNCTION LOAD", &[LIBRARY.as_bytes()]);
+    migrate(&from, &to, &[]).expect(0, &["already present: function library 'dataset'"]);
 }
 
 #[test]

@@ -115,14 +115,18 @@ pub(super) fn copy_libraries(
     writer: &mut Writer,
     report: &mut Report,
 ) -> Result<(), MigrateError> {
-    const UNKNOWN: &str = "any function libraries of the source: the user needs +function|list. \
+    const UNLISTED: &str = "the function libraries of the source: the user needs +function|list. \
         To copy only keys, use --match '*'";
+    const UNKNOWN: &str = "not checked: whether the source has function libraries, which would \
+        stay behind; the user needs +function|list";
     let mut libraries = BTreeSet::new();
     source.for_each_node(report, |node, report| {
-        match library_code(&mut node.server)? {
-            Some(code) => libraries.extend(code),
-            None if options.pattern.is_none() => report.omit(UNKNOWN),
-            None => {}
+        match Libraries::of(&mut node.server)? {
+            Libraries::Listed(code) => libraries.extend(code),
+            _ if options.pattern.is_some() => {}
+            Libraries::Unlisted => report.omit(UNLISTED),
+            // A user with `+@read +@connection` has no command that would reveal a library.
+            Libraries::Unknown => report.note(UNKNOWN.to_owned()),
         }
         Ok(())
     })?;
@@ -136,18 +140,34 @@ pub(super) fn copy_libraries(
         .try_for_each(|code| writer.load_library(code, options.replace, report).map(drop))
 }
 
-/// The code of a server's function libraries; `None` if it may have some and does not list them.
-pub(super) fn library_code(server: &mut Server) -> Result<Option<Vec<Vec<u8>>>, MigrateError> {
-    let code = |library: Reply| library.field("library_code")?.into_bulk().ok();
-    Ok(match server.read(&[[b"FUNCTION".as_slice(), b"LIST", b"WITHCODE"]])?.pop() {
-        Some(Reply::Array(libraries)) => libraries.into_iter().map(code).collect(),
-        Some(Reply::Error(text)) => match server.info(&[])?.number("number_of_libraries") {
-            Some(count) => (count == 0).then(Vec::new),
-            // A server without functions has neither the command nor the field.
-            None => text.starts_with("ERR").then(Vec::new),
-        },
-        _ => None,
-    })
+/// What a server reveals about its function libraries.
+pub(super) enum Libraries {
+    /// The code of each.
+    Listed(Vec<Vec<u8>>),
+    /// It has some, or has failed to reply properly, and their code is not available.
+    Unlisted,
+    /// The user may neither list nor count them.
+    Unknown,
+}
+
+impl Libraries {
+    pub(super) fn of(server: &mut Server) -> Result<Libraries, MigrateError> {
+        let code = |library: Reply| library.field("library_code")?.into_bulk().ok();
+        Ok(match server.read(&[[b"FUNCTION".as_slice(), b"LIST", b"WITHCODE"]])?.pop() {
+            Some(Reply::Array(libraries)) => {
+                let all: Option<_> = libraries.into_iter().map(code).collect();
+                all.map_or(Libraries::Unlisted, Libraries::Listed)
+            }
+            Some(Reply::Error(text)) => match server.info(&[])?.number("number_of_libraries") {
+                Some(0) => Libraries::Listed(Vec::new()),
+                // A server without functions has neither the command nor the field.
+                None if text.starts_with("ERR") => Libraries::Listed(Vec::new()),
+                None if text.starts_with("NOPERM") => Libraries::Unknown,
+                _ => Libraries::Unlisted,
+            },
+            _ => Libraries::Unlisted,
+        })
+    }
 }
 
 /// The number of keys in each database of the source that has any.

@@ -1,7 +1,7 @@
 //! A running server as a target: writes whole keys and function libraries, for every source.
 
 use super::file::Sink;
-use super::inventory::library_code;
+use super::inventory::Libraries;
 use super::large::{Kind, UNSUPPORTED_TYPE, write_in_pieces};
 use super::outcome::{KeyError, Outcome};
 use super::report::Report;
@@ -326,21 +326,20 @@ impl Writer {
         let mut failures = Vec::new();
         for server in self.target.server.primaries().iter_mut().filter(|_| !self.options.is_dry_run)
         {
-            match server.read(&[&words])?.pop() {
-                // "Function … already exists" is a conflict with another library.
-                Some(Reply::Error(text))
-                    if text.starts_with("ERR Library") && text.contains("already exists") =>
-                {
-                    match library_code(server)? {
-                        Some(present) if present.iter().any(|it| it == code) => {
-                            report.note(format!("already present: function library {name}"));
-                        }
-                        Some(_) => failures.push(OTHER_CODE.to_owned()),
-                        None => failures.push(UNKNOWN_CODE.to_owned()),
-                    }
+            let Some(Reply::Error(text)) = server.read(&[&words])?.pop() else {
+                is_loaded = true;
+                continue;
+            };
+            // "Function … already exists" is a conflict with another library.
+            let exists = text.starts_with("ERR Library") && text.contains("already exists");
+            match Libraries::of(server)? {
+                // This also serves a user who may not load libraries.
+                Libraries::Listed(present) if present.iter().any(|it| it == code) => {
+                    report.note(format!("already present: function library {name}"));
                 }
-                Some(Reply::Error(text)) => failures.push(text),
-                _ => is_loaded = true,
+                Libraries::Listed(_) if exists => failures.push(OTHER_CODE.to_owned()),
+                _ if exists => failures.push(UNKNOWN_CODE.to_owned()),
+                _ => failures.push(text),
             }
         }
         failures.iter().for_each(|text| report.omit(&format!("function library {name}: {text}")));

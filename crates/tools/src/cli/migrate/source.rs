@@ -225,7 +225,10 @@ pub(super) fn is_resharding(node: &mut Server, report: &mut Report) -> Result<bo
     match node.call(&[b"CLUSTER", b"NODES"])?.into_text() {
         Ok(nodes) => return Ok(nodes.contains("->-") || nodes.contains("-<-")),
         Err(ClientError::Refused(text)) if text.contains("support disabled") => {}
-        Err(_) => report.omit("any keys of half-moved slots: the user needs +cluster|nodes"),
+        Err(ClientError::Refused(text)) if text.starts_with("NOPERM") => {
+            report.note("not checked: half-moved slots; the user needs +cluster|nodes".to_owned());
+        }
+        Err(error) => report.omit(&format!("any keys of half-moved slots: {error}")),
     }
     Ok(false)
 }
