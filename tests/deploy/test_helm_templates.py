@@ -114,6 +114,15 @@ class Templates(Case):
             self.assertIn(expected, " ".join(text.split()))
         self.assertNotIn("standby-peer", run("helm", "template", CHART, "--set", "standby=null"))
 
+    def test_documented_values_pass_the_token_as_a_list_too(self):
+        require("helm")
+        values = self.dir / "values.yaml"
+        section = (ROOT / "docs/operate/kubernetes.md").read_text().split("## Secrets")[1]
+        values.write_text(section.split("```yaml")[1].split("```")[0])
+        text = " ".join(run("helm", "template", CHART, "-f", values).split())
+        self.assertIn('PASSWORD__default valueFrom: {secretKeyRef: {name: "passwords", key: token}}', text)
+        self.assertIn("CRABCACHE_SERVER__TOKENS valueFrom: secretKeyRef: key: token name: passwords", text)
+
     def test_cluster_settings_become_arguments(self):
         require("helm")
         values = self.dir / "values.yaml"

@@ -282,6 +282,27 @@ fn a_password_variable_is_one_password_for_the_node_and_the_tools() {
 }
 
 #[test]
+fn one_secret_can_be_both_a_password_and_a_list_of_tokens() {
+    let mut command = Command::new("/usr/bin/env");
+    command.args(["CRABCACHE_PASSWORD__default=old,new", "CRABCACHE_SERVER__TOKENS=old,new"]);
+    command.arg(binary());
+    let node = Node::run(command, None, &[]);
+    for password in ["old", "new", "old,new"] {
+        assert_eq!(call(&mut node.connect(), &["AUTH", password]), "+OK");
+    }
+}
+
+#[test]
+fn wait_can_be_allowed_without_the_other_blocking_commands() {
+    let node = Node::start(&["server.users=app on >pw ~* +@all -@blocking"]);
+    let mut client = as_user(node.connect(), "app");
+    assert!(ask(&mut client, "WAIT 0 0").starts_with("-NOPERM"));
+    ok(&mut node.connect(), "ACL SETUSER app +wait +waitaof");
+    assert_eq!(ask(&mut client, "WAIT 0 0"), ":0");
+    assert!(ask(&mut client, "BLPOP list 1").starts_with("-NOPERM"));
+}
+
+#[test]
 fn invalid_password_variables_are_refused_without_quoting_them() {
     for (variable, value, reason) in [
         ("CRABCACHE_PASSWORD__default", "\n", "the password is empty"),
