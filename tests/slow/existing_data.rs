@@ -20,7 +20,7 @@ const GROWING: (&str, &str) = ("cluster.md", "One node becomes three");
 const REBUILDING: (&str, &str) = ("backups.md", "Rebuilding a cluster");
 
 /// Runs a shell block of a section in `dir`, against the node with this port.
-fn run_documented((page, heading): (&str, &str), block: usize, dir: &Path, port: u16) {
+pub(crate) fn run_documented((page, heading): (&str, &str), block: usize, dir: &Path, port: u16) {
     let page = fs::read_to_string(format!("{}/docs/operate/{page}", env!("CARGO_MANIFEST_DIR")));
     let page = page.expect("the page");
     let (_, section) = page.split_once(&format!("# {heading}\n")).expect("the section");

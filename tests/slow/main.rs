@@ -12,6 +12,8 @@ mod clients;
 mod connection;
 mod copies;
 mod demo;
+#[cfg(feature = "scripts")]
+mod downgrade;
 mod examples;
 #[cfg(feature = "scripts")]
 mod existing_data;
