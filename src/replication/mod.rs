@@ -201,7 +201,7 @@ impl Handler for Incoming {
         let Some(world) = &*worlds else { return Ok(()) };
         let node = world.state.nodes.get(&peer.name.node).filter(|node| node.is_member());
         match node.map(|node| node.fingerprint) {
-            None => Err("not a member of the cluster".into()),
+            None => Err(peer::NOT_A_MEMBER.into()),
             Some(Some(known)) if known != peer.fingerprint => {
                 Err("registered with a different certificate".into())
             }

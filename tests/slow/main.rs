@@ -8,6 +8,7 @@ mod applications;
 mod backups;
 mod blackout;
 mod browser;
+mod clean_changes;
 mod clients;
 mod connection;
 mod copies;

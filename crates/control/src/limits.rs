@@ -98,6 +98,9 @@ pub const CONTROL_LOST_MS: u64 = 1000;
 pub const CONTROL_UNLED_MS: u64 = 3000;
 /// Time for a starting node to find its cluster, before it warns that it has not.
 pub const CONTROL_START_MS_MAX: u64 = 20_000;
+/// Time in which all nodes learn that one has joined or left, and replace a leader that has left.
+/// Messages from nodes that are not members, and the lack of a leader, are expected for this long.
+pub const MEMBERSHIP_NOTICE_MS: u64 = 5000;
 /// How long the first leader waits for all seeds to say who they are before it begins without.
 pub const CONTROL_FORM_MS_MAX: u64 = 5000;
 /// Longest wait for a node to report its history, or its groups, users and function libraries.
@@ -207,6 +210,8 @@ pub const PEER_DATA_MESSAGE_BYTES_MAX: usize = VALUE_BYTES_MAX_RELAXED + 64 * 10
 pub const PEER_REFUSAL_TOLD_MS: u64 = 60_000;
 /// Most different reasons logged in that time.
 pub const PEER_REFUSALS_MAX: usize = 16;
+/// Most joining or leaving nodes that can be refused without a warning at one time.
+pub const PEER_OUTSIDERS_MAX: usize = 256;
 
 const _: () = assert!(PEER_HANDSHAKES_RETRY < PEER_HANDSHAKES_MAX);
 const _: () = assert!(PEER_KEEP_ALIVE_MS < PEER_KEEP_ALIVE_DATA_MS);

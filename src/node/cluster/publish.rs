@@ -165,6 +165,9 @@ impl Glue {
         }
         if let Some(me) = published.me {
             self.worlds.send_replace(Some(World { me, state: state.clone() }));
+        } else if self.shared.views.get().is_some_and(|view| view.is_removed()) {
+            // The members refuse this node's data connections from now on.
+            self.copies.endpoint.set_peers(Vec::new());
         }
         given.unwrap_or_default()
     }

@@ -29,6 +29,8 @@ use tokio::time::{sleep, timeout};
 const REPLACED: &str = "this node's control store was damaged, and the node is waiting to rejoin \
     its cluster; if no node has its store any more, remove the `control` directory on all nodes";
 
+const REMOVED: &str = "this node was removed from the cluster; restart it to join again";
+
 const NO_ANSWER: &str = "no member of the cluster answers";
 
 /// Why a node cannot join although members reply.
@@ -43,15 +45,26 @@ const UNLED: &str = "a leader is known, but this node cannot get a lease: a quor
 pub(super) async fn keep(core: Arc<Core>) {
     let mut changes = core.shared.changes();
     let (began, mut has_joined) = (now(), false);
-    let mut led = began;
+    let (mut led, mut last_leader) = (began, None);
     loop {
         let published = core.shared.get();
-        if core.shared.lease_ok() || core.shared.is_withdrawn() || published.leader.is_none() {
+        last_leader = published.leader.or(last_leader);
+        // A node gets no lease before it is registered, however long it has known the leader.
+        let is_new = published.me.is_some() && !has_joined;
+        if core.shared.lease_ok()
+            || core.shared.is_withdrawn()
+            || published.leader.is_none()
+            || is_new
+        {
             led = now();
         }
         let unled = (now().since(led) >= CONTROL_UNLED_MS).then(|| UNLED.to_owned());
         if published.must_end.is_some() {
             // Nothing more is said in the name of this node.
+            return std::future::pending().await;
+        }
+        if core.is_removed() {
+            core.shared.expected("this node has left its cluster", REMOVED.into());
             return std::future::pending().await;
         }
         if published.me.is_some() {
@@ -60,6 +73,9 @@ pub(super) async fn keep(core: Arc<Core>) {
         if published.me.is_some() && published.leader.is_some() {
             if unled.is_some() {
                 core.learn_of_removal().await;
+            }
+            if core.is_removed() {
+                continue;
             }
             core.shared.trouble(unled);
             if !std::mem::replace(&mut has_joined, true) {
@@ -81,10 +97,16 @@ pub(super) async fn keep(core: Arc<Core>) {
             core.clone().enter().await
         };
         let published = core.shared.get();
-        if published.me.is_none() || published.leader.is_none() {
+        if !core.is_removed() && (published.me.is_none() || published.leader.is_none()) {
             let is_starting = !has_joined && now().since(began) < CONTROL_START_MS_MAX;
+            let has_leader_left = last_leader.is_some_and(|leader| core.has_just_left(leader));
             match trouble.or(unled) {
-                Some(reason) if is_starting => core.shared.waiting(reason),
+                Some(reason) if is_starting => {
+                    core.shared.expected("this node has not joined its cluster yet", reason);
+                }
+                Some(reason) if has_leader_left => {
+                    core.shared.expected("the Raft leader has left the cluster", reason);
+                }
                 trouble => core.shared.trouble(trouble),
             }
         }
@@ -159,7 +181,7 @@ impl Core {
             Ok(Outcome::Registered(_)) => None,
             // Otherwise a node that an operator removed would return before it is stopped.
             Ok(Outcome::Rejected(Rejection::Forgotten)) if self.was_member() => {
-                Some("this node was removed from the cluster; restart it to join again".into())
+                Some(REMOVED.into())
             }
             Ok(Outcome::Rejected(Rejection::UnknownNode | Rejection::Forgotten)) => {
                 self.join(members(&answers)).await
@@ -257,7 +279,7 @@ impl Core {
     }
 
     /// Whether this node was a member and is being removed.
-    fn is_leaving(&self) -> bool {
+    pub(super) fn is_leaving(&self) -> bool {
         let phase = self.state().nodes.get(&self.me()).map(|known| known.phase);
         self.was_member() && matches!(phase, Some(Phase::Leaving | Phase::Gone))
     }

@@ -12,6 +12,7 @@ use super::pace::Pace;
 use super::positions::Reading;
 use super::publish::{Published, Shared};
 use super::pulse::now;
+use super::removed::PlannedRemovals;
 use super::setback::Acknowledged;
 use super::transport::{Boxed, Caller, Handler, Transport};
 use super::types::{MemberStore, Metrics, Raft, node};
@@ -80,6 +81,7 @@ pub(super) struct Core {
     pub(super) has_looked: AtomicBool,
     /// Nodes that are looked for where they were before.
     pub(super) meeting: Mutex<BTreeSet<NodeId>>,
+    pub(super) removals: Mutex<PlannedRemovals>,
     book: Mutex<Book>,
     running: RwLock<Option<Running>>,
     calls: AtomicUsize,
@@ -132,6 +134,7 @@ impl Core {
             writes: Arc::default(),
             has_looked: AtomicBool::default(),
             meeting: Mutex::default(),
+            removals: Mutex::default(),
             book: Mutex::default(),
             running: RwLock::default(),
             calls: AtomicUsize::new(0),
@@ -271,7 +274,12 @@ impl Core {
         match Kind::of(kind) {
             // An isolated node's knowledge of the others may be long out of date.
             Some(Kind::Raft) if self.shared.lease_ok() && !is_member(&state, &caller) => {
-                logging::warn!(%from, "rejected a Raft message from a node that is not a member");
+                if self.has_just_left(from) {
+                    logging::debug!(%from, "ignoring a Raft message from a node that has left");
+                } else {
+                    logging::warn!(%from, "rejected a Raft message from a node that is not a \
+                        member");
+                }
                 Bytes::new()
             }
             Some(Kind::Raft) => self.take_raft(&raft, from, &body).await,
@@ -417,6 +425,7 @@ impl Watcher for Applier {
             return;
         }
         core.register_addresses(&state);
+        core.removals.lock().note(&published.state, &state, now());
         let voters = applied.voters();
         core.follow_lives(index, &state, &voters);
         let registered = core.fits(&state) && core.is_registered(&state);

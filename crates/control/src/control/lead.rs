@@ -46,6 +46,11 @@ pub(super) async fn lead(core: Arc<Core>) {
         let _ = timeout(pause, changes.changed()).await;
         sleep(Duration::from_millis(CONTROL_LOOK_MS_MIN)).await;
         changes.mark_unchanged();
+        if let Some(raft) = core.raft().filter(|_| core.has_resigned()) {
+            // The voters elect another leader as soon as this one is silent.
+            raft.runtime_config().heartbeat(false);
+            return std::future::pending().await;
+        }
         core.shorten_log().await;
         let metrics = core.metrics().filter(|metrics| leader(metrics) == Some(core.me()));
         let Some(metrics) = metrics else {
@@ -62,7 +67,9 @@ pub(super) async fn lead(core: Arc<Core>) {
         if state.is_formed() {
             core.look(&state, &mut planned, &mut rest).await;
             core.has_looked.store(true, Ordering::Relaxed);
-            core.follow_voters().await;
+            if !core.has_resigned() {
+                core.follow_voters().await;
+            }
         } else {
             core.form(&metrics, now().since(term.since) >= CONTROL_FORM_MS_MAX).await;
         }
@@ -171,7 +178,9 @@ impl Core {
             // The first one has the groups without a primary.
             self.has_looked.store(true, Ordering::Relaxed);
             if !matches!(proposed, Proposed::Done(..)) {
-                logging::warn!(?proposed, "cannot apply the placement plan");
+                if !self.has_resigned() {
+                    logging::warn!(?proposed, "cannot apply the placement plan");
+                }
                 return;
             }
         }

@@ -31,6 +31,9 @@ impl Core {
         let (Some(raft), Some(metrics)) = (self.raft(), self.metrics()) else {
             return Joined::Refused("the control plane is starting".into());
         };
+        if self.has_resigned() {
+            return Joined::NotLeader(None);
+        }
         if leader(&metrics) != Some(self.me()) {
             return Joined::NotLeader(leader(&metrics));
         }
@@ -111,10 +114,12 @@ impl Core {
                 ));
             }
             Some(_) => {
-                logging::warn!(
-                    node = id,
-                    "a node came back without its control store: re-adding it to the Raft group"
-                );
+                if !self.has_just_left(join.registration.node) {
+                    logging::warn!(
+                        node = id,
+                        "a node came back without its control store: re-adding it to the Raft group"
+                    );
+                }
                 change(raft, leave(metrics, id), false).await?;
             }
             None => {}
@@ -135,7 +140,14 @@ impl Core {
         let ends = |id| node(id).is_some_and(|id| ending.contains(&id));
         let may_vote = |id| self.is_there(id) && !ends(id);
         let state = self.state();
-        let Some(step) = step(&state, &metrics, may_vote) else { return };
+        let Some(mut step) = step(&state, &metrics, may_vote) else { return };
+        if let Change::RemoveNodes(gone) = &mut step {
+            // Otherwise a node could miss the commit of its removal, and report an outage.
+            gone.retain(|id| !node(*id).is_some_and(|id| self.has_just_left(id)));
+            if gone.is_empty() {
+                return;
+            }
+        }
         if state.is_large() && matches!(step, Change::ReplaceAllVoters(_)) {
             let mut signs = self.signs.lock();
             if now().since(signs.changed_voters) < 5 * u64::from(state.settings.heartbeat_ms) {

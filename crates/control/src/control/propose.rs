@@ -138,6 +138,9 @@ impl Core {
         let (Some(raft), Some(metrics)) = (self.raft(), self.metrics()) else {
             return Proposed::Refused("the control plane is starting".into());
         };
+        if self.has_resigned() {
+            return Proposed::NotLeader(None);
+        }
         if leader(&metrics) != Some(self.me()) {
             return Proposed::NotLeader(leader(&metrics));
         }

@@ -38,8 +38,8 @@ pub(super) struct Shared {
     ending: Mutex<BTreeMap<NodeId, Incarnation>>,
     /// Whether a majority of the voters is heard.
     majority: AtomicBool,
-    /// Whether the published problem came from [`Shared::waiting`], and so has caused no warning.
-    is_waiting: AtomicBool,
+    /// Whether the published problem came from [`Shared::expected`], and so has caused no warning.
+    is_expected: AtomicBool,
     pub(super) impairments: Mutex<ImpairmentReports>,
     pub(super) empty_groups: Mutex<GroupSet>,
     /// The latest census while this node has no lease.
@@ -67,7 +67,7 @@ impl Shared {
             empty_groups: Mutex::default(),
             census: Mutex::default(),
             majority: AtomicBool::new(false),
-            is_waiting: AtomicBool::new(false),
+            is_expected: AtomicBool::new(false),
             impairments: Mutex::default(),
         }
     }
@@ -86,8 +86,8 @@ impl Shared {
 
     /// Sets the current problem, or none. It is published and logged only if it changes.
     pub(super) fn trouble(&self, trouble: Option<String>) {
-        let was_waiting = self.is_waiting.swap(false, Ordering::Relaxed);
-        if was_waiting || self.published.load().trouble != trouble {
+        let was_expected = self.is_expected.swap(false, Ordering::Relaxed);
+        if was_expected || self.published.load().trouble != trouble {
             if let Some(reason) = &trouble {
                 logging::warn!(reason, "this node is not in sync with the cluster");
             }
@@ -95,11 +95,12 @@ impl Shared {
         }
     }
 
-    /// Like [`Shared::trouble`] without a warning, for a node that has only just started.
-    pub(super) fn waiting(&self, reason: String) {
+    /// Like [`Shared::trouble`] without a warning, for a normal step such as a start or a removal.
+    /// `event` is the message in the log.
+    pub(super) fn expected(&self, event: &str, reason: String) {
         if self.published.load().trouble.as_ref() != Some(&reason) {
-            logging::info!(reason, "this node has not joined its cluster yet");
-            self.is_waiting.store(true, Ordering::Relaxed);
+            logging::info!(reason, "{event}");
+            self.is_expected.store(true, Ordering::Relaxed);
             self.update(|published| published.trouble = Some(reason));
         }
     }

@@ -2,7 +2,7 @@
 //! message.
 
 use super::dial::{LastSeen, Lookups, dial};
-use super::incoming::Refusals;
+use super::incoming::{Outsiders, Refusals};
 use super::link::{Link, State, say};
 use super::probe::PROBE;
 use super::receiver::Receiver;
@@ -78,6 +78,7 @@ pub(super) struct Core {
     /// Number of incoming connections for single calls.
     pub(super) visits: AtomicUsize,
     pub(super) refusals: Refusals,
+    pub(super) outsiders: Outsiders,
     pub(super) lookups: Lookups,
     pub(super) lanes: Option<Lanes>,
     closing: watch::Sender<bool>,
@@ -141,6 +142,7 @@ impl Endpoint {
             handshakes: AtomicUsize::new(0),
             visits: AtomicUsize::new(0),
             refusals: Refusals::default(),
+            outsiders: Outsiders::default(),
             lookups: Lookups::default(),
             lanes,
             closing: watch::Sender::new(false),

@@ -1,13 +1,13 @@
 //! Connections from other nodes: which are accepted, how many, and what arrives over them. Knows no
 //! message.
 
-use super::PeerError;
 use super::endpoint::Core;
 use super::frame::length;
 use super::link::{State, admitted, say};
 use super::probe;
 use super::receiver::Receiver;
 use super::transport::Farewell;
+use super::{NOT_A_MEMBER, PeerError};
 use crate::clock;
 use crate::limits;
 use crate::logging;
@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, ConnectionError, Incoming, RecvStream, SendStream, TransportErrorCode};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -70,10 +71,11 @@ async fn serve(core: Arc<Core>, incoming: Incoming) {
         }
         Err(error) => Err(error),
     };
-    let plane = core.plane.name();
+    let (plane, now_nanos) = (core.plane.name(), clock::monotonic_nanos());
+    let is_expected = |why: &str| why == NOT_A_MEMBER && !core.outsiders.persists(from, now_nanos);
     match done {
         Ok(()) => {}
-        Err(why) if core.refusals.is_news(&why, clock::monotonic_nanos()) => {
+        Err(why) if !is_expected(&why) && core.refusals.is_news(&why, now_nanos) => {
             logging::warn!(%from, plane, why, "rejected a peer connection");
         }
         Err(why) => logging::debug!(%from, plane, why, "rejected a peer connection"),
@@ -102,17 +104,42 @@ impl Refusals {
     }
 }
 
-/// `None` if the other node has given up, as it may when it dials just before this one starts.
+/// The times of the first and the latest refusal of each node that is not a member, by its address.
+#[derive(Default)]
+pub(super) struct Outsiders(Mutex<BTreeMap<SocketAddr, (u64, u64)>>);
+
+impl Outsiders {
+    /// Notes a refusal, and returns whether the node has kept trying for longer than a change of
+    /// membership explains.
+    fn persists(&self, from: SocketAddr, now_nanos: u64) -> bool {
+        let is_old = |at| now_nanos.saturating_sub(at) >= limits::MEMBERSHIP_NOTICE_MS * 1_000_000;
+        let mut known = self.0.lock();
+        known.retain(|_, (_, latest)| !is_old(*latest));
+        if known.len() >= limits::PEER_OUTSIDERS_MAX && !known.contains_key(&from) {
+            return true;
+        }
+        let (first, latest) = known.entry(from).or_insert((now_nanos, now_nanos));
+        *latest = now_nanos;
+        is_old(*first)
+    }
+}
+
+/// `None` if the other node has given up, as it may when it dials just before this one starts, or
+/// just before it learns that one of the two was removed.
 async fn handshake(core: &Core, incoming: Incoming) -> Result<Option<(Connection, Peer)>, String> {
     let connecting = incoming.accept().map_err(|error| error.to_string())?;
     let time = Duration::from_millis(limits::PEER_DIAL_MS_MAX);
     let Ok(connection) = timeout(time, connecting).await else {
         return Err("the handshake timed out".into());
     };
-    if let Err(ConnectionError::ConnectionClosed(close)) = &connection
-        && close.error_code == TransportErrorCode::APPLICATION_ERROR
-    {
-        return Ok(None);
+    match &connection {
+        Err(ConnectionError::ConnectionClosed(close))
+            if close.error_code == TransportErrorCode::APPLICATION_ERROR =>
+        {
+            return Ok(None);
+        }
+        Err(ConnectionError::ApplicationClosed(_)) => return Ok(None),
+        Ok(_) | Err(_) => {}
     }
     let connection = connection.map_err(|error| error.to_string())?;
     match admitted(&connection, &*core.handler) {
@@ -134,7 +161,11 @@ async fn greet(core: &Arc<Core>, connection: Connection, peer: Peer) -> Result<(
         return Err("too many connections from joining nodes".into());
     }
     let _counted = is_visit.then(|| Counted::new(&core.visits));
-    let mut greeting = connection.open_uni().await.map_err(|error| error.to_string())?;
+    let mut greeting = match connection.open_uni().await {
+        // The node was accepted, and has closed the connection itself.
+        Err(ConnectionError::ApplicationClosed(_)) => return Ok(()),
+        opened => opened.map_err(|error| error.to_string())?,
+    };
     greeting.finish().map_err(|error| error.to_string())?;
     // While the node is connected, a visitor may be a second process with its certificate.
     if let Ok(link) = core.link(node)
@@ -262,5 +293,17 @@ mod tests {
         assert!(!refusals.is_news("one", 2) && refusals.is_news("one", later));
         let told = (0..100).filter(|i| refusals.is_news(&i.to_string(), later)).count();
         assert_eq!(told, PEER_REFUSALS_MAX - 1);
+    }
+
+    #[test]
+    fn only_an_outsider_that_keeps_trying_persists() {
+        let outsiders = super::Outsiders::default();
+        let notice = crate::limits::MEMBERSHIP_NOTICE_MS * 1_000_000;
+        let persists = |port, at| outsiders.persists(([127, 0, 0, 1], port).into(), at);
+        assert!(!persists(1, 0) && !persists(1, notice - 1));
+        assert!(persists(1, notice) && !persists(2, notice));
+        assert!(!persists(1, 2 * notice), "it has paused in between");
+        let expected = (2..1000).filter(|port| !persists(*port, 2 * notice)).count();
+        assert_eq!(expected, crate::limits::PEER_OUTSIDERS_MAX - 1);
     }
 }

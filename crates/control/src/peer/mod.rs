@@ -39,6 +39,10 @@ use std::pin::Pin;
 /// A future reply to a call; `None` refuses the call.
 pub type Answer = Pin<Box<dyn Future<Output = Option<Bytes>> + Send>>;
 
+/// The reason with which [`Handler::admit`] refuses a node that has not joined yet, or has left.
+/// Nodes learn of such a change at different times, so only lasting refusals cause a warning.
+pub const NOT_A_MEMBER: &str = "not a member of the cluster";
+
 /// Handles events of an endpoint. The methods must not block. They are called on the endpoint's
 /// thread, and `admit` also by the drivers of its lanes.
 pub trait Handler: Send + Sync + 'static {
