@@ -184,15 +184,18 @@ impl Log {
     /// fails or is offline: writes are refused then, and all else goes on.
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.holds_too_much() && !self.failing.load(Ordering::Relaxed) && !self.is_offline()
+        self.holds_too_much() && self.takes_writes()
     }
 
     /// Whether work in the background should wait. A full log delays all clients, also readers.
     #[doc(hidden)]
     pub fn is_half_full(&self) -> bool {
-        let is_half = self.waiting_bytes() >= self.options.buffer_bytes / 2
-            || self.engine.log_frames() >= limits::LOG_FRAMES_MAX / 2;
-        is_half && !self.failing.load(Ordering::Relaxed) && !self.is_offline()
+        self.fills_part(2) && self.takes_writes()
+    }
+
+    #[inline]
+    fn takes_writes(&self) -> bool {
+        !self.failing.load(Ordering::Relaxed) && !self.is_offline()
     }
 
     /// Whether the log takes nothing more until the disk recovers.
@@ -229,8 +232,14 @@ impl Log {
 
     #[inline]
     fn holds_too_much(&self) -> bool {
-        self.waiting_bytes() >= self.options.buffer_bytes
-            || self.engine.log_frames() >= limits::LOG_FRAMES_MAX
+        self.fills_part(1)
+    }
+
+    /// Whether the waiting records have reached `1 / parts` of the limit on their bytes or frames.
+    #[inline]
+    fn fills_part(&self, parts: u64) -> bool {
+        self.waiting_bytes() >= self.options.buffer_bytes / parts
+            || self.engine.log_frames() >= limits::LOG_FRAMES_MAX / parts
     }
 
     /// Requests a round at once.
