@@ -122,7 +122,9 @@ impl Source {
         let request = RemoteRequest::transaction(caller, commands);
         let deadline = clock::monotonic_nanos() + MIGRATE_SOURCE_WAIT_MS_MAX * 1_000_000;
         while clock::monotonic_nanos() < deadline {
-            if let Some(log) = node.log.as_deref().filter(|log| log.is_full()) {
+            // MIGRATE leaves the second half of the log's buffer to clients, which all stop when it
+            // is full.
+            if let Some(log) = node.log.as_deref().filter(|log| log.is_half_full()) {
                 log.ring();
             } else if let Ok(done) = request.execute(node, None, &mut NoSession) {
                 drop(done.wakeup);

@@ -2,9 +2,11 @@
 
 use crate::import::proxy::{Action, proxy};
 use std::net::TcpListener;
+use std::process::Command;
 use std::sync::mpsc;
+use testkit::disk::Disk;
 use testkit::import::{Connection, noise, start_node};
-use testkit::{Client, Node, Redis};
+use testkit::{Client, Node, Redis, binary, eventually};
 
 const TARGET_ERROR: &str = "-ERR Target instance replied with error: ";
 
@@ -18,7 +20,11 @@ struct Source {
 
 impl Source {
     fn start(to: &str, settings: &[&str]) -> Source {
-        let (node, _, data) = start_node(&[&["server.workers=1"], settings].concat());
+        Source::of(Node::start(&[&["server.workers=1"], settings].concat()), to)
+    }
+
+    fn of(node: Node, to: &str) -> Source {
+        let data = Connection::to(&node.address().to_string());
         node.until("it has its data", |client| {
             client.send_command(&["DBSIZE"]);
             client.line().starts_with(':')
@@ -235,4 +241,32 @@ fn passwords_are_redacted() {
     source.migrate("AUTH s3cret", "-ERR wrong number");
     let log = format!("{:?}", source.data.get::<::redis::Value>("SLOWLOG GET 100"));
     assert!(log.contains("AUTH2") && !log.contains("s3cret"), "{log}");
+}
+
+#[test]
+fn migrate_leaves_half_of_the_log_buffer_to_clients() {
+    let (_target, to, mut copied) = start_node(&[]);
+    let (disk, directory) = (Disk::prepare(), tempfile::tempdir().expect("a directory"));
+    // The test kit clears the environment of the program that it starts.
+    let mut command = Command::new("/usr/bin/env");
+    command.args(disk.environment().iter().map(|(name, value)| format!("{name}={value}")));
+    command.arg(binary());
+    let data = format!("data.dir={}", directory.path().display());
+    let node = Node::run(command, None, &[&data, "wal.policy=async", "wal.buffer_bytes=4MiB"]);
+    let mut source = Source::of(node, &to);
+    source.client.check(&["SET", "key", "value"], "+OK\r\n");
+
+    disk.hang();
+    let value = "v".repeat(200_000);
+    eventually("a log buffer that is half full", || {
+        source.client.check(&["SET", "filler", &value], "+OK\r\n");
+        source.data.info("aof_buffer_length") >= 2 << 20
+    });
+    source.migrate("key 0 5000", "-ERR MIGRATE timed out waiting");
+    assert_eq!((source.count("key"), copied.get::<usize>("EXISTS key")), (1, 0));
+
+    disk.heal();
+    eventually("an empty log buffer", || source.data.info("aof_buffer_length") == 0);
+    source.migrate("key 0 60000", "+OK");
+    assert_eq!((source.count("key"), copied.get::<usize>("EXISTS key")), (0, 1));
 }
