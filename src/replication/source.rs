@@ -86,7 +86,6 @@ impl Shared {
         }
         let (mut spare, mut pieces) = (mode.lock(&self.source.spare)?, Vec::new());
         let held = self.engine.collect_log(mode, &mut spare, &mut pieces);
-        LogPiece::merge_small(&mut pieces, 0, &mut spare);
         self.collected(pieces, &held);
         Some(held)
     }

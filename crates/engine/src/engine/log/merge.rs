@@ -8,8 +8,7 @@ use cluster::replication::Flows;
 impl LogPiece {
     /// Combines consecutive small pieces in `pieces[from..]` up to a size limit, and moves the
     /// emptied ones to `spare`. The order of frames and marks stays the same.
-    #[doc(hidden)]
-    pub fn merge_small(pieces: &mut Vec<LogPiece>, from: usize, spare: &mut Vec<LogPiece>) {
+    pub(super) fn merge_small(pieces: &mut Vec<LogPiece>, from: usize, spare: &mut Vec<LogPiece>) {
         let mut has_space = false;
         let mut kept = from;
         for index in from..pieces.len() {

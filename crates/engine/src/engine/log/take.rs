@@ -39,10 +39,11 @@ impl Engine {
     /// busy script does not delay the log and the replicas of the others. Its records stay, and
     /// [`Engine::log_waits`] reports them.
     pub fn take_ready_log(&self, spare: &mut Vec<LogPiece>, pieces: &mut Vec<LogPiece>) {
-        self.collect_log(Collect::Waiting, spare, pieces);
+        self.take_log_with(|shard| self.try_lock_in_turn(shard), spare, pieces);
     }
 
-    /// Like [`Engine::take_ready_log`], and returns the held shards that it had to leave out.
+    /// Like [`Engine::take_ready_log`], but combines the small pieces of several shards, and
+    /// returns the held shards that it had to leave out.
     #[doc(hidden)]
     pub fn collect_log(
         &self,
@@ -57,7 +58,10 @@ impl Engine {
                 self.spin_for_lock(shard).filter(|_| self.log_bytes() < LOG_POSTPONED_BYTES)
             }
         };
-        self.take_log_with(lock, spare, pieces)
+        let from = pieces.len();
+        let held = self.take_log_with(lock, spare, pieces);
+        LogPiece::merge_small(pieces, from, spare);
+        held
     }
 
     fn take_log_with<'e>(

@@ -32,6 +32,7 @@ pub(super) fn all(
 }
 
 /// Completes a FLUSHALL inside a transaction, which has emptied only its own database.
+#[allow(clippy::manual_try_fold, reason = "try_fold would stop at the first error")]
 pub(in crate::engine) fn others(
     engine: &Engine,
     with_spread: bool,
@@ -40,8 +41,7 @@ pub(in crate::engine) fn others(
 ) -> Result<(), Unserved> {
     let others = covered(with_spread).filter(|database| *database != engine.database);
     // A database that fails does not keep the later ones from being emptied.
-    let results: Vec<_> = others.map(|database| whole(engine, database, duty, now)).collect();
-    results.into_iter().collect()
+    others.map(|database| whole(engine, database, duty, now)).fold(Ok(()), Result::and)
 }
 
 fn covered(with_spread: bool) -> impl Iterator<Item = Database> {

@@ -35,7 +35,6 @@ impl Queue {
         let Pieces { waiting, spare, is_closed } = &mut *mode.lock(&self.pieces)?;
         let known = waiting.len();
         let held = engine.collect_log(mode, spare, waiting);
-        LogPiece::merge_small(waiting, known, spare);
         let new = &waiting[known..];
         if !*is_closed {
             self.bytes.fetch_add(new.iter().map(weight).sum(), Ordering::Relaxed);
