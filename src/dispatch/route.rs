@@ -20,6 +20,25 @@ pub(crate) const NOT_IN_CLUSTER: &str =
 const COPYING: &str = "LOADING This standby is copying the slot from the active cluster";
 const REMOVED: &str = "CLUSTERDOWN This node was removed from its cluster";
 
+/// The slots of a command's keys in database 0.
+enum KeySlots {
+    None,
+    One(Slot),
+    Several,
+}
+
+impl KeySlots {
+    #[inline]
+    fn of(spec: &Spec, args: Args<'_>) -> KeySlots {
+        let mut slots = spec.key_positions(args).map(|at| Slot::of(args.get(at)));
+        match slots.next() {
+            None => KeySlots::None,
+            Some(first) if slots.all(|slot| slot == first) => KeySlots::One(first),
+            Some(_) => KeySlots::Several,
+        }
+    }
+}
+
 /// What happens to a command that does not run here and now.
 #[derive(Clone, Debug)]
 pub(crate) enum Elsewhere {
@@ -152,12 +171,12 @@ impl Dispatch<'_> {
     /// to admission, which refuses it.
     #[cold]
     fn send_to_master(&self, view: &ClusterView, spec: &Spec, args: Args<'_>) -> Option<Elsewhere> {
-        let mut slots = spec.key_positions(args).map(|at| Slot::of(args.get(at)));
-        let first = slots.next()?;
-        if slots.any(|slot| slot != first) {
-            return refused(CROSS_SLOT);
+        match KeySlots::of(spec, args) {
+            KeySlots::None => None,
+            KeySlots::One(slot) if self.is_leased => Some(self.redirect(view, slot)),
+            KeySlots::One(_) => Some(unleased(view)),
+            KeySlots::Several => refused(CROSS_SLOT),
         }
-        Some(if self.is_leased { self.redirect(view, first) } else { unleased(view) })
     }
 
     /// Whether the caller's commands on slots that other nodes lead may be forwarded.
@@ -245,14 +264,11 @@ impl Dispatch<'_> {
         if self.caller.database.is_pinned() {
             return self.route_slot(spec.is_write(), self.caller.database.slot_of(b""));
         }
-        let mut slots = spec.key_positions(args).map(|at| Slot::of(args.get(at)));
-        let Some(first) = slots.next() else {
-            return (!self.is_leased).then(|| unleased(view));
-        };
-        if slots.any(|slot| slot != first) {
-            return refused(self.cross_slot_error());
+        match KeySlots::of(spec, args) {
+            KeySlots::None => (!self.is_leased).then(|| unleased(view)),
+            KeySlots::One(slot) => self.route_slot(spec.is_write(), slot),
+            KeySlots::Several => refused(self.cross_slot_error()),
         }
-        self.route_slot(spec.is_write(), first)
     }
 
     /// What happens to a command on all keys; `None` if it covers only groups of this node.
