@@ -80,18 +80,25 @@ fn epochs(view: &ClusterView, map: &ListenerMap) -> BTreeMap<NodeId, u64> {
 pub(super) fn figures(view: &ClusterView, entrance: u8) -> Vec<(&'static str, u64)> {
     let map = view.listener_map(entrance);
     let (mut assigned, mut failed) = (0, 0);
-    let mut masters = BTreeSet::new();
+    let (mut masters, my_master) = (BTreeSet::new(), map.slots().shard_of(map.me()));
+    let (mut current_epoch, mut my_epoch) = (0, 0);
     for group in Group::all() {
+        let master = map.slots().master(group);
+        if master.is_some() {
+            let epoch = view.topology().holders(group).epoch.0;
+            current_epoch = current_epoch.max(epoch);
+            if master == my_master {
+                my_epoch = my_epoch.max(epoch);
+            }
+        }
         // No master can serve a group without its primary.
         let Some(primary) = view.topology().owner(group) else { continue };
-        masters.insert(map.slots().master(group).unwrap_or(primary));
+        masters.insert(master.unwrap_or(primary));
         assigned += u64::from(SLOTS_PER_GROUP);
         if !view.is_up(primary) {
             failed += u64::from(SLOTS_PER_GROUP);
         }
     }
-    let epochs = epochs(view, map);
-    let my_epoch = map.slots().shard_of(map.me()).and_then(|master| epochs.get(&master));
     vec![
         // As in Redis without cluster-require-full-coverage: slots that nobody serves are missing,
         // and the others are there.
@@ -102,8 +109,8 @@ pub(super) fn figures(view: &ClusterView, entrance: u8) -> Vec<(&'static str, u6
         ("cluster_slots_fail", failed),
         ("cluster_known_nodes", map.endpoints().count() as u64),
         ("cluster_size", masters.len() as u64),
-        ("cluster_current_epoch", epochs.values().copied().max().unwrap_or(0)),
-        ("cluster_my_epoch", my_epoch.copied().unwrap_or(0)),
+        ("cluster_current_epoch", current_epoch),
+        ("cluster_my_epoch", my_epoch),
     ]
 }
 
