@@ -191,7 +191,7 @@ impl Server {
         session: &mut Session,
     ) -> Result<(), Denied> {
         let acl = &self.shared.acl;
-        if self.cluster_users.are_pending() && acl.users().by_name(user).is_none() {
+        if self.are_users_pending() && acl.users().by_name(user).is_none() {
             return Err(Denied::Starting);
         }
         match self.authenticate(user, password).map(|it| session.log_in(acl, it.id())) {

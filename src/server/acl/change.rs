@@ -27,7 +27,7 @@ impl Server {
             Ok(_) => out.simple("OK"),
             Err(text) => out.error(&text),
         };
-        if !self.cluster_users.is_on {
+        if !self.is_cluster_enabled {
             client.set_changes_users(true);
             reply(self.change_own_users(&edit), out);
             client.set_changes_users(false);

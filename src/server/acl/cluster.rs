@@ -31,8 +31,6 @@ const VERSION_PREFIX: &str = "# version ";
 
 /// What a node knows of its cluster's users.
 pub(in crate::server) struct ClusterUsers {
-    /// Whether the node is part of a cluster.
-    pub(super) is_on: bool,
     /// The users of the node's configuration.
     configured: Definitions,
     /// What the node has taken over from Raft; `None` before it has joined.
@@ -47,7 +45,6 @@ pub(in crate::server) struct ClusterUsers {
 impl ClusterUsers {
     pub(in crate::server) fn new(config: &Config) -> ClusterUsers {
         ClusterUsers {
-            is_on: config.cluster.enabled,
             // The node has read them before, and would not have started with an error.
             configured: config.users().unwrap_or_default(),
             applied: Mutex::default(),
@@ -55,11 +52,6 @@ impl ClusterUsers {
             turn: tokio::sync::Mutex::default(),
             copies: copy_paths(config),
         }
-    }
-
-    /// Whether the node belongs to a cluster, but has not received its users yet.
-    pub(in crate::server) fn are_pending(&self) -> bool {
-        self.is_on && self.applied.lock().is_none()
     }
 
     /// The version of the users that are in force on this node.
@@ -86,17 +78,20 @@ fn existing_copy(config: &Config) -> Option<PathBuf> {
     copy_paths(config).into_iter().find(|path| path.exists())
 }
 
+/// Returns the users in a copy, and its text.
+fn read_copy(path: &Path) -> Result<(Definitions, String), String> {
+    config::read_acl_file_and_text(path).map_err(|reason| {
+        format!("{reason}; this is a copy of the cluster's users: replace it with another node's")
+    })
+}
+
 /// The users with which a node starts: its copy of the cluster's, or those of its configuration.
 ///
 /// # Errors
 /// The file, the line and the reason, if the users cannot be read.
 pub fn stored_users(config: &Config) -> Result<Definitions, String> {
     match existing_copy(config) {
-        Some(path) => config::read_acl_file(&path).map_err(|reason| {
-            format!(
-                "{reason}; this is a copy of the cluster's users: replace it with another node's"
-            )
-        }),
+        Some(path) => read_copy(&path).map(|(users, _)| users),
         None => config.users(),
     }
 }
@@ -107,15 +102,20 @@ pub fn stored_users(config: &Config) -> Result<Definitions, String> {
 /// As [`stored_users`].
 pub fn previous_users(config: &Config) -> Result<Users, String> {
     let Some(path) = existing_copy(config) else { return Ok(Users::default()) };
-    let text = std::fs::read_to_string(path).unwrap_or_default();
+    let (stored, text) = read_copy(&path)?;
     let version = text.lines().find_map(|it| it.split_once(VERSION_PREFIX)?.1.trim().parse().ok());
     let none = Users::default();
-    let users = none.with(&stored_users(config)?.change_from(&none.rules));
+    let users = none.with(&stored.change_from(&none.rules));
     let users = users.ok_or("the copy of the cluster's users is too large")?;
     Ok(Users { version: version.unwrap_or(1), ..users })
 }
 
 impl Server {
+    /// Whether the node belongs to a cluster, but has not received its users yet.
+    pub(in crate::server) fn are_users_pending(&self) -> bool {
+        self.is_cluster_enabled && self.cluster_users.applied.lock().is_none()
+    }
+
     /// Takes over the cluster's users. Call it before the node acts on a published state.
     pub fn follow_users(&self, published: &Published) {
         let (own, users) = (&self.cluster_users, &published.state.users);

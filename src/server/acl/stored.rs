@@ -52,7 +52,7 @@ impl Server {
     }
 
     fn check_password_stays_removed(&self) -> Result<(), String> {
-        let returns = !self.cluster_users.is_on
+        let returns = !self.is_cluster_enabled
             && self.config.lock().server.requirepass.is_some()
             && self.shared.acl.users().definitions().is_default_open();
         if returns { Err(PASSWORD_RETURNS.into()) } else { Ok(()) }

@@ -51,7 +51,7 @@ pub use standby::Standby;
 pub use text::{Text, TextError};
 pub use tls::{CertificateUsers, ClientCertificates, Port, Tls};
 pub use trace::Trace;
-pub use users::read_acl_file;
+pub use users::{read_acl_file, read_acl_file_and_text};
 pub use value::{Setting, format_duration, format_size, parse_duration, parse_size, plural};
 pub use wal::{Data, OnError, Retention, Wal, WalPolicy};
 

@@ -80,14 +80,21 @@ impl Config {
 /// # Errors
 /// The file, the line and the reason.
 pub fn read_acl_file(path: &Path) -> Result<Definitions, String> {
+    read_acl_file_and_text(path).map(|(users, _)| users)
+}
+
+/// Like [`read_acl_file`], and also returns the text with its comments.
+#[doc(hidden)]
+pub fn read_acl_file_and_text(path: &Path) -> Result<(Definitions, String), String> {
     let name = path.display();
     let text = Text::read(path).map_err(|error| format!("cannot read {name}: {error}"))?;
     // If a lone carriage return ended no line, a comment at the top would hide all users.
     let text = text.text.replace("\r\n", "\n").replace('\r', "\n");
-    Definitions::parse_file(&text).map_err(|(line, reason)| {
+    let users = Definitions::parse_file(&text).map_err(|(line, reason)| {
         match text.lines().nth(line.saturating_sub(1)).and_then(lookalike) {
             Some(cause) => format!("{name}:{line}: {cause} ({reason})"),
             None => format!("{name}:{line}: {reason}"),
         }
-    })
+    })?;
+    Ok((users, text))
 }
