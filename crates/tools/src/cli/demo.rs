@@ -171,7 +171,7 @@ fn demo(options: &DemoOptions) -> Result<(), CallError> {
     first.start(&mut running)?;
     let process = running.last_process();
     second.iter().try_for_each(|second| second.start(&mut running))?;
-    let (mut ms, ms_max) = (0, crate::clock::timeout_ms("DEMO_START_MS_MAX", DEMO_START_MS_MAX));
+    let (mut ms, ms_max) = (0, start_ms_max());
     for Prepared { observer, ids, .. } in clusters() {
         let Some(waited) = running.wait_healthy(observer, ids, &ending, ms_max)? else {
             return Ok(());
@@ -411,6 +411,11 @@ fn make(
         made.push(node.write(&authority, &dir.join(format!("node-{number}")))?);
     }
     Ok(made)
+}
+
+/// How long the demo waits for its nodes to start.
+fn start_ms_max() -> u64 {
+    crate::clock::timeout_ms("DEMO_START_MS_MAX", DEMO_START_MS_MAX)
 }
 
 #[cfg(test)]

@@ -1,14 +1,13 @@
 //! `cluster config`: shows and changes the settings of a whole cluster.
 
 use super::change::wish;
-use super::document::{NodeValue, SettingRow, read};
+use super::document::{NodeValue, SettingRow, SettingsReport, read};
 use super::show::{Side, table};
 use super::{CallResult, print};
 use crate::cli::client::{CallError, Target};
 use crate::config::shared;
 use crate::engine::glob_match;
 use clap::{Args, Subcommand};
-use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -59,17 +58,6 @@ struct Change {
     target: Target,
 }
 
-/// The reply to CRABCACHE SETTINGS NODES. Older nodes report only `settings` and `fixed`.
-#[derive(Deserialize)]
-struct Report {
-    settings: BTreeMap<String, String>,
-    fixed: Vec<String>,
-    #[serde(default)]
-    sources: Vec<SettingRow>,
-    #[serde(default)]
-    no_reply: Vec<u64>,
-}
-
 pub(super) fn run(options: &ConfigOptions) -> CallResult {
     match &options.command {
         None => get(None, &options.target),
@@ -96,11 +84,8 @@ impl Change {
 
 /// Shows the settings with these names, or all. `names` is `None` without the subcommand `get`.
 fn get(names: Option<&[String]>, target: &Target) -> CallResult {
-    let answer = match target.ask(&["SETTINGS", "NODES"]) {
-        Err(CallError::Refused(why)) if why.contains("pairs") => target.ask(&["SETTINGS"]),
-        answer => answer,
-    }?;
-    let Report { settings, fixed, sources: mut rows, no_reply } = read(&answer)?;
+    let answer = SettingsReport::request(target)?;
+    let SettingsReport { settings, fixed, sources: mut rows, no_reply } = read(&answer)?;
     if rows.is_empty() {
         rows.extend(settings.into_iter().map(|(name, value)| {
             let source = if fixed.contains(&name) { "fixed" } else { "cluster" }.into();

@@ -167,6 +167,29 @@ pub(in crate::cli) struct Settings {
     pub(in crate::cli) fixed: Vec<String>,
 }
 
+/// Reply to CRABCACHE SETTINGS NODES. Release 0.1.0 reports only `settings` and `fixed`.
+#[derive(Default, Deserialize)]
+pub(super) struct SettingsReport {
+    pub(super) settings: BTreeMap<String, String>,
+    pub(super) fixed: Vec<String>,
+    #[serde(default)]
+    pub(super) sources: Vec<SettingRow>,
+    /// The members whose own values are missing.
+    #[serde(default)]
+    pub(super) no_reply: Vec<u64>,
+}
+
+impl SettingsReport {
+    /// Requests the report, and returns its JSON text.
+    pub(super) fn request(target: &Target) -> Result<String, CallError> {
+        match target.ask(&["SETTINGS", "NODES"]) {
+            // A release without shared settings expects pairs of name and value.
+            Err(CallError::Refused(why)) if why.contains("pairs") => target.ask(&["SETTINGS"]),
+            reply => reply,
+        }
+    }
+}
+
 /// A setting in the reply to CRABCACHE SETTINGS NODES.
 #[derive(Deserialize)]
 pub(super) struct SettingRow {

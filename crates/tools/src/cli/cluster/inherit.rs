@@ -1,7 +1,7 @@
 //! Configures a new node like an existing one. Every setting is copied unless this file or
 //! `node_file` names it, so that a new setting needs no change here.
 
-use super::document::{NodeValue, SettingRow, Status, read};
+use super::document::{NodeValue, SettingRow, SettingsReport, Status, read};
 use super::node_file::{IDENTITY, LOGINS, NewNode, OWN_DIRECTORY, Ports, WRITTEN_PATHS};
 use super::ports::NodePorts;
 use crate::cli::client::{CallError, Client, ClientError, ClientLimits, Reply, Target};
@@ -9,7 +9,6 @@ use crate::config::shared::{self, Source, StoredCopy, Values};
 use crate::config::{Config, KEYS, Key, Setting, host_and_port};
 use crate::security::JoinToken;
 use ::cluster::node::NodeId;
-use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -28,16 +27,6 @@ struct Model {
     shared: Values,
     /// What the operator has to know or do, one line each.
     notes: Vec<String>,
-}
-
-/// The part of the reply to CRABCACHE SETTINGS NODES that has the sources of shared settings.
-#[derive(Default, Deserialize)]
-struct Report {
-    #[serde(default)]
-    sources: Vec<SettingRow>,
-    /// The members whose own values are missing.
-    #[serde(default)]
-    no_reply: Vec<u64>,
 }
 
 /// A new node with the settings of `target`, and notes for the operator about them.
@@ -80,16 +69,14 @@ impl Model {
         target: &Target,
         number: Option<u64>,
     ) -> Result<Vec<(&'static Key, String)>, CallError> {
-        let report: Report = match target.ask(&["SETTINGS", "NODES"]) {
+        let report = match SettingsReport::request(target) {
             Ok(reply) => read(&reply)?,
-            // An earlier release, which has no shared settings, expects pairs of name and value.
-            Err(CallError::Refused(why)) if why.contains("pairs") => Report::default(),
             Err(CallError::Refused(why)) => {
                 self.notes.push(format!(
                     "the file may repeat shared settings: remove those, or `cluster config set` \
                      cannot change them on this node. Reading their sources failed: {why}"
                 ));
-                Report::default()
+                SettingsReport::default()
             }
             Err(error) => return Err(error),
         };

@@ -2,13 +2,13 @@
 
 use super::login::{Login, Observer};
 use super::nodes::{Ending, Nodes, check_ports, outside};
-use super::{DemoSite, MARK, standby, uses_tls};
+use super::{DemoSite, MARK, standby, start_ms_max, uses_tls};
 use crate::cli::client::CallError;
 use crate::cli::cluster::add::token;
 use crate::cli::cluster::document::Status;
 use crate::cli::cluster::node_file::NODE_FILE;
 use crate::cli::cluster::print;
-use crate::limits::operators::{DEMO_NODES_MAX, DEMO_START_MS_MAX};
+use crate::limits::operators::DEMO_NODES_MAX;
 use crate::security::Authority;
 use ::cluster::node::NodeId;
 use std::fs;
@@ -52,8 +52,7 @@ pub(super) fn run(place: &DemoSite, login: &Login) -> Result<(), CallError> {
     let is_unknown = || Status::of(&target).is_ok_and(|status| status.node(number).is_none());
     let unknown = || is_unknown().then(|| format!("node {number} has not joined yet"));
     let joined = || outside(&observer, number, free).or_else(unknown);
-    let ms_max = crate::clock::timeout_ms("DEMO_START_MS_MAX", DEMO_START_MS_MAX);
-    let Some(ms) = running.wait(&ending, ms_max, joined)? else { return Ok(()) };
+    let Some(ms) = running.wait(&ending, start_ms_max(), joined)? else { return Ok(()) };
     print(&format!(
         "node {number} joined after {ms} ms and is receiving its slots:\n  crabcache cluster \
          status -a 127.0.0.1:{first}\n  crabcache cluster rebalance -a 127.0.0.1:{first}\n  \
