@@ -6,6 +6,7 @@ use crate::config::redis::{self, Directive, Severity};
 use crate::security::{self, Certificates, Identity};
 use crabcache_tools::cli::{Settings, fail, say, with_config, wrong_use};
 use std::io::Write;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -64,7 +65,7 @@ fn check(config: &Config) -> ExitCode {
         let label = if note.severity == Severity::Warning { "WARNING" } else { "note" };
         eprintln!("{label}: {note}");
     }
-    match check_access(config) {
+    match check_access(config).and_then(|()| check_ports(config)) {
         Ok(()) => {
             say("The configuration is valid.");
             ExitCode::SUCCESS
@@ -82,4 +83,35 @@ fn check_access(config: &Config) -> Result<(), String> {
         Identity::load(&cluster.ca, &cluster.cert, &cluster.key).map_err(|e| e.to_string())?;
     }
     Ok(())
+}
+
+/// Checks that no two TCP listeners need the same port. The node starts without the default HTTP
+/// and standalone ports if they are taken, so those cannot conflict.
+fn check_ports(config: &Config) -> Result<(), String> {
+    let mut listeners = config.listeners(config.cluster.enabled);
+    listeners.retain(|listener| !config.is_optional(listener));
+    let mut all = Vec::from_iter(listeners.iter().map(|it| (it.setting(), it.address)));
+    all.push(("api.port", SocketAddr::new(config.api.bind, config.api.port)));
+    if config.given.has("http.port") {
+        all.push(("http.port", SocketAddr::new(config.http.bind, config.http.port)));
+    }
+    all.retain(|(_, address)| address.port() != 0);
+    for (at, (setting, address)) in all.iter().enumerate() {
+        if let Some((other, taken)) = all[..at].iter().find(|(_, it)| overlap(*it, *address)) {
+            return Err(format!(
+                "{taken} ({other}) and {address} ({setting}) use the same port: give each listener \
+                 its own"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Whether two addresses cannot both be bound. Whether `::` includes IPv4 depends on the machine,
+/// so addresses of different families are taken to be independent.
+fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
+    let ips = [one.ip(), other.ip()];
+    one.port() == other.port()
+        && one.is_ipv4() == other.is_ipv4()
+        && (one == other || ips.iter().any(IpAddr::is_unspecified))
 }

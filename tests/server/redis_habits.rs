@@ -146,6 +146,31 @@ fn flags_that_protect_less_than_in_redis_get_a_warning() {
 }
 
 #[test]
+fn config_check_refuses_two_listeners_on_one_port() {
+    let with = |setting: &str| {
+        Run::of(&["config", "check", "--port", "4711", "--requirepass", "secret", "--set", setting])
+    };
+    for (setting, named) in [
+        ("server.listeners=extra 127.0.0.1:4711", "127.0.0.1:4711 (server.listeners)"),
+        ("server.listeners=extra 0.0.0.0:4711", "0.0.0.0:4711 (server.listeners)"),
+        ("server.listeners=one 127.0.0.1:4712, two 127.0.0.1:4712", ":4712 (server.listeners)"),
+        ("http.port=4711", "(server.port) and 127.0.0.1:4711 (http.port)"),
+        ("api.port=4711", "(server.port) and 127.0.0.1:4711 (api.port)"),
+    ] {
+        with(setting).expect(1, &[named, "use the same port"]);
+    }
+    for setting in [
+        "server.listeners=extra 127.0.0.2:4711",
+        "server.listeners=one 127.0.0.1:0, two 127.0.0.1:0",
+        // These ports are opened only in a cluster, or only if they are free.
+        "server.forward_port=4711",
+        "server.listeners=extra 127.0.0.1:9090",
+    ] {
+        with(setting).expect(0, &["is valid"]);
+    }
+}
+
+#[test]
 fn a_file_of_redis_leads_to_the_convert_command() {
     let conf = Conf::new("# Redis\nrequirepass hunter2==\n");
     let path = conf.path();
