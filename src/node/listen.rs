@@ -1,5 +1,5 @@
 //! Opens the node's listeners: each port for every worker, and Unix sockets for the first one.
-//! Knows no connection.
+//! The workers accept and serve the connections.
 
 use super::NodeError;
 use super::unix_socket::{self, SocketFile};

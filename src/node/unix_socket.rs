@@ -1,4 +1,4 @@
-//! Creates the file of a Unix socket, and removes it when the node ends. Knows no connection.
+//! Creates the file of a Unix socket, and removes it when the node ends.
 
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::fs::{self, File, Permissions};

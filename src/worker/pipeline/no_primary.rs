@@ -1,4 +1,4 @@
-//! Makes a connection wait while its next command has no primary. Knows no command.
+//! Makes a connection wait while its next command has no primary.
 
 use super::pause::Pause;
 use crate::clock;

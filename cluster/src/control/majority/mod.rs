@@ -1,5 +1,5 @@
 //! Decides how the survivors of a lost Raft majority continue: whether they may, and with which
-//! state. Knows neither Raft nor how the survivors are found.
+//! state. The caller runs Raft and finds the survivors.
 
 mod census;
 mod generation;

@@ -75,7 +75,8 @@ impl Core {
         codec::decode(&reply).map_err(|error| format!("{address}: {error}"))
     }
 
-    /// Whether another node reports the history of this node's cluster.
+    /// Whether another node reports the history of this node's cluster. Unlike `ask_history`, this
+    /// verifies that the reply comes from that node, since another may have taken its address.
     pub(super) async fn shares_history_with(&self, node: NodeId) -> bool {
         let report = self.visit(node, Kind::History, encoded(&()), CONTROL_HISTORY_MS_MAX).await;
         let Some(Report::Formed(theirs)) = report else { return false };

@@ -1,4 +1,5 @@
-//! Reads `redis.conf` as Redis does: lines, quotes, escapes and `include`. Knows no setting.
+//! Reads `redis.conf` as Redis does: lines, quotes, escapes and `include`.
+//! The caller interprets the directives.
 
 use super::Directive;
 use super::limits::{FILE_BYTES_MAX, FILES_MAX};

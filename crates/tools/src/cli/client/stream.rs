@@ -1,5 +1,5 @@
 //! A connection to a server over TCP or a Unix socket, with or without TLS. Every command connects
-//! through it. Knows nothing of the protocol inside.
+//! through it. It does not interpret the bytes.
 
 use super::advice::Explained;
 use super::endpoint::Endpoint;

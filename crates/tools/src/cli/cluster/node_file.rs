@@ -1,4 +1,4 @@
-//! Writes the settings and the certificate of a new node. Knows no running node.
+//! Writes the settings and the certificate of a new node. It contacts no running node.
 
 use super::ports::NodePorts;
 use super::tls_ca::{Issued, SERVER_CERT, SERVER_KEY, TlsCa};
