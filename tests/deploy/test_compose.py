@@ -1,6 +1,7 @@
 """The cluster of docker/compose.yaml, operated with the documented commands."""
 
 import contextlib
+import re
 import sys
 import threading
 import time
@@ -29,6 +30,15 @@ KEYS = 10_000
 COMPOSE = ("docker", "compose", "-f", "docker/compose.yaml", "--profile", "more")
 DOWN = (*COMPOSE, "down", "--volumes", "--timeout", 0)
 FOURTH_PORT = 17004
+IS_DEBUG = BINARY.parent.name == "debug"
+# The compose file sets no password, and every node warns of that when it starts.
+AT_START = ("can read and change all data", "the open file limit")
+# Raft's timeouts cannot be raised, and a debug build on a busy machine can miss them. Other builds
+# must log none of this, and neither may the debug build in tests/slow/clean_changes.rs.
+WHEN_SLOW = (
+    "cannot apply the placement plan", "no leader is known", "cannot get a lease",
+    "while requesting vote", "a full sync keeps failing", "clock skew detected",
+)
 
 
 def connect():
@@ -38,7 +48,7 @@ def connect():
         socket_timeout=PATIENCE, socket_connect_timeout=PATIENCE)
     # Two nodes redirect to each other while a new primary is more than HANDOVER_MS_MAX late, as a
     # debug build on a busy machine can be. Other builds must manage with the default of 16.
-    if BINARY.parent.name == "debug":
+    if IS_DEBUG:
         client.RedisClusterRequestTTL = 10_000
     return client
 
@@ -104,6 +114,17 @@ class Compose(Case):
         command = (*COMPOSE, "exec", "crab1", "/crabcache", "cluster", *words)
         until(words, lambda: attempt(*command, **self.options).returncode == 0, 1)
 
+    def log(self):
+        """Returns the lines of all containers, including stopped ones."""
+        return run(*COMPOSE, "logs", "--no-color", **self.options).splitlines()
+
+    def check_no_warnings(self, lines):
+        warnings = [line for line in lines if re.search(r" (WARN|ERROR) ", line)]
+        warnings = [line for line in warnings if not any(text in line for text in AT_START)]
+        excused = [line for line in warnings if IS_DEBUG and any(it in line for it in WHEN_SLOW)]
+        print(f"[warnings of a slow machine: {len(excused)}]", end=" ", file=sys.stderr)
+        self.assertEqual([line for line in warnings if line not in excused], [])
+
     @contextlib.contextmanager
     def discarded_on_failure(self):
         try:
@@ -127,6 +148,8 @@ class Compose(Case):
         report("removing the node", start)
         # This shows how much of that time was spent waiting for the client to disconnect.
         print(*progress.splitlines()[-1:], file=sys.stderr)
+        # This last step follows seconds later, during which the removed node must stay quiet.
+        writer.until("its removal from Raft", lambda: "RemoveNodes({4})" in "".join(self.log()))
         self.compose("stop crab4")
         writer.wait_for_writes()
         self.assertFalse(writer.uses(FOURTH_PORT))
@@ -138,11 +161,16 @@ class Compose(Case):
             self.operate("status")
             self.assertEqual(run(*documented("README.md", "redis-cli -c -p 17001")), "OK\n")
             writer = Writer(self.enterContext(connect()))
+            # The cluster has formed under the default timeouts.
+            earlier = set(self.log())
             with writer.running():
                 self.add_and_remove_a_node(writer)
             values = self.enterContext(connect()).mget_nonatomic(list(writer.expected))
             pairs = zip(writer.expected.items(), values, strict=True)
             self.assertEqual([key for (key, count), value in pairs if value != str(count)][:20], [])
+            lines = [line for line in self.log() if line not in earlier]
+            self.check_no_warnings(lines)
+            self.assertTrue(any("crab4" in line and "left its cluster" in line for line in lines))
 
     def test_compose_file_as_shipped(self):
         self.assertIn("every published port", run(ROOT / "docker/story.sh", **self.options))
