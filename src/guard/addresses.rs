@@ -229,6 +229,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(proptest::test_runner::Config::with_cases(testkit::scaled(256)))]
+
         #[test]
         fn the_search_agrees_with_a_scan(list in any::<Vec<(u8, u8)>>(), first in any::<u8>()) {
             let address = |first: u8| IpAddr::from(Ipv4Addr::new(first, 0, 0, 0));

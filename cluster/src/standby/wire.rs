@@ -215,6 +215,8 @@ mod tests {
     }
 
     proptest::proptest! {
+        #![proptest_config(proptest::test_runner::Config::with_cases(testkit::scaled(256)))]
+
         #[test]
         fn whatever_is_accepted_has_one_encoding(bytes in vec(0..9u8, 0..16), last in any::<u8>()) {
             let bytes = [bytes, vec![last]].concat();

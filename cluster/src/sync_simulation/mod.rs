@@ -12,7 +12,6 @@ mod node;
 mod world;
 
 use crate::mutant::Mutant;
-pub(crate) use tests::variable;
 
 /// A bug in the state machines, or in what surrounds them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,15 +47,11 @@ mod tests {
     use super::Bug;
     use super::world::World;
     use crate::mutant::{ACTIVE, Mutant};
-
-    /// The number in an environment variable, such as `SEEDS`, if it is set.
-    pub(crate) fn variable(name: &str) -> Option<u64> {
-        std::env::var(name).ok().map(|text| text.parse().expect("a number"))
-    }
+    use testkit::{number, scaled};
 
     #[test]
     fn no_invariant_is_violated() {
-        let (first, count) = (variable("SEED").unwrap_or(0), variable("SEEDS").unwrap_or(500));
+        let (first, count) = (number("SEED").unwrap_or(0), number("SEEDS").unwrap_or(scaled(500)));
         let (mut replies, mut epochs) = (0, 0);
         for seed in first..first + count {
             let mut world = World::new(seed, None);

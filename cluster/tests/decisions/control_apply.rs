@@ -387,6 +387,8 @@ fn any_change() -> impl Strategy<Value = Change> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(testkit::scaled(256)))]
+
     #[test]
     fn no_change_breaks_a_group(
         changes in prop::collection::vec((any_change(), 1..6u64, any::<bool>()), 1..60),

@@ -346,7 +346,7 @@ fn a_node_that_is_emptied_on_its_way_to_lead_comes_to_rest() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None,
+    #![proptest_config(ProptestConfig { cases: testkit::scaled(24), failure_persistence: None,
         ..ProptestConfig::default() })]
 
     #[test]

@@ -188,6 +188,8 @@ fn one_spelling(bytes: &[u8]) -> Result<(), TestCaseError> {
 }
 
 proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(testkit::scaled(256)))]
+
     #[test]
     fn messages_come_back(numbers in vec(any::<u64>(), 16..64), bytes in vec(any::<u8>(), 0..40)) {
         let mut deal = Deal { numbers: numbers.iter().cycle(), bytes: &bytes };

@@ -119,7 +119,7 @@ fn who_is_removed_leaves_only_its_own_to_others() {
 
 #[test]
 fn shares_stay_even_whoever_comes_and_goes() {
-    for seed in 1..=4u64 {
+    for seed in 1..=testkit::scaled(4u64) {
         let mut there: BTreeSet<u64> = (1..=3 + seed * 5).collect();
         let mut map = place(&blank(), &nodes(there.iter().copied()), &settings(seed, 2));
         let mut chance = seed;
@@ -140,7 +140,7 @@ fn shares_stay_even_whoever_comes_and_goes() {
 
 #[test]
 fn placed_well_stays() {
-    for seed in 0..10 {
+    for seed in 0..testkit::scaled(10) {
         for count in [1, 2, 3, 7, 30] {
             let nodes = nodes(1..=count);
             let map = place(&blank(), &nodes, &settings(seed, 2));
@@ -152,7 +152,7 @@ fn placed_well_stays() {
 #[test]
 fn three_nodes_have_a_few_dozen_runs_whatever_happened_before() {
     let (mut fresh_most, mut grown_most, mut shrunk_most) = (0, 0, 0);
-    for seed in 0..60 {
+    for seed in 0..testkit::scaled(60) {
         let settings = settings(seed, 2);
         let fresh = place(&blank(), &nodes(1..=3), &settings);
         let mut grown = place(&blank(), &nodes(1..=1), &settings);
@@ -183,7 +183,7 @@ fn zones_hold_where_balance_can_be() {
         &["a", "a", "a", "b", "b", "b"],
     ];
     for layout in layouts {
-        for seed in 0..20 {
+        for seed in 0..testkit::scaled(20) {
             let all = zoned((1..).zip(layout.iter().copied()));
             let settings = settings(seed, 2);
             let mut map = place(&blank(), &all, &settings);
@@ -248,7 +248,7 @@ fn zones_of_any_size_hold_whoever_comes_and_goes() {
 #[test]
 fn balance_goes_before_zones() {
     let all = zoned([(1, "a"), (2, "b"), (3, "b"), (4, "b")]);
-    for seed in 0..5 {
+    for seed in 0..testkit::scaled(5) {
         let map = place(&blank(), &all, &settings(seed, 2));
         check(&map, &all, 2);
         // All that node 1 keeps has its other copy in the other zone; the rest cannot.

@@ -81,6 +81,8 @@ fn check_cut(bytes: &[u8], salt: Salt, frames: &[Vec<Owned>], ends: &[usize], wh
 }
 
 proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(testkit::scaled(256)))]
+
     #[test]
     fn what_is_written_is_read(frames in vec(frame(), 0..6), salt in salt()) {
         let (bytes, _) = written(&frames, salt);

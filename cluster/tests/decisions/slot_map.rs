@@ -57,7 +57,7 @@ fn clusters() -> impl Strategy<Value = (Topology, Vec<Host<'static>>)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(testkit::scaled(64)))]
 
     #[test]
     fn a_zone_serves_every_group_from_its_best_copy((topology, hosts) in clusters()) {

@@ -9,12 +9,13 @@ use cluster::control::{
 use cluster::features::PROTOCOLS;
 use cluster::node::{ClusterId, Registration};
 use std::panic::catch_unwind;
+use testkit::{number, scaled};
 
 const SEEDS: u64 = 9;
 
 #[test]
 fn new_cluster_keeps_the_most_complete_copies() {
-    for seed in 0..super::number("CRABCACHE_SEEDS").unwrap_or(SEEDS) {
+    for seed in 0..number("CRABCACHE_SEEDS").unwrap_or(scaled(SEEDS)) {
         assert!(catch_unwind(|| run(seed, |_| {})).is_ok(), "seed {seed}");
     }
 }

@@ -36,14 +36,11 @@ mod process;
 mod raft;
 mod world;
 
+use testkit::{number, scaled};
 use world::World;
 
-/// Seeds of an ordinary run.
+/// Seeds of a run at full length.
 const SEEDS: u64 = 80;
-
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
 
 // Two tests, so that two cores share the seeds.
 #[test]
@@ -70,7 +67,7 @@ fn survive(parity: u64) {
         return;
     }
     let (mut writes, mut lost, mut moves) = (0, 0, 0);
-    for seed in (parity..number("CRABCACHE_SEEDS").unwrap_or(SEEDS).max(2)).step_by(2) {
+    for seed in (parity..number("CRABCACHE_SEEDS").unwrap_or(scaled(SEEDS)).max(2)).step_by(2) {
         let ran = std::panic::catch_unwind(|| {
             let mut world = World::new(seed);
             world.run();

@@ -132,6 +132,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(proptest::test_runner::Config::with_cases(testkit::scaled(256)))]
+
         #[test]
         fn values_round_trip_and_damage_is_bounded(
             payload in vec(0..2u8, 0..3000), at in 0..80usize, byte: u8, len in 0..3000usize

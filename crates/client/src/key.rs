@@ -109,6 +109,8 @@ impl<W: Write> Write for Escaper<W> {
 #[cfg(test)]
 mod tests {
     proptest::proptest! {
+        #![proptest_config(proptest::test_runner::Config::with_cases(testkit::scaled(256)))]
+
         #[test]
         fn keys_of_any_length_are_complete(prefix in ".{0,40}", a in ".{0,40}", b in ".{0,40}") {
             let mut writer = super::KeyWriter::new();

@@ -95,6 +95,8 @@ fn seal(payload: &mut [u8]) {
 }
 
 proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(testkit::scaled(256)))]
+
     #[test]
     fn a_value_is_read_as_it_was_written(value in value()) {
         prop_assert_eq!(&load(&dump(&value)).unwrap(), &value);

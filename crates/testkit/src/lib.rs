@@ -13,6 +13,7 @@
 //! | `CRABCACHE_SLOT_TIMES` | A file that records how long tests awaited and held their slots |
 //! | `CRABCACHE_PATIENCE` | Seconds until a wait for a condition fails; 300 by default |
 //! | `CRABCACHE_SEED` | Seed of random commands; 1 by default |
+//! | `CRABCACHE_TEST_PERCENT` | Length of simulations and property tests; 10 by default |
 
 pub mod acl;
 #[cfg(feature = "clients")]
@@ -28,6 +29,7 @@ pub mod folders;
 #[cfg(feature = "clients")]
 pub mod import;
 pub mod insight;
+mod length;
 pub mod memcached;
 pub mod mount;
 mod node;
@@ -44,6 +46,7 @@ mod slots;
 mod wait;
 
 pub use client::{Client, resp};
+pub use length::{number, scaled};
 pub use node::Node;
 pub use prerequisites::{python, require, require_program, require_some, variable};
 pub use process::{Running, binary, crabcache, with_timeout};

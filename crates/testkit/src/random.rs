@@ -2,7 +2,7 @@
 
 /// The seed of random commands: `CRABCACHE_SEED`, or 1.
 pub fn seed() -> u64 {
-    crate::variable("CRABCACHE_SEED").map_or(1, |seed| seed.parse().expect("a number"))
+    crate::number("CRABCACHE_SEED").unwrap_or(1)
 }
 
 /// The xoshiro256++ generator.

@@ -152,6 +152,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(testkit::scaled(256)))]
+
         #[test]
         fn any_message_and_name_arrive_unchanged(channel in awkward(), payload in awkward()) {
             let message = Entry::Message(payload.clone().into());

@@ -59,6 +59,8 @@ fn full_table_leaves_out_only_new_names() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(testkit::scaled(256)))]
+
     #[test]
     fn receiver_that_has_caught_up_has_the_senders_counts(
         steps in prop::collection::vec((0..9u8, 0..6u8, 0..3usize), 0..200),

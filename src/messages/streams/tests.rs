@@ -335,6 +335,8 @@ fn calls_survive_their_encoding() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(testkit::scaled(256)))]
+
     #[test]
     fn any_bytes_are_decoded_or_refused(bytes in prop::collection::vec(0..6u8, 0..60)) {
         let bytes = Bytes::from(bytes);

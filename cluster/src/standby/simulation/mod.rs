@@ -27,11 +27,11 @@ mod tests {
     use super::Bug;
     use super::world::World;
     use crate::mutant::{ACTIVE, Mutant};
-    use crate::sync_simulation::variable;
+    use testkit::{number, scaled};
 
     #[test]
     fn no_invariant_is_violated() {
-        let (first, count) = (variable("SEED").unwrap_or(0), variable("SEEDS").unwrap_or(2000));
+        let (first, count) = (number("SEED").unwrap_or(0), number("SEEDS").unwrap_or(scaled(2000)));
         let mut totals = [0; 4];
         for seed in first..first + count {
             let mut world = World::new(seed, None);

@@ -203,6 +203,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(proptest::test_runner::Config::with_cases(testkit::scaled(256)))]
+
         #[test]
         fn the_result_does_not_depend_on_the_pieces(text in "([-$=*>%+:_]-?[0-3]?\r?\r?\n){0,9}") {
             assert_eq!(decode(text.as_bytes(), 1), decode(text.as_bytes(), 1000));

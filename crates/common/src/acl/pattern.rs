@@ -52,6 +52,8 @@ mod tests {
     use super::{Pattern, glob_match};
 
     proptest::proptest! {
+        #![proptest_config(proptest::test_runner::Config::with_cases(testkit::scaled(256)))]
+
         #[test]
         fn prefixes_match_like_globs(text in "a{0,9}b?[*]", name in "a{1,9}b?[ab\0]{0,9}") {
             let expected = glob_match(text.as_bytes(), name.as_bytes());

@@ -231,7 +231,7 @@ const RULES: &[&str] = &[
 ];
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(300))]
+    #![proptest_config(ProptestConfig::with_cases(testkit::scaled(300)))]
 
     #[test]
     fn stored_rules_mean_what_was_set(

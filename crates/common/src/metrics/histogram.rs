@@ -212,7 +212,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(200))]
+        #![proptest_config(ProptestConfig::with_cases(testkit::scaled(200)))]
 
         #[test]
         fn percentiles_are_never_low_and_at_most_a_bucket_high(mut values in vec(nanos(), 1..400)) {

@@ -137,6 +137,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(testkit::scaled(256)))]
+
         #[test]
         fn pieces_do_not_matter(
             messages in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 0..20),

@@ -247,7 +247,7 @@ fn copies_go_in_time_although_the_clock_was_a_year_ahead_for_a_moment() {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 96, failure_persistence: None, ..ProptestConfig::default()
+        cases: testkit::scaled(96), failure_persistence: None, ..ProptestConfig::default()
     })]
 
     /// The primary's clock jumps, the replica's is off and jumps too.

@@ -148,7 +148,7 @@ fn random_step(engine: &Engine, random: &mut Random) {
 
 #[test]
 fn log_replicas_and_walks_give_the_same_items() {
-    for seed in 0..8 {
+    for seed in 0..testkit::scaled(8) {
         println!("seed {seed}");
         let options = EngineOptions { shards: 4, hash_seed: seed, ..EngineOptions::default() };
         let (primary, replica, replayed) =

@@ -170,6 +170,7 @@ impl Logged {
 }
 
 fn config(cases: u32) -> ProptestConfig {
+    let cases = testkit::scaled(cases);
     ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() }
 }
 

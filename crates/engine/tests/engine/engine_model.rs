@@ -209,6 +209,7 @@ fn without(names: &[&str], mut steps: Vec<Step>) -> Vec<Step> {
 }
 
 fn config(cases: u32) -> ProptestConfig {
+    let cases = testkit::scaled(cases);
     ProptestConfig {
         cases,
         failure_persistence: None,
@@ -351,7 +352,7 @@ impl Numbers {
 #[test]
 fn what_was_last_written_is_read_while_the_index_shrinks() {
     let (shards, max_memory) = (1, Some(24 << 20));
-    for seed in 1..4 {
+    for seed in 1..=testkit::scaled(3) {
         let policy = Policy::NoEviction;
         let options = EngineOptions { shards, max_memory, policy, ..EngineOptions::default() };
         let engine = Engine::new(&options);

@@ -126,6 +126,7 @@ fn hrandfield_on_a_replica_skips_expired_fields_without_removing_them() {
 }
 
 pub(crate) fn config(cases: u32) -> ProptestConfig {
+    let cases = testkit::scaled(cases);
     ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() }
 }
 

@@ -171,7 +171,7 @@ fn random_commands_have_the_answers_of_redis() {
     let mut runner = TestRunner::default();
     let commands = command(16);
     let mut said = Vec::new();
-    for _ in 0..20_000 {
+    for _ in 0..testkit::scaled(20_000) {
         let words = commands.new_tree(&mut runner).expect("a command").current();
         if !comparable(&words) {
             continue;

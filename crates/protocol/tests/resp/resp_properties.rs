@@ -96,7 +96,7 @@ fn sizes() -> impl Strategy<Value = Vec<usize>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(256))]
+    #![proptest_config(ProptestConfig::with_cases(testkit::scaled(256)))]
 
     #[test]
     fn what_is_sent_is_decoded_however_it_is_cut((bytes, commands) in script(), sizes in sizes()) {

@@ -185,7 +185,7 @@ fn check(large: &Large, model: &Model, place: usize) {
         assert_eq!(view.find(&name(kind, element)), Some(element.as_slice()));
         assert_eq!(view.place_of(&name(kind, element)), Some(place));
         if kind == Kind::Sorted {
-            assert_eq!(view.count_while(|other| other < element), place);
+            assert_eq!(view.count_while(|other| other < element.as_slice()), place);
             assert_eq!(view.count_below(element), place);
             let score = score_bytes(member(element).score);
             let below = found.iter().filter(|other| other[..8] < score[..]).count();
@@ -249,7 +249,7 @@ fn check_freed(large: &Large) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 100, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(testkit::scaled(100)))]
 
     #[test]
     fn lists_are_vectors(steps in steps(4)) {

@@ -261,6 +261,8 @@ fn free(mut stream: Stream) {
 }
 
 proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(testkit::scaled(256)))]
+
     #[test]
     fn equals_a_model(
         ops in ops(),

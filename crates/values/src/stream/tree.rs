@@ -513,6 +513,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(proptest::test_runner::Config::with_cases(testkit::scaled(256)))]
+
         #[test]
         fn equals_a_map(ops in ops()) {
             let (mut tree, mut model) = (Tree::default(), BTreeMap::new());

@@ -459,7 +459,7 @@ fn a_payload_that_is_not_understood_ends_its_group_only() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(ProptestConfig::with_cases(testkit::scaled(128)))]
 
     /// Batches of shuffled frames of several groups, synced between, torn anywhere.
     #[test]

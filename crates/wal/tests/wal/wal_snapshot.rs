@@ -220,6 +220,7 @@ fn check(before: &[Step], during: &[Step], each: usize) {
 }
 
 fn config(cases: u32) -> ProptestConfig {
+    let cases = testkit::scaled(cases);
     ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() }
 }
 

@@ -22,7 +22,7 @@ fn hashes(seed: u64, count: u64, per_leaf: usize, rises: bool) -> Vec<u64> {
 
 #[test]
 fn items_may_come_in_hash_order() {
-    for seed in 0..400 {
+    for seed in 0..testkit::scaled(400) {
         let hashes = hashes(seed * 7919, 1000 + seed, 1 + seed as usize % 400, seed % 2 == 0);
         let mut index = Index::new(Arc::new(Arena::new(64 * 1024)), 1);
         let mut offsets = 1..=hashes.len() as u64;
