@@ -1,6 +1,7 @@
 //! A node's ID, incarnation, addresses and lifecycle phase. Knows neither what it holds nor whether
 //! it is up.
 
+use crate::features::PROTOCOLS;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::num::NonZeroU64;
@@ -145,16 +146,25 @@ impl Registration {
         self.restored && (1..=UNREGISTERED_RUNS_MAX).contains(&runs)
     }
 
-    /// A minimal registration: no addresses, only protocol version 1, and no restored data.
-    pub fn new(node: NodeId, start: u64) -> Registration {
+    /// A minimal registration of a node of this release: no addresses and no restored data.
+    pub fn current(node: NodeId, start: u64) -> Registration {
         Registration {
             node,
             start,
             addresses: Addresses::default(),
             zone: String::new(),
-            protocol: Protocols { min: 1, max: 1 },
+            protocol: PROTOCOLS,
             fingerprint: None,
             restored: false,
+        }
+    }
+
+    /// Like [`Registration::current`], but supports only protocol version 1.
+    #[deprecated(since = "0.1.2", note = "use `Registration::current`")]
+    pub fn new(node: NodeId, start: u64) -> Registration {
+        Registration {
+            protocol: Protocols { min: 1, max: 1 },
+            ..Registration::current(node, start)
         }
     }
 }

@@ -117,7 +117,7 @@ mod tests {
 
     fn formed() -> ControlState {
         let mut state = ControlState::blank();
-        let nodes = (1..=3).map(|number| Registration::new(node(number), number)).collect();
+        let nodes = (1..=3).map(|number| Registration::current(node(number), number)).collect();
         let (cluster, settings) = (ClusterId(7), Settings::default());
         state.apply(&ControlCommand::Form { cluster, settings, nodes });
         state
@@ -147,13 +147,13 @@ mod tests {
     fn a_node_that_came_back_empty_is_ready_once_it_has_its_copies_and_its_vote() {
         let mut state = formed();
         assert_eq!(looks(&state, &[1, 2, 3], 0), [true, true], "just formed");
-        state.apply(&ControlCommand::Register(Registration::new(node(1), 77)));
+        state.apply(&ControlCommand::Register(Registration::current(node(1), 77)));
         assert_eq!(looks(&state, &[1, 2, 3], 0), [false, false]);
         assert_eq!(looks(&state, &[1, 2, 3], SETTLE_MS_MAX), [true, true], "not for ever");
         // Other nodes have taken over its groups and resynced all of them to it.
         let member = |number| state.member(node(number)).expect("a member");
         let mut changes = Vec::new();
-        for (group, config) in state.groups().filter(|(_, config)| config.is_holder(node(1))) {
+        for (group, config) in state.groups_with_pinned().filter(|(_, it)| it.is_holder(node(1))) {
             let mut version = config.version..;
             let mut push = |change| {
                 let version = version.next().expect("a version");
@@ -175,7 +175,7 @@ mod tests {
     fn nodes_that_all_came_back_empty_are_ready() {
         let mut state = formed();
         for number in 1..=3 {
-            state.apply(&ControlCommand::Register(Registration::new(node(number), 77)));
+            state.apply(&ControlCommand::Register(Registration::current(node(number), 77)));
         }
         let seen = seen(&state, &[1, 2, 3]);
         let first = Returned::default().look(&seen, true, 5);
@@ -187,9 +187,7 @@ mod tests {
 
     #[test]
     fn a_database_that_needs_recovery_leaves_the_node_ready() {
-        let protocol = cluster::features::PROTOCOLS;
-        let start =
-            |run| Registration { protocol, restored: true, ..Registration::new(node(1), run) };
+        let start = |run| Registration { restored: true, ..Registration::current(node(1), run) };
         for databases in ["0", "16"] {
             let (mut state, mut settings) = (ControlState::blank(), Settings::default());
             settings.extended.sync_databases = DatabaseSet::parse(databases).unwrap();
@@ -213,7 +211,7 @@ mod tests {
     fn nothing_is_taken_back() {
         let mut state = formed();
         let settled = Returned::default().look(&seen(&state, &[1, 2, 3]), true, 0);
-        state.apply(&ControlCommand::Register(Registration::new(node(1), 77)));
+        state.apply(&ControlCommand::Register(Registration::current(node(1), 77)));
         let later = settled.look(&seen(&state, &[2, 3]), true, 0);
         assert!(later.is_settled && later.admits);
     }

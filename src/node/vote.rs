@@ -84,7 +84,7 @@ mod tests {
     /// The decision of node `ends` out of `nodes`, when `down` are down and `ending` shut down too.
     fn of(nodes: u64, ends: u64, down: &[u64], ending: &[u64]) -> Vote {
         let mut state = ControlState::blank();
-        let nodes = (1..=nodes).map(|number| Registration::new(node(number), number)).collect();
+        let nodes = (1..=nodes).map(|number| Registration::current(node(number), number)).collect();
         let (cluster, settings) = (ClusterId(7), Settings::default());
         state.apply(&ControlCommand::Form { cluster, settings, nodes });
         let set = |numbers: &[u64]| numbers.iter().copied().map(node).collect::<BTreeSet<_>>();

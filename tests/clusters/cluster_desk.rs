@@ -6,7 +6,6 @@ use crate::cluster_world::World;
 use cluster::control::{
     Change, ControlCommand, ControlState, GroupChange, Health, Outcome, Settings, plan,
 };
-use cluster::features::PROTOCOLS;
 use cluster::group_set::GroupSet;
 use cluster::node::{Addresses, ClientAddress, ClusterId, NodeId, Registration};
 use cluster::published::Published;
@@ -52,7 +51,7 @@ pub fn registration(number: u64, port: u16) -> Registration {
         clients: vec![client],
     };
     let zone = format!("z{number}");
-    Registration { addresses, zone, protocol: PROTOCOLS, ..Registration::new(node(number), number) }
+    Registration { addresses, zone, ..Registration::current(node(number), number) }
 }
 
 impl Fake {

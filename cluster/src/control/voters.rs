@@ -89,11 +89,12 @@ fn survives_any_zone(voters: &[(NodeId, &Node)]) -> bool {
 mod tests {
     use super::{Health, Millis, wanted_voters};
     use crate::control::ControlState;
-    use crate::node::{Addresses, Incarnation, Node, NodeId, Phase, Protocols};
+    use crate::features::PROTOCOLS;
+    use crate::node::{Addresses, Incarnation, Node, NodeId, Phase};
     use std::collections::BTreeSet;
 
     fn state(zones: &[&str]) -> (ControlState, Health) {
-        let mut state = ControlState::blank();
+        let mut state = ControlState { protocol: PROTOCOLS.max, ..ControlState::blank() };
         for (id, zone) in (1..).filter_map(NodeId::new).zip(zones) {
             let node = Node {
                 incarnation: Incarnation(1),
@@ -101,7 +102,7 @@ mod tests {
                 addresses: Addresses::default(),
                 zone: (*zone).to_owned(),
                 phase: Phase::Active,
-                protocol: Protocols { min: 1, max: 1 },
+                protocol: PROTOCOLS,
                 fingerprint: None,
                 voter: false,
             };
@@ -154,7 +155,8 @@ mod tests {
     #[test]
     fn zones_come_first() {
         let (mut state, health) = state(&["a", "a", "a", "a", "b", "c"]);
-        assert_eq!(elect(&mut state, &health, 0), [1, 2, 3, 5, 6]);
+        // Five voters would have their majority in zone a.
+        assert_eq!(elect(&mut state, &health, 0), [1, 5, 6]);
     }
 
     #[test]

@@ -2,8 +2,9 @@
 
 use super::{Input, Liveness, Output};
 use crate::control::ControlState;
+use crate::features::PROTOCOLS;
 use crate::message::{Heartbeat, HeartbeatAck};
-use crate::node::{Addresses, Incarnation, Member, Node, NodeId, Phase, Protocols};
+use crate::node::{Addresses, Incarnation, Member, Node, NodeId, Phase};
 use crate::time::Millis;
 
 fn id(number: u64) -> NodeId {
@@ -17,6 +18,7 @@ fn member(number: u64) -> Member {
 /// A cluster of nodes 1 to `nodes`, of which the first `voters` vote.
 fn state(nodes: u64, voters: u64) -> ControlState {
     let mut state = ControlState::blank();
+    state.protocol = PROTOCOLS.max;
     for number in 1..=nodes {
         let node = Node {
             incarnation: Incarnation(1),
@@ -24,7 +26,7 @@ fn state(nodes: u64, voters: u64) -> ControlState {
             addresses: Addresses::default(),
             zone: String::new(),
             phase: Phase::Active,
-            protocol: Protocols { min: 1, max: 1 },
+            protocol: PROTOCOLS,
             fingerprint: None,
             voter: number <= voters,
         };

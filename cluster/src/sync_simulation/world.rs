@@ -9,8 +9,7 @@ use crate::control::{
     next_steps,
 };
 use crate::database::Database;
-use crate::features::RECOVERY_PROTOCOL;
-use crate::node::{ClusterId, NodeId, Protocols, Registration};
+use crate::node::{ClusterId, NodeId, Registration};
 use crate::replication::{Input, TICK_MS};
 use crate::slot::Group;
 use crate::time::Millis;
@@ -86,8 +85,7 @@ pub(super) struct World {
 }
 
 fn registration(index: usize, start: u64, restored: bool) -> Registration {
-    let protocol = Protocols { min: 1, max: RECOVERY_PROTOCOL };
-    Registration { protocol, restored, ..Registration::new(id(index), start) }
+    Registration { restored, ..Registration::current(id(index), start) }
 }
 
 fn formed() -> ControlState {

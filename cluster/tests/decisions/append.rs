@@ -61,7 +61,7 @@ fn member(number: u64) -> Member {
 
 /// Node 1, which streams two groups of different flows to node 2.
 fn streaming() -> (Replication<Large>, [Group; 2]) {
-    let nodes = (1..=2).map(|number| Registration::new(member(number).node, number)).collect();
+    let nodes = (1..=2).map(|number| Registration::current(member(number).node, number)).collect();
     let mut state = ControlState::blank();
     let (cluster, settings) = (ClusterId(1), Settings::default());
     state.apply(&ControlCommand::Form { cluster, settings, nodes });

@@ -3,9 +3,9 @@
 use cluster::control::{
     Change, ControlCommand, ControlState, Credential, FUNCTIONS_BYTES_MAX,
     FUNCTIONS_CHANGE_BYTES_MAX, FunctionsChange, GroupChange, GroupConfig, LoginKey, Outcome,
-    Rejection, Rules, SHARED_BYTES_MAX, Settings, Source, Token, USERS_BYTES_MAX, USERS_PROTOCOL,
-    UsersChange,
+    Rejection, Rules, SHARED_BYTES_MAX, Settings, Source, Token, USERS_BYTES_MAX, UsersChange,
 };
+use cluster::features::{FUNCTIONS_PROTOCOL, SHARED_SETTINGS_PROTOCOL, USERS_PROTOCOL};
 use cluster::node::{ClusterId, Incarnation, Member, NodeId, Phase, Protocols, Registration};
 use cluster::record::Epoch;
 use cluster::slot::Group;
@@ -20,8 +20,7 @@ fn member(number: u64, incarnation: u64) -> Member {
 }
 
 fn registration(number: u64, start: u64, restored: bool) -> Registration {
-    let protocol = Protocols { min: 1, max: 2 };
-    Registration { protocol, restored, ..Registration::new(node(number), start) }
+    Registration { restored, ..Registration::current(node(number), start) }
 }
 
 fn formed(count: u64) -> ControlState {
@@ -233,9 +232,40 @@ fn who_decides_by_what_is_over_is_told_so() {
     assert_eq!(state.apply(&drain(2, None)), Outcome::Done);
 }
 
+/// A cluster whose nodes support no message version after `max`.
+fn formed_before_upgrade(count: u64, max: u16) -> ControlState {
+    let protocol = Protocols { min: 1, max };
+    let nodes = (1..=count).map(|it| Registration { protocol, ..registration(it, 1, false) });
+    let mut state = ControlState::blank();
+    let form = ControlCommand::form(ClusterId(7), Settings::default(), nodes.collect());
+    assert_eq!(state.apply(&form), Outcome::Done);
+    state
+}
+
 #[test]
-fn the_protocol_is_what_all_speak_and_never_goes_back() {
-    let mut state = formed(2);
+fn newer_commands_are_rejected_until_the_upgrade() {
+    let functions = ControlCommand::Functions { at: 0, change: libraries(&[("a", Some(5))]) };
+    let rules = [("a".into(), Some(Rules("on".into())))].into();
+    let users = ControlCommand::Users { at: 0, change: UsersChange { rules, login_key: None } };
+    let shared = [("a".into(), Some("x".into()))].into();
+    let configure = ControlCommand::Configure { shared, settings: None, at: None };
+    for (version, command) in [
+        (FUNCTIONS_PROTOCOL, functions),
+        (USERS_PROTOCOL, users),
+        (SHARED_SETTINGS_PROTOCOL, configure),
+    ] {
+        let mut state = formed_before_upgrade(1, version - 1);
+        assert_eq!(state.apply(&command), Outcome::Rejected(Rejection::Protocol), "{version}");
+        let protocol = Protocols { min: 1, max: version };
+        let upgraded = Registration { protocol, ..registration(1, 2, true) };
+        state.apply(&ControlCommand::Register(upgraded));
+        assert_eq!(state.apply(&command), Outcome::Done, "{version}");
+    }
+}
+
+#[test]
+fn upgrade_raises_the_protocol_to_what_all_speak_and_never_lowers_it() {
+    let mut state = formed_before_upgrade(2, 2);
     assert_eq!(state.protocol, 2);
     let speaks = |number, start, min, max| {
         let protocol = Protocols { min, max };
@@ -261,11 +291,6 @@ fn libraries_change_from_the_version_that_was_seen() {
     let mut state = formed(1);
     let set = |at, change| ControlCommand::Functions { at, change };
     let one = libraries(&[("a", Some(5))]);
-    let refused = state.apply(&set(0, one.clone()));
-    assert_eq!(refused, Outcome::Rejected(Rejection::Protocol), "an older node is a member");
-    let protocol = Protocols { min: 1, max: 3 };
-    let newer = Registration { protocol, ..registration(1, 2, true) };
-    state.apply(&ControlCommand::Register(newer));
     assert_eq!(state.apply(&set(0, one.clone())), Outcome::Done);
     let (seen, version) = (state.functions.clone(), state.version);
     assert_eq!((seen.version, seen.libraries["a"].0.len()), (1, 5));
@@ -281,9 +306,6 @@ fn libraries_change_from_the_version_that_was_seen() {
 #[test]
 fn libraries_are_bounded_each_time_and_together() {
     let mut state = formed(1);
-    let protocol = Protocols { min: 1, max: 3 };
-    let newer = Registration { protocol, ..registration(1, 2, true) };
-    state.apply(&ControlCommand::Register(newer));
     let mut add = |name: &str, bytes| {
         let (at, change) = (state.functions.version, libraries(&[(name, Some(bytes))]));
         state.apply(&ControlCommand::Functions { at, change })
@@ -309,9 +331,6 @@ fn shared_and_own_settings_change_together_or_not_at_all() {
             at,
         }
     };
-    assert_eq!(state.apply(&set(1, 2000, None)), Outcome::Rejected(Rejection::Protocol));
-    let protocol = cluster::features::PROTOCOLS;
-    state.apply(&ControlCommand::Register(Registration { protocol, ..registration(1, 2, true) }));
     let before = state.clone();
     for refused in [set(SHARED_BYTES_MAX, 2000, None), set(1, 1, None), set(1, 2000, Some(9))] {
         assert!(matches!(state.apply(&refused), Outcome::Rejected(_)));
@@ -334,9 +353,6 @@ fn users_change_from_the_version_that_was_seen() {
             change: UsersChange { rules, login_key: Some(LoginKey([key; 32])) },
         }
     };
-    assert_eq!(state.apply(&set(0, 1, 1)), Outcome::Rejected(Rejection::Protocol));
-    let protocol = Protocols { min: 1, max: USERS_PROTOCOL };
-    state.apply(&ControlCommand::Register(Registration { protocol, ..registration(1, 2, true) }));
     assert_eq!(state.apply(&set(0, 1, 1)), Outcome::Done);
     assert_eq!(state.apply(&set(0, 2, 2)), Outcome::Rejected(Rejection::Revision));
     assert_eq!(state.apply(&set(1, USERS_BYTES_MAX, 2)), Outcome::Rejected(Rejection::Users));

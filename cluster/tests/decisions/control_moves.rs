@@ -19,7 +19,7 @@ fn member(number: u64) -> Member {
 
 fn formed(count: u64) -> ControlState {
     let mut state = ControlState::blank();
-    let nodes = (1..=count).map(|number| Registration::new(node(number), 1)).collect();
+    let nodes = (1..=count).map(|number| Registration::current(node(number), 1)).collect();
     let settings = Settings { hash_seed: 3, ..Settings::default() };
     let form = ControlCommand::Form { cluster: ClusterId(7), settings, nodes };
     assert_eq!(state.apply(&form), Outcome::Done);
@@ -114,7 +114,9 @@ fn a_node_that_cannot_take_copies_keeps_no_other_waiting() {
     state.apply(&ControlCommand::SetPhase { node: node(1), phase, at: None });
     let targets = |pressed| {
         let all = planned_without(&state, pressed).into_iter().flatten();
-        all.filter(|one| matches!(one.change, Change::Target(_))).count()
+        // Pinned databases move together, whatever the limit.
+        let limited = all.filter(|one| !one.group.is_pinned());
+        limited.filter(|one| matches!(one.change, Change::Target(_))).count()
     };
     assert_eq!((targets(None), targets(Some(node(3)))), (0, most));
 }
@@ -122,7 +124,7 @@ fn a_node_that_cannot_take_copies_keeps_no_other_waiting() {
 #[test]
 fn a_node_gets_its_share_with_few_decisions() {
     let mut state = formed(3);
-    let registration = Registration::new(node(4), 1);
+    let registration = Registration::current(node(4), 1);
     state.apply(&ControlCommand::Join { registration, credential: Credential::Seed });
     let (mut decisions, mut rounds) = (0, 0);
     loop {

@@ -5,7 +5,7 @@ use cluster::control::{
     Change, ControlCommand, ControlState, Credential, GroupChange, GroupConfig, Health, Outcome,
     Position, Replication, Settings, plan, positions_wanted,
 };
-use cluster::node::{ClusterId, Incarnation, Member, NodeId, Phase, Protocols, Registration};
+use cluster::node::{ClusterId, Incarnation, Member, NodeId, Phase, Registration};
 use cluster::record::{Epoch, Seq};
 use cluster::slot::{GROUPS, Group};
 use cluster::time::Millis;
@@ -49,14 +49,14 @@ impl World {
 
     fn registration(&mut self, number: u64, zones: u64, restored: bool) -> Registration {
         self.starts += 1;
-        let (zone, protocol) = (format!("zone {}", number % zones), Protocols { min: 1, max: 3 });
-        let new = Registration::new(node(number), self.starts);
-        Registration { zone, protocol, restored, ..new }
+        let zone = format!("zone {}", number % zones);
+        let new = Registration::current(node(number), self.starts);
+        Registration { zone, restored, ..new }
     }
 
     /// Every complete copy of an acting primary has all of its records.
     fn fill_copies(&mut self) {
-        for (group, config) in self.state.groups() {
+        for (group, config) in self.state.groups_with_pinned() {
             let Some(primary) = config.primary else { continue };
             if !self.health.is_up(primary.node) || !self.state.is_current(primary) {
                 continue;
@@ -107,7 +107,7 @@ impl World {
     /// What all primaries propose: shrink, expand, hand over.
     fn primaries_act(&mut self) -> bool {
         let mut changes = Vec::new();
-        for (group, config) in self.state.groups() {
+        for (group, config) in self.state.groups_with_pinned() {
             let Some(by) = config.primary.filter(|by| self.health.is_up(by.node)) else { continue };
             let silent = config.in_sync.iter().find(|member| !self.health.is_up(member.node));
             // One that is being emptied meanwhile is refused until there is another target.
@@ -424,14 +424,14 @@ fn what_every_holder_lost_begins_anew_at_once_and_what_one_kept_does_not() {
     assert!(!world.lead(), "the other may come back");
     world.start(node(2), 1, false);
     world.converge();
-    assert_eq!((world.lost, world.state.groups_lost), (1024, 1024));
+    assert_eq!((world.lost, world.state.groups_lost), (1024 + 16, 1024 + 16), "with the databases");
     for id in [1, 2] {
         world.kill(node(id));
     }
     world.start(node(1), 1, true);
     world.start(node(2), 1, false);
     world.converge();
-    assert_eq!(world.state.groups_lost, 1024);
+    assert_eq!(world.state.groups_lost, 1024 + 16);
     world.check_rest();
 }
 

@@ -6,7 +6,6 @@ use cluster::control::{
     Conflict, ControlCommand, ControlState, Founding, HeldGroup, History, HistoryId, Holdings,
     Origin, Outcome, SeedData, Settings,
 };
-use cluster::features::PROTOCOLS;
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::record::{Epoch, Seq};
 use cluster::slot::Group;
@@ -23,8 +22,8 @@ fn held(origin: Origin, epoch: u64, seq: u64, is_complete: bool) -> Holdings {
 
 fn founding(seeds: &[Holdings]) -> Result<Founding, Conflict> {
     let seed = |(number, holdings)| {
-        let node = Registration::new(NodeId::new(number).unwrap(), number);
-        (Registration { protocol: PROTOCOLS, ..node }, SeedData { holdings, ..SeedData::default() })
+        let node = Registration::current(NodeId::new(number).unwrap(), number);
+        (node, SeedData { holdings, ..SeedData::default() })
     };
     let seeds = (1..).zip(seeds.iter().cloned()).map(seed).collect();
     Founding::new(ClusterId(1), HistoryId::from_random(9), Settings::default(), seeds)

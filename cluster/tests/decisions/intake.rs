@@ -15,7 +15,7 @@ fn node(number: u64) -> NodeId {
 
 fn formed() -> ControlState {
     let mut state = ControlState::blank();
-    let nodes = (1..=3).map(|number| Registration::new(node(number), 1)).collect();
+    let nodes = (1..=3).map(|number| Registration::current(node(number), 1)).collect();
     let (cluster, settings) = (ClusterId(7), Settings::default());
     state.apply(&ControlCommand::Form { cluster, settings, nodes });
     state
@@ -96,7 +96,7 @@ fn refusal_of_a_cancelled_move_expires() {
 fn restarted_node_restores_its_replicas_but_takes_no_new_ones() {
     let mut state = formed();
     let moving = begin_move(&mut state);
-    state.apply(&ControlCommand::Register(Registration::new(node(1), 2)));
+    state.apply(&ControlCommand::Register(Registration::current(node(1), 2)));
     let is_own = |group: &Group| *group != moving && state.group(*group).is_holder(node(1));
     let own = Group::all().find(is_own).expect("a group of node 1");
     assert_eq!(admitted_mib(&mut intake(&state, 62), own, NOW), 14);

@@ -4,7 +4,6 @@
 
 use cluster::control::{ControlCommand, ControlState, Position, Settings};
 use cluster::database::Database;
-use cluster::features::PROTOCOLS;
 use cluster::message::{Acked, Have, Message, ResyncBegin, ResyncDone};
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::record::frame::OpenFrame;
@@ -61,10 +60,8 @@ struct Primary {
 
 impl Primary {
     fn new(factor: u8, is_sync: bool) -> Primary {
-        let nodes = (1..=u64::from(factor)).map(|number| Registration {
-            protocol: PROTOCOLS,
-            ..Registration::new(NodeId::new(number).unwrap(), number)
-        });
+        let nodes = (1..=u64::from(factor))
+            .map(|number| Registration::current(NodeId::new(number).unwrap(), number));
         let (mut state, now) = (ControlState::blank(), Millis(1000));
         let settings = Settings { factor, ..Settings::default() };
         state.apply(&ControlCommand::form(ClusterId(1), settings, nodes.collect()));

@@ -26,7 +26,7 @@ struct Leaving {
 impl Leaving {
     /// Node 2 has just started again, with nothing, and is connected or not.
     fn begun(connected: bool) -> Leaving {
-        let nodes = (1..=3).map(|number| Registration::new(member(number).node, number));
+        let nodes = (1..=3).map(|number| Registration::current(member(number).node, number));
         let mut state = ControlState::blank();
         let (cluster, settings) = (ClusterId(1), Settings::default());
         state.apply(&ControlCommand::Form { cluster, settings, nodes: nodes.collect() });
@@ -34,7 +34,7 @@ impl Leaving {
         let now = Millis(1000);
         node.handle(Input::Applied(&state), now);
         node.handle(Input::PeerUp(member(3)), now);
-        state.apply(&ControlCommand::Register(Registration::new(member(2).node, 77)));
+        state.apply(&ControlCommand::Register(Registration::current(member(2).node, 77)));
         node.handle(Input::Applied(&state), now);
         if connected {
             let again = Member { incarnation: Incarnation(2), ..member(2) };
@@ -50,7 +50,7 @@ impl Leaving {
             let config = self.state.group(*group);
             config.primary == Some(member(1)) && config.learners == [member(2).node]
         };
-        Group::all().filter(is_alone).collect()
+        Group::with_pinned().filter(is_alone).collect()
     }
 
     /// Which groups get another copy, and where, within a second.
@@ -101,7 +101,7 @@ fn another_node_gets_what_is_on_one_that_ends_too() {
 
 #[test]
 fn a_complete_replica_on_a_node_that_ends_too_is_not_enough() {
-    let nodes = (1..=3).map(|number| Registration::new(member(number).node, number));
+    let nodes = (1..=3).map(|number| Registration::current(member(number).node, number));
     let mut state = ControlState::blank();
     let (cluster, settings) = (ClusterId(1), Settings::default());
     state.apply(&ControlCommand::Form { cluster, settings, nodes: nodes.collect() });
@@ -112,7 +112,7 @@ fn a_complete_replica_on_a_node_that_ends_too_is_not_enough() {
         let config = state.group(*group);
         config.primary == Some(member(1)) && config.is_holder(member(2).node)
     };
-    let shared: Vec<Group> = Group::all().filter(shared).collect();
+    let shared: Vec<Group> = Group::with_pinned().filter(shared).collect();
     let (epoch, position) = (Epoch(1), Some(Position::default()));
     let have = shared.iter().map(|&group| Have { group, epoch, position }).collect();
     node.handle(Input::Message(member(2).node, Message::Have(have)), now);
@@ -135,11 +135,12 @@ fn it_waits_for_nobody_when_all_end() {
 
 #[test]
 fn groups_without_replicas_are_copied_away_and_the_planner_keeps_the_copies() {
-    let nodes = (1..=3).map(|number| Registration::new(member(number).node, number));
+    let nodes = (1..=3).map(|number| Registration::current(member(number).node, number));
     let mut state = ControlState::blank();
     let (cluster, settings) = (ClusterId(1), Settings { factor: 1, ..Settings::default() });
     state.apply(&ControlCommand::Form { cluster, settings, nodes: nodes.collect() });
-    let led = state.groups().filter(|(_, config)| config.primary == Some(member(1))).count();
+    let led =
+        state.groups_with_pinned().filter(|(_, config)| config.primary == Some(member(1))).count();
     let (mut node, now) = (Replication::new(member(1), None, 1000), Millis(1000));
     node.handle(Input::Applied(&state), now);
     node.handle(Input::Leave(true), now);
@@ -160,9 +161,7 @@ fn groups_without_replicas_are_copied_away_and_the_planner_keeps_the_copies() {
 
 #[test]
 fn nodes_of_a_large_cluster_without_replicas_have_partners() {
-    let protocol = cluster::features::PROTOCOLS;
-    let nodes =
-        (1..=9).map(|it| Registration { protocol, ..Registration::new(member(it).node, 1) });
+    let nodes = (1..=9).map(|it| Registration::current(member(it).node, 1));
     let (mut state, settings) =
         (ControlState::blank(), Settings { factor: 1, ..Settings::default() });
     state.apply(&ControlCommand::form(ClusterId(1), settings, nodes.collect()));

@@ -2,7 +2,7 @@
 
 use crate::scale::{formed, node, settle};
 use cluster::control::{
-    Advice, Balance, Balancer, ControlCommand, ControlState, NodeLoad, Resource, SCALE_PROTOCOL,
+    Advice, Balance, Balancer, ControlCommand, ControlState, NodeLoad, Resource,
 };
 use cluster::node::NodeId;
 use cluster::slot::Group;
@@ -22,7 +22,7 @@ struct World {
 impl World {
     fn new(count: u64) -> World {
         let even = || Group::all().map(|group| (group, 100)).collect();
-        let (state, balancer) = (formed(count, SCALE_PROTOCOL), Balancer::default());
+        let (state, balancer) = (formed(count), Balancer::default());
         World {
             state,
             balancer,

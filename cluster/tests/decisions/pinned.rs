@@ -7,6 +7,7 @@ use cluster::control::{
     Position, Rejection, Settings, plan, positions_wanted,
 };
 use cluster::database::{DATABASES_PROTOCOL, Database};
+use cluster::features::PROTOCOLS;
 use cluster::node::{ClusterId, NodeId, Phase, Protocols, Registration};
 use cluster::record::{Epoch, Seq};
 use cluster::replication::{Input, Output, Replication};
@@ -33,11 +34,18 @@ fn group(database: u8) -> Group {
 }
 
 fn registration(number: u64, start: u64, max: u16) -> Registration {
-    Registration { protocol: Protocols { min: 1, max }, ..Registration::new(node(number), start) }
+    Registration {
+        protocol: Protocols { min: 1, max },
+        ..Registration::current(node(number), start)
+    }
 }
 
 impl World {
-    fn form(count: u64, factor: u8, protocol: u16) -> World {
+    fn form(count: u64, factor: u8) -> World {
+        World::form_at(count, factor, PROTOCOLS.max)
+    }
+
+    fn form_at(count: u64, factor: u8, protocol: u16) -> World {
         let mut state = ControlState::blank();
         let nodes = (1..=count).map(|number| registration(number, 1, protocol)).collect();
         let settings = Settings { factor, moves_max: GROUPS, ..Settings::default() };
@@ -109,7 +117,7 @@ impl World {
     fn restart(&mut self, number: u64, restored: bool) {
         self.health.up.insert(node(number));
         self.empty.extend((!restored).then_some(node(number)));
-        let new = registration(number, self.state.version + 1, DATABASES_PROTOCOL);
+        let new = registration(number, self.state.version + 1, PROTOCOLS.max);
         self.order(&ControlCommand::Register(Registration { restored, ..new }));
     }
 
@@ -145,16 +153,16 @@ impl World {
 }
 
 #[test]
-fn a_new_cluster_has_its_databases_at_once_and_the_same_slots_as_without() {
-    let (new, old) = (World::form(3, 2, DATABASES_PROTOCOL), World::form(3, 2, 5));
+fn a_new_cluster_has_its_databases_at_once() {
+    let new = World::form(3, 2);
     new.check(&[(&[1, 2], 16)]);
-    assert!(new.state.groups().eq(old.state.groups()));
     assert_eq!(new.planned(), []);
 }
 
 #[test]
 fn databases_are_created_once_the_last_node_is_upgraded() {
-    let mut world = World::form(3, 2, 5);
+    let mut world = World::form_at(3, 2, DATABASES_PROTOCOL - 1);
+    assert!(world.state.groups().eq(World::form(3, 2).state.groups()), "the same slots");
     for number in 1..=3 {
         assert!(!world.planned().iter().any(ControlCommand::mentions_databases));
         let create = ControlCommand::CreateDatabases(vec![node(1)]);
@@ -173,7 +181,7 @@ fn databases_are_created_once_the_last_node_is_upgraded() {
 
 #[test]
 fn databases_fail_over_together_where_data_allows_and_do_not_fail_back() {
-    let mut world = World::form(3, 3, DATABASES_PROTOCOL);
+    let mut world = World::form(3, 3);
     world.ahead = BTreeSet::from([(node(3), group(16)), (node(2), group(5))]);
     world.kill(1);
     world.lead();
@@ -186,7 +194,7 @@ fn databases_fail_over_together_where_data_allows_and_do_not_fail_back() {
 
 #[test]
 fn databases_wait_for_their_nodes_until_one_returns() {
-    let mut world = World::form(5, 2, DATABASES_PROTOCOL);
+    let mut world = World::form(5, 2);
     world.kill(1);
     world.kill(2);
     world.now = Millis(3_600_000);
@@ -199,7 +207,7 @@ fn databases_wait_for_their_nodes_until_one_returns() {
 
 /// Of five nodes, 1 is the primary and is down, as is 2, which has missed writes.
 fn with_stale_replica() -> World {
-    let mut world = World::form(5, 2, DATABASES_PROTOCOL);
+    let mut world = World::form(5, 2);
     world.kill(2);
     world.settle();
     world.kill(1);
@@ -233,7 +241,7 @@ fn a_stale_replica_takes_over_if_the_primary_returns_without_data() {
 
 #[test]
 fn a_restarted_replica_is_stale_once_the_primary_has_gone_on_without_it() {
-    let mut world = World::form(3, 2, DATABASES_PROTOCOL);
+    let mut world = World::form(3, 2);
     let me = world.state.member(node(1)).expect("a member");
     let mut primary: Replication<Nothing> = Replication::new(me, [], 1000);
     let mut proposals = |world: &World| {
@@ -246,7 +254,7 @@ fn a_restarted_replica_is_stale_once_the_primary_has_gone_on_without_it() {
         proposed.filter(|one| one.group.is_pinned()).collect::<Vec<_>>()
     };
     assert_eq!(proposals(&world), []);
-    let again = Registration { restored: true, ..registration(2, 2, DATABASES_PROTOCOL) };
+    let again = Registration { restored: true, ..registration(2, 2, PROTOCOLS.max) };
     world.state.apply(&ControlCommand::Register(again));
     let (version, reports) = (world.state.version, proposals(&world));
     world.state.apply(&ControlCommand::Change(reports));
@@ -261,7 +269,7 @@ fn a_restarted_replica_is_stale_once_the_primary_has_gone_on_without_it() {
 
 #[test]
 fn a_primary_that_returns_first_takes_over_without_its_replica() {
-    let mut world = World::form(5, 2, DATABASES_PROTOCOL);
+    let mut world = World::form(5, 2);
     world.kill(1);
     world.kill(2);
     world.restart(1, true);
@@ -274,7 +282,7 @@ fn a_primary_that_returns_first_takes_over_without_its_replica() {
 
 #[test]
 fn a_stale_replica_also_waits_for_a_restarted_one_that_is_down_again() {
-    let mut world = World::form(5, 3, DATABASES_PROTOCOL);
+    let mut world = World::form(5, 3);
     world.kill(3);
     world.settle();
     world.kill(1);
@@ -292,7 +300,7 @@ fn a_stale_replica_also_waits_for_a_restarted_one_that_is_down_again() {
 #[test]
 fn databases_restart_empty_once_no_replica_can_return() {
     for is_forgotten in [false, true] {
-        let mut world = World::form(3, 2, DATABASES_PROTOCOL);
+        let mut world = World::form(3, 2);
         world.kill(1);
         world.kill(2);
         world.now = Millis(60_000);
@@ -308,7 +316,7 @@ fn databases_restart_empty_once_no_replica_can_return() {
 
 #[test]
 fn databases_leave_a_drained_node_and_follow_the_replication_factor() {
-    let mut world = World::form(3, 2, DATABASES_PROTOCOL);
+    let mut world = World::form(3, 2);
     world.set_phase(1, Phase::Draining);
     world.check(&[(&[2, 3], 16)]);
     world.set_phase(1, Phase::Active);
@@ -324,7 +332,7 @@ fn databases_leave_a_drained_node_and_follow_the_replication_factor() {
 
 #[test]
 fn a_full_node_is_passed_over_and_costs_no_replica() {
-    let mut world = World::form(4, 2, DATABASES_PROTOCOL);
+    let mut world = World::form(4, 2);
     world.health.refuses_replicas = [3, 4].map(node).into();
     world.set_phase(2, Phase::Draining);
     world.check(&[(&[1, 2], 16)]);
@@ -338,8 +346,8 @@ fn a_full_node_is_passed_over_and_costs_no_replica() {
 
 #[test]
 fn a_replica_moves_to_a_new_zone() {
-    let mut world = World::form(2, 2, DATABASES_PROTOCOL);
-    let registration = Registration { zone: "b".into(), ..registration(3, 1, DATABASES_PROTOCOL) };
+    let mut world = World::form(2, 2);
+    let registration = Registration { zone: "b".into(), ..registration(3, 1, PROTOCOLS.max) };
     world.health.up.insert(node(3));
     world.order(&ControlCommand::Join { registration, credential: Credential::Seed });
     world.check(&[(&[1, 3], 16)]);
@@ -347,7 +355,7 @@ fn a_replica_moves_to_a_new_zone() {
 
 #[test]
 fn an_operator_places_a_database_separately_and_undoes_it() {
-    let mut world = World::form(3, 2, DATABASES_PROTOCOL);
+    let mut world = World::form(3, 2);
     world.place(4, Some(3));
     world.check(&[(&[1, 2], 15), (&[3, 1], 1)]);
     world.place(16, Some(2));

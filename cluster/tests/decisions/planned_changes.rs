@@ -5,7 +5,7 @@ use cluster::control::{
     Change, ControlCommand, ControlState, GroupChange, GroupConfig, Health, Position, Replication,
     Settings, place, plan, plan_departure,
 };
-use cluster::features::RECOVERY_PROTOCOL;
+use cluster::features::{PROTOCOLS, RECOVERY_PROTOCOL};
 use cluster::node::{ClusterId, NodeId, Protocols, Registration};
 use cluster::record::Seq;
 use cluster::time::Millis;
@@ -25,7 +25,7 @@ fn registration(id: NodeId, zone: &str, max: u16, start: u64) -> Registration {
         zone: zone.into(),
         protocol,
         restored: start > 0,
-        ..Registration::new(id, start)
+        ..Registration::current(id, start)
     }
 }
 
@@ -44,7 +44,7 @@ impl World {
     }
 
     fn new(layout: &[usize]) -> World {
-        World::formed(layout, Settings::default(), RECOVERY_PROTOCOL)
+        World::formed(layout, Settings::default(), PROTOCOLS.max)
     }
 
     fn kill(&mut self, number: u64) {
@@ -63,7 +63,7 @@ impl World {
     /// Starts a node with its data.
     fn start(&mut self, number: u64) {
         let (id, known) = (node(number), &self.state.nodes[&node(number)]);
-        let registration = registration(id, &known.zone, RECOVERY_PROTOCOL, known.start + 1);
+        let registration = registration(id, &known.zone, PROTOCOLS.max, known.start + 1);
         self.state.apply(&ControlCommand::Register(registration));
         self.health.up.insert(id);
         self.health.down_since.remove(&id);
@@ -133,7 +133,7 @@ impl World {
 
 /// Five nodes without data that only nodes 4 and 5 have.
 fn five_with_three_copies() -> World {
-    World::formed(&[5], Settings { factor: 3, ..Settings::default() }, RECOVERY_PROTOCOL)
+    World::formed(&[5], Settings { factor: 3, ..Settings::default() }, PROTOCOLS.max)
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn the_loss_of_any_zone_is_survived_or_reported() {
         for factor in [2, 3] {
             println!("{layout:?} with factor {factor}");
             let settings = Settings { factor, ..Settings::default() };
-            let world = World::formed(&layout, settings, RECOVERY_PROTOCOL);
+            let world = World::formed(&layout, settings, PROTOCOLS.max);
             let (nodes, factor) = (world.state.nodes.len(), usize::from(factor));
             let risks = world.state.zone_risks(&world.state.voters().collect());
             let targets = world.state.targets();
@@ -273,7 +273,7 @@ fn uneven_zones_are_spread_after_the_upgrade_and_then_stay() {
 fn synchronous_groups_with_two_copies_in_one_zone_are_reported() {
     let risks = |layout: &[usize]| {
         let settings = Settings { replication: Replication::Sync, ..Settings::default() };
-        let state = World::formed(layout, settings, RECOVERY_PROTOCOL).state;
+        let state = World::formed(layout, settings, PROTOCOLS.max).state;
         state.zone_risks(&state.voters().collect())
     };
     assert!(risks(&[2, 2, 2]).is_empty());

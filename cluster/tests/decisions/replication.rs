@@ -54,7 +54,7 @@ impl Pair {
     /// The same, where the first has something of the group, and whether that lacks items; how the
     /// first begins to lead.
     fn restored(has: Option<(Position, bool)>) -> (Pair, Vec<Output>) {
-        let nodes = (1..=2).map(|number| Registration::new(member(number).node, number));
+        let nodes = (1..=2).map(|number| Registration::current(member(number).node, number));
         let mut state = ControlState::blank();
         let (cluster, settings) = (ClusterId(1), Settings::default());
         state.apply(&ControlCommand::Form { cluster, settings, nodes: nodes.collect() });

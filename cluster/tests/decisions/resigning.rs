@@ -36,7 +36,7 @@ fn at(epoch: u64, seq: u64) -> Position {
 impl World {
     /// Node 1 leads a group that all keep.
     fn formed(nodes: u64) -> World {
-        let registrations = (1..=nodes).map(|n| Registration::new(member(n).node, n)).collect();
+        let registrations = (1..=nodes).map(|n| Registration::current(member(n).node, n)).collect();
         let factor = u8::try_from(nodes).unwrap();
         let settings = Settings { factor, ..Settings::default() };
         let mut state = ControlState::blank();

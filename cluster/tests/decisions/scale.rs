@@ -4,6 +4,7 @@ use cluster::control::{
     Change, ControlCommand, ControlState, Credential, GroupChange, Health, Outcome, Position,
     Rejection, SCALE_PROTOCOL, Settings, plan, plan_departure, positions_wanted,
 };
+use cluster::features::PROTOCOLS;
 use cluster::liveness::{Input, Liveness, Output};
 use cluster::node::{ClusterId, Incarnation, NodeId, Phase, Protocols, Registration};
 use cluster::slot::Group;
@@ -16,10 +17,14 @@ pub(crate) fn node(number: u64) -> NodeId {
 
 fn registration(number: u64, max: u16) -> Registration {
     let (protocol, zone) = (Protocols { min: 1, max }, (number % 3).to_string());
-    Registration { protocol, zone, ..Registration::new(node(number), 1) }
+    Registration { protocol, zone, ..Registration::current(node(number), 1) }
 }
 
-pub(crate) fn formed(count: u64, protocol: u16) -> ControlState {
+pub(crate) fn formed(count: u64) -> ControlState {
+    formed_at(count, PROTOCOLS.max)
+}
+
+fn formed_at(count: u64, protocol: u16) -> ControlState {
     let nodes = (1..=count).map(|number| registration(number, protocol)).collect();
     let mut state = ControlState::blank();
     state.apply(&ControlCommand::form(ClusterId(1), Settings::default(), nodes));
@@ -27,7 +32,7 @@ pub(crate) fn formed(count: u64, protocol: u16) -> ControlState {
 }
 
 fn join(state: &mut ControlState, number: u64) -> Outcome {
-    let registration = registration(number, SCALE_PROTOCOL);
+    let registration = registration(number, PROTOCOLS.max);
     state.apply(&ControlCommand::Join { registration, credential: Credential::Seed })
 }
 
@@ -112,15 +117,15 @@ impl Network {
 
 #[test]
 fn non_voter_traffic_is_constant_once_all_nodes_are_upgraded() {
-    let rate = |count, protocol| Network::new(&formed(count, protocol)).run(1000);
-    assert_eq!([30, 100].map(|count| rate(count, SCALE_PROTOCOL)), [200, 200]);
+    let rate = |count, protocol| Network::new(&formed_at(count, protocol)).run(1000);
+    assert_eq!([30, 100].map(|count| rate(count, PROTOCOLS.max)), [200, 200]);
     assert_eq!(rate(30, SCALE_PROTOCOL - 1), 29 * 40);
 }
 
 #[test]
 fn a_hundred_nodes_plan_a_failover_within_half_a_second() {
     for victim in [2, 50].map(node) {
-        let mut state = formed(100, SCALE_PROTOCOL);
+        let mut state = formed(100);
         let mut network = Network::new(&state);
         network.check_down(&[]);
         network.nodes.remove(&victim);
@@ -152,13 +157,13 @@ fn no_successor_inherits_much_and_partners_are_few() {
         pairs.into_values().max().unwrap()
     };
     for (count, most) in [(10, 24), (30, 8), (100, 4)] {
-        let state = formed(count, SCALE_PROTOCOL);
+        let state = formed(count);
         assert!(plan(&state, &all_up(&state), Millis(0)).is_empty());
         let partners = state.nodes.keys().map(|id| state.partners(*id).len()).max().unwrap();
         println!("{count} nodes: {} inherited, {partners} partners", inherited_max(&state));
         assert!(inherited_max(&state) <= most && partners <= 21);
     }
-    let mut grown = formed(3, SCALE_PROTOCOL);
+    let mut grown = formed(3);
     (4..=10).for_each(|number| drop(join(&mut grown, number)));
     settle(&mut grown);
     assert!(inherited_max(&grown) <= 24);
@@ -166,7 +171,7 @@ fn no_successor_inherits_much_and_partners_are_few() {
 
 #[test]
 fn moves_are_limited_per_node_unless_groups_are_empty() {
-    let mut state = formed(10, SCALE_PROTOCOL);
+    let mut state = formed(10);
     (11..=12).for_each(|number| drop(join(&mut state, number)));
     let copies = |health: &Health| {
         let mut state = state.clone();
@@ -180,20 +185,20 @@ fn moves_are_limited_per_node_unless_groups_are_empty() {
 
 #[test]
 fn node_ids_never_run_out_and_incarnations_never_repeat() {
-    let mut state = formed(3, SCALE_PROTOCOL);
+    let mut state = formed(3);
     for number in 4..1500 {
         assert_eq!(join(&mut state, number), Outcome::Registered(Incarnation(1)));
         state.apply(&ControlCommand::SetPhase { node: node(number), phase: Phase::Gone, at: None });
     }
     assert!(state.nodes.len() < 140);
-    let restart = ControlCommand::Register(registration(4, SCALE_PROTOCOL));
+    let restart = ControlCommand::Register(registration(4, PROTOCOLS.max));
     assert_eq!(state.apply(&restart), Outcome::Rejected(Rejection::Forgotten));
     assert_eq!(join(&mut state, 4), Outcome::Registered(Incarnation(2)));
 }
 
 #[test]
 fn only_cleanly_stopped_nodes_without_a_last_replica_are_removed() {
-    let mut state = formed(3, SCALE_PROTOCOL);
+    let mut state = formed(3);
     let mut health = all_up(&state);
     health.up.remove(&node(3));
     health.down_since.insert(node(3), Millis(0));

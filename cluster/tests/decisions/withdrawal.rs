@@ -8,7 +8,6 @@ use cluster::control::{
     Change, ControlCommand, ControlState, GroupChange, Health, Position, Settings, plan,
     positions_wanted,
 };
-use cluster::features::PROTOCOLS;
 use cluster::liveness::{Fault, Fitness, Impairment, ImpairmentReports, Withdrawal};
 use cluster::message::{Have, Message};
 use cluster::node::{ClusterId, NodeId, Registration};
@@ -48,8 +47,7 @@ struct World {
 impl World {
     fn new(count: u64, factor: u8) -> World {
         let ids = || (1..=count).map(id);
-        let nodes =
-            ids().map(|it| Registration { protocol: PROTOCOLS, ..Registration::new(it, 1) });
+        let nodes = ids().map(|it| Registration::current(it, 1));
         let mut state = ControlState::blank();
         let (cluster, settings) = (ClusterId(1), Settings { factor, ..Settings::default() });
         state.apply(&ControlCommand::Form { cluster, settings, nodes: nodes.collect() });

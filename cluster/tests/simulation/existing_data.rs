@@ -6,8 +6,7 @@ use super::world::{World, id, registration};
 use cluster::control::{
     ControlCommand, Founding, HeldGroup, HistoryId, Holdings, Origin, SeedData, Settings,
 };
-use cluster::features::PROTOCOLS;
-use cluster::node::{ClusterId, Registration};
+use cluster::node::ClusterId;
 use std::panic::catch_unwind;
 use testkit::{number, scaled};
 
@@ -88,7 +87,7 @@ fn form(world: &mut World, disks: &[Engine], mutant: Mutant) {
         mutant(&mut groups);
         let holdings = Holdings { origin: Origin::Cluster(HistoryId::from_random(2)), groups };
         let node = registration(id(number), number, !disk.groups.is_empty());
-        (Registration { protocol: PROTOCOLS, ..node }, SeedData { holdings, ..SeedData::default() })
+        (node, SeedData { holdings, ..SeedData::default() })
     };
     let settings = Settings {
         lost_group_after_ms: 2_000,

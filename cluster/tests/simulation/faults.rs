@@ -126,8 +126,7 @@ impl World {
             let fresh = !self.raft.state().nodes.contains_key(&node);
             self.faults.start_number += 1;
             let restored = !engine.groups.is_empty();
-            let mut registration = registration(node, 1000 + self.faults.start_number, restored);
-            registration.protocol.max = registration.protocol.max.max(self.raft.state().protocol);
+            let registration = registration(node, 1000 + self.faults.start_number, restored);
             let credential = Credential::Seed;
             let outcome = self.commit(&if fresh {
                 ControlCommand::Join { registration, credential }

@@ -5,9 +5,7 @@ use super::process::{Process, Sent};
 use super::raft::Raft;
 use cluster::control::{ControlCommand, Settings};
 use cluster::database::Database;
-use cluster::features::RECOVERY_PROTOCOL;
 use cluster::message::{Message, MessageError};
-use cluster::node::Protocols;
 use cluster::node::{ClusterId, Incarnation, Member, NodeId, Registration};
 use cluster::replication::{Input, TICK_MS};
 use cluster::slot::{GROUPS, Group};
@@ -78,8 +76,7 @@ pub(crate) fn mixed(state: &mut u64) -> u64 {
 }
 
 pub(crate) fn registration(node: NodeId, start: u64, restored: bool) -> Registration {
-    let protocol = Protocols { min: 1, max: RECOVERY_PROTOCOL };
-    Registration { restored, protocol, ..Registration::new(node, start) }
+    Registration { restored, ..Registration::current(node, start) }
 }
 
 impl World {

@@ -162,15 +162,13 @@ mod tests {
     use super::{Config, ControlState, Database, NodeId, Settings, StoreStats, Usage};
     use super::{check_fit, may_need_memory};
     use cluster::control::ControlCommand;
-    use cluster::features::PROTOCOLS;
     use cluster::node::{ClusterId, Registration};
 
     /// The refusal of a setting by three nodes with these limits in MiB, when each holder of a
     /// database has `mib` of it.
     fn refusal(factor: u8, limits: [u64; 3], (number, mib): (u8, u64), setting: &str) -> String {
         let ids = || (1..=3).filter_map(NodeId::new);
-        let nodes =
-            ids().map(|id| Registration { protocol: PROTOCOLS, ..Registration::new(id, 1) });
+        let nodes = ids().map(|id| Registration::current(id, 1));
         let (mut state, settings) =
             (ControlState::blank(), Settings { factor, ..Settings::default() });
         state.apply(&ControlCommand::form(ClusterId(1), settings, nodes.collect()));

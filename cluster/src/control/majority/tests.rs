@@ -3,7 +3,6 @@
 use super::Presence::{self, Blank, Detached, Unreachable};
 use super::{Census, Generation, Survivor};
 use crate::control::{ControlCommand, ControlState, Credential, Position, Replication, Settings};
-use crate::features::PROTOCOLS;
 use crate::node::{ClusterId, NodeId, Phase, Registration};
 use crate::record::{Epoch, Seq};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +16,7 @@ fn nodes(numbers: &[u64]) -> BTreeSet<NodeId> {
 }
 
 fn registration(id: NodeId) -> Registration {
-    Registration { protocol: PROTOCOLS, ..Registration::new(id, 1) }
+    Registration::current(id, 1)
 }
 
 fn formed(count: u64, replication: Replication) -> ControlState {

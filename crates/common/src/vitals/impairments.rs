@@ -72,7 +72,7 @@ mod tests {
     fn findings_name_the_node_its_fault_and_each_link_once() {
         let node = |number| NodeId::new(number).unwrap();
         let register = |number| {
-            let mut registration = Registration::new(node(number), 1);
+            let mut registration = Registration::current(node(number), 1);
             registration.addresses.data = format!("host{number}:7301");
             registration
         };

@@ -67,7 +67,7 @@ mod tests {
         let register = |(node, zone): (NodeId, &str)| Registration {
             zone: zone.into(),
             protocol: PROTOCOLS,
-            ..Registration::new(node, 1)
+            ..Registration::current(node, 1)
         };
         let nodes = (1..).filter_map(NodeId::new).zip(zones.split(',')).map(register).collect();
         let mut state = ControlState::blank();

@@ -85,7 +85,7 @@ mod tests {
 
     fn formed(factor: u8) -> ControlState {
         let node = |number| NodeId::new(number).expect("not 0");
-        let registration = |number| Registration::new(node(number), number);
+        let registration = |number| Registration::current(node(number), number);
         let mut state = ControlState::blank();
         let settings = Settings { factor, ..Settings::default() };
         let nodes = (1..=3).map(registration).collect();

@@ -469,7 +469,7 @@ mod tests {
 
     fn registration(number: u64) -> Registration {
         let fingerprint = Some([u8::try_from(number).expect("small"); 32]);
-        Registration { fingerprint, ..Registration::new(node(number), number) }
+        Registration { fingerprint, ..Registration::current(node(number), number) }
     }
 
     fn formed(cluster: u128) -> ControlState {

@@ -164,7 +164,7 @@ mod tests {
     }
 
     fn answer(seed: &str, number: u64, affiliation: Affiliation) -> Answer {
-        let registration = Registration::new(node(number), 1);
+        let registration = Registration::current(node(number), 1);
         let (layout, store) = (Layout::new(0), number * 10);
         (seed.to_owned(), Ok(Iam { registration, layout, store, affiliation, registered: false }))
     }

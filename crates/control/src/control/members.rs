@@ -299,7 +299,7 @@ mod tests {
 
     /// Three nodes that are all to vote.
     fn state() -> ControlState {
-        let nodes = (1..=3).filter_map(NodeId::new).map(|node| Registration::new(node, 1));
+        let nodes = (1..=3).filter_map(NodeId::new).map(|node| Registration::current(node, 1));
         let (cluster, settings, nodes) = (ClusterId(1), Settings::default(), nodes.collect());
         let mut state = ControlState::blank();
         state.apply(&ControlCommand::Form { cluster, settings, nodes });

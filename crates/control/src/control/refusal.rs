@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn a_refusal_says_what_would_do() {
         let protocol = Protocols { min: 1, max: 2 };
-        let node = Registration { protocol, ..Registration::new(NodeId::new(4).unwrap(), 1) };
+        let node = Registration { protocol, ..Registration::current(NodeId::new(4).unwrap(), 1) };
         let why = told(&Outcome::Rejected(Rejection::Protocol), &node, 3);
         assert!(
             why.starts_with("this node supports protocol 1 to 2, but the cluster uses 3"),

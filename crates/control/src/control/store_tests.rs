@@ -284,10 +284,10 @@ fn stored_settings() -> Settings {
 }
 
 #[test]
-fn pinned_databases_have_a_format_of_their_own() {
+fn old_state_and_log_with_pinned_databases_keep_their_format() {
     let node = |number| NodeId::new(number).unwrap();
     let protocol = Protocols { min: 1, max: DATABASES_PROTOCOL };
-    let nodes = (1..=2).map(|n| Registration { protocol, ..Registration::new(node(n), n) });
+    let nodes = (1..=2).map(|n| Registration { protocol, ..Registration::current(node(n), n) });
     let (cluster, settings) = (ClusterId(7), stored_settings());
     let mut state = ControlState::blank();
     state.apply(&ControlCommand::Form { cluster, settings, nodes: nodes.collect() });
@@ -312,9 +312,10 @@ fn pinned_databases_have_a_format_of_their_own() {
 }
 
 #[test]
-fn users_have_a_format_of_their_own() {
+fn old_state_with_users_keeps_its_format() {
     let protocol = Protocols { min: 1, max: USERS_PROTOCOL };
-    let nodes = vec![Registration { protocol, ..Registration::new(NodeId::new(1).unwrap(), 1) }];
+    let nodes =
+        vec![Registration { protocol, ..Registration::current(NodeId::new(1).unwrap(), 1) }];
     let mut state = ControlState::blank();
     state.apply(&ControlCommand::Form {
         cluster: ClusterId(7),

@@ -213,7 +213,7 @@ fn full_disks_everywhere_lose_nothing_that_was_decided() {
 }
 
 #[test]
-fn versions_run_side_by_side_during_an_upgrade() {
+fn rolling_upgrade_raises_the_version_and_then_refuses_older_nodes() {
     let (old, new) = (PROTOCOLS.max, PROTOCOLS.max + 1);
     let refusal = format!("this node supports protocol 1 to {old}, but the cluster uses {new}");
     let mut world = World::new(3);

@@ -1,7 +1,8 @@
 //! Three control planes over QUIC on loopback: they form, lose their leader, go on. Know no data.
 
 use cluster::control::{Position, Settings};
-use cluster::node::{Addresses, NodeId, Protocols};
+use cluster::features::PROTOCOLS;
+use cluster::node::{Addresses, NodeId};
 use cluster::record::{Epoch, Seq};
 use cluster::slot::Group;
 use crabcache_common::security::Authority;
@@ -54,7 +55,7 @@ fn start(authority: &Authority, number: usize, addresses: &[SocketAddr]) -> Arc<
         seeds: addresses.iter().map(SocketAddr::to_string).collect(),
         addresses: Addresses { control: at.to_string(), ..Addresses::default() },
         zone: String::new(),
-        protocol: Protocols { min: 1, max: 1 },
+        protocol: PROTOCOLS,
         fingerprint: Some(identity.fingerprint()),
         restored: false,
         data: Default::default(),

@@ -3,7 +3,8 @@
 #![allow(dead_code, reason = "each test uses some of it")]
 
 use cluster::control::{ControlCommand, Outcome, Position, Settings, Token};
-use cluster::node::{Addresses, NodeId, Protocols};
+use cluster::features::PROTOCOLS;
+use cluster::node::{Addresses, NodeId};
 use cluster::record::{Epoch, Seq};
 use cluster::slot::Group;
 use crabcache_control::control::memory::Network;
@@ -123,7 +124,7 @@ impl World {
             seeds: self.seeds.clone(),
             addresses: Addresses { control: address.clone(), ..Addresses::default() },
             zone: String::new(),
-            protocol: Protocols { min: 1, max: 1 },
+            protocol: PROTOCOLS,
             fingerprint: None,
             restored: true,
             data: Default::default(),

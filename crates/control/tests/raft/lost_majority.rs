@@ -2,7 +2,6 @@
 //! return.
 
 use crate::control_world::{World, address, node, steady};
-use cluster::features::PROTOCOLS;
 use cluster::node::ClusterId;
 use crabcache_control::control::{Recovered, StartError};
 use testkit::eventually;
@@ -48,7 +47,8 @@ fn running_survivors_are_not_down_and_keep_their_groups() {
     world.wait(4, "aware of the stopped nodes", |p| p.down == [1, 2, 3].map(node).into());
     let before = world.published(4).state.clone();
     let is_lost = |id: cluster::node::NodeId| id.number() <= 3;
-    let lost = before.groups().filter(|(_, config)| config.nodes().all(is_lost)).count();
+    let lost =
+        before.groups_with_pinned().filter(|(_, config)| config.nodes().all(is_lost)).count();
     recover(&world, 5, &[1, 2, 3]).expect("a recovery");
     eventually("leases", || [4, 5].iter().all(|id| world.control(*id).lease_ok()));
     world.set_moves(5, 7);
@@ -100,7 +100,7 @@ fn a_recovered_node_of_an_earlier_history_fences_no_member_of_a_new_cluster() {
     // Clusters with the same certificate authority have the same ID.
     let start = |world: &mut World, number| {
         world.start_with(number, |options| {
-            (options.cluster, options.protocol) = (Some(ClusterId(7)), PROTOCOLS);
+            options.cluster = Some(ClusterId(7));
         });
     };
     let until_member = |world: &World, number| {
