@@ -1,7 +1,7 @@
 //! Runs the commands that move data between servers, and compares the results through redis-rs.
 
 use crate::{Node, PATIENCE, crabcache};
-use redis::{FromRedisValue, Value};
+use redis::FromRedisValue;
 
 /// Starts a node, and returns it with its address and a connection.
 pub fn start_node(settings: &[&str]) -> (Node, String, Connection) {
@@ -37,24 +37,20 @@ impl Connection {
         command.query(&mut self.0).unwrap_or_else(|error| panic!("{line}: {error}"))
     }
 
-    /// Runs such commands in one pipeline.
+    /// Runs one or more such commands in one pipeline.
     #[track_caller]
     pub fn run(&mut self, lines: impl IntoIterator<Item = impl AsRef<str>>) {
-        self.get_all::<Value>(lines);
+        pipeline(lines).exec(&mut self.0).expect("commands that succeed");
     }
 
-    /// The same, and returns their replies.
+    /// Runs any number of such commands in one pipeline, and returns their replies.
     #[track_caller]
     pub fn get_all<T: FromRedisValue>(
         &mut self,
         lines: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Vec<T> {
-        let mut pipeline = redis::pipe();
-        for line in lines {
-            let mut command = redis::Cmd::new();
-            command.arg(line.as_ref().split(' ').collect::<Vec<_>>());
-            pipeline.add_command(command);
-        }
+        let pipeline = pipeline(lines);
+        // redis-rs refuses an empty pipeline.
         if pipeline.is_empty() {
             return Vec::new();
         }
@@ -91,6 +87,16 @@ impl Connection {
             .zip(pairs)
             .for_each(|(key, (own, other))| assert!(own == other, "{key} differs"));
     }
+}
+
+fn pipeline(lines: impl IntoIterator<Item = impl AsRef<str>>) -> redis::Pipeline {
+    let mut pipeline = redis::pipe();
+    for line in lines {
+        let mut command = redis::Cmd::new();
+        command.arg(line.as_ref().split(' ').collect::<Vec<_>>());
+        pipeline.add_command(command);
+    }
+    pipeline
 }
 
 fn comparable(mut value: rdb::Value) -> rdb::Value {

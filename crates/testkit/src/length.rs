@@ -1,0 +1,27 @@
+//! The length of simulations, property tests and model tests.
+
+use crate::variable;
+
+/// The share of the full length that runs unless `CRABCACHE_TEST_PERCENT` is set.
+const DEFAULT_PERCENT: u64 = 10;
+
+/// How many seeds, cases or steps a test runs if it runs `full` of them in the gate:
+/// `CRABCACHE_TEST_PERCENT` percent of that number, a tenth by default, and at least one.
+///
+/// # Panics
+/// If the variable is not a whole number, or the result does not fit into `T`.
+pub fn scaled<T: TryFrom<u64> + TryInto<u64>>(full: T) -> T {
+    let percent = number("CRABCACHE_TEST_PERCENT").unwrap_or(DEFAULT_PERCENT);
+    let product = full.try_into().ok().and_then(|full| full.checked_mul(percent));
+    let count = product.and_then(|product| T::try_from(product.div_ceil(100).max(1)).ok());
+    count.expect("CRABCACHE_TEST_PERCENT is too large")
+}
+
+/// The number in an environment variable, such as `SEEDS`, if it is set.
+///
+/// # Panics
+/// If the variable is not a whole number.
+pub fn number(name: &str) -> Option<u64> {
+    let text = variable(name)?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a whole number, not {text:?}")))
+}
