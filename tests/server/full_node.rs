@@ -2,7 +2,7 @@
 //! to their end, and a restart keeps every key.
 
 use testkit::replies::Reply;
-use testkit::{Node, Random};
+use testkit::{Node, Rng};
 
 const LIMIT: u64 = 32 << 20;
 const NO_EVICTION: [&str; 3] =
@@ -234,7 +234,7 @@ fn a_full_node_that_evicts_has_every_key_after_a_crash() {
     let folder = tempfile::tempdir().expect("a directory");
     let dir = format!("data.dir={}", folder.path().display());
     let settings = ["memory.max_memory=32MiB", "memory.shards=4", "wal.policy=sync", &dir];
-    let mut random = Random::new(22);
+    let mut random = Rng::with_seed(22);
     let mut keys = 0;
     for round in 0..4 {
         let mut node = start_loaded(&settings);
@@ -259,10 +259,10 @@ fn a_full_node_that_evicts_has_every_key_after_a_crash() {
     }
 }
 
-fn random_write(random: &mut Random) -> Vec<String> {
-    let [key, other] = [(); 2].map(|()| random.below(1000));
-    let value = format!("{:0width$}", random.draw(), width = random.below(16_000) as usize);
-    let line = match random.below(20) {
+fn random_write(random: &mut Rng) -> Vec<String> {
+    let [key, other] = [(); 2].map(|()| random.u64(..1000));
+    let value = format!("{:0width$}", random.u64(..), width = random.usize(..16_000));
+    let line = match random.u64(..20) {
         0 => format!("RENAME l{key} l{other}"),
         1 => format!("COPY h{key} h{other} REPLACE"),
         2..8 => format!("SET s{key} {value}"),

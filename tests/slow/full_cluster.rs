@@ -6,7 +6,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 use testkit::nodes::Nodes;
 use testkit::replies::Reply;
-use testkit::{Client, Random, eventually, seed};
+use testkit::{Client, Rng, eventually, seed};
 
 const MIB: u64 = 1 << 20;
 /// The limit of the nodes that are restarted.
@@ -40,7 +40,7 @@ fn fill_to_95_percent(nodes: &Nodes) -> usize {
 /// A client that overwrites random keys through a node that stays up.
 struct Writer {
     client: Client,
-    random: Random,
+    random: Rng,
     /// The last acknowledged version of each key.
     versions: Vec<u32>,
 }
@@ -48,7 +48,7 @@ struct Writer {
 impl Writer {
     fn write_until(&mut self, stop: &Receiver<()>) {
         while stop.recv_timeout(WRITE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            let key = self.random.below(self.versions.len() as u64) as usize;
+            let key = self.random.usize(..self.versions.len());
             self.versions[key] += 1;
             eventually("an acknowledged write", || {
                 let reply = self.client.run_all(&[set(key, self.versions[key])]).remove(0);
@@ -82,7 +82,7 @@ fn check_rolling_restarts(storage: &str) {
     let versions = vec![0; fill_to_95_percent(&nodes)];
     println!("CRABCACHE_SEED={}: {} keys, {:?}", seed(), versions.len(), usage(&nodes));
     let client = nodes.plain(1);
-    let mut writer = Writer { client, random: Random::new(seed()), versions };
+    let mut writer = Writer { client, random: Rng::with_seed(seed()), versions };
     for round in 1..=rounds {
         for number in 1..=3 {
             writer.client = nodes.plain(number % 3 + 1);
@@ -161,7 +161,7 @@ fn forwarded_transactions_are_applied_completely_or_refused() {
 }
 
 mod quiet {
-    use super::{Nodes, Random, Reply, check_rolling_restarts, seed, usage, words};
+    use super::{Nodes, Reply, Rng, check_rolling_restarts, seed, usage, words};
 
     #[test]
     fn a_rolling_restart_at_95_percent_loses_no_key_with_disks() {
@@ -177,12 +177,12 @@ mod quiet {
     fn skewed_pushes_through_a_forwarding_port_evict_and_never_fail() {
         println!("CRABCACHE_SEED={}", seed());
         let nodes = Nodes::start(3, &["memory.max_memory=32MiB", "data.dir="]);
-        let (mut client, mut random) = (nodes.plain(1), Random::new(seed()));
+        let (mut client, mut random) = (nodes.plain(1), Rng::with_seed(seed()));
         let element = "e".repeat(3000);
         // Five times what the cluster can hold.
         for batch in 0..1000 {
             let mut push = |_| {
-                let key = format!("l{}", (600.0 * random.unit().powi(3)) as u32);
+                let key = format!("l{}", (600.0 * random.f64().powi(3)) as u32);
                 words(&["RPUSH", &key, &element, &element, &element, &element, &element])
             };
             for reply in client.run_all(&(0..16).map(&mut push).collect::<Vec<_>>()) {

@@ -1,4 +1,4 @@
-//! The length of simulations, property tests and model tests.
+//! The length and the seed of simulations, property tests and model tests.
 
 use crate::variable;
 
@@ -15,6 +15,11 @@ pub fn scaled<T: TryFrom<u64> + TryInto<u64>>(full: T) -> T {
     let product = full.try_into().ok().and_then(|full| full.checked_mul(percent));
     let count = product.and_then(|product| T::try_from(product.div_ceil(100).max(1)).ok());
     count.expect("CRABCACHE_TEST_PERCENT is too large")
+}
+
+/// The seed of random commands: `CRABCACHE_SEED`, or 1.
+pub fn seed() -> u64 {
+    number("CRABCACHE_SEED").unwrap_or(1)
 }
 
 /// The number in an environment variable, such as `SEEDS`, if it is set.

@@ -23,7 +23,7 @@ mod workload;
 use checker::{Checker, Outcome};
 use servers::{Port, Servers};
 use testkit::replies::Reply;
-use testkit::{Random, eventually, seed, variable};
+use testkit::{Rng, eventually, seed, variable};
 use unit::Unit;
 use workload::Workload;
 
@@ -62,14 +62,14 @@ enum Fault {
 struct Run {
     checker: Checker,
     workload: Workload,
-    random: Random,
+    random: Rng,
     count: u16,
 }
 
 impl Run {
     fn shuffled<T>(&mut self, mut items: Vec<T>) -> Vec<T> {
         for last in 1..items.len() {
-            items.swap(last, self.random.below(last as u64 + 1) as usize);
+            items.swap(last, self.random.usize(..=last));
         }
         items
     }
@@ -78,8 +78,8 @@ impl Run {
         for _ in 0..count {
             let unit = self.workload.next(&self.checker.data);
             let nodes = self.checker.servers.connected();
-            let node = nodes[self.random.below(nodes.len() as u64) as usize];
-            let port = match self.random.below(2) == 0 || self.checker.is_disrupted {
+            let node = nodes[self.random.usize(..nodes.len())];
+            let port = match self.random.bool() || self.checker.is_disrupted {
                 true => Port::Forwarding(node),
                 false => Port::Direct(self.checker.servers.holders(unit.keys()[0])[0]),
             };
@@ -101,7 +101,7 @@ impl Run {
     }
 
     fn inject(&mut self, fault: Fault) {
-        let node = 1 + self.random.below(self.count.into()) as u16;
+        let node = 1 + self.random.u16(..self.count);
         println!("{fault:?}");
         self.checker.begin_disruption();
         match fault {
@@ -127,7 +127,7 @@ impl Run {
                 self.start(node);
             }
             Fault::Move => {
-                let first = 1024 * self.random.below(16);
+                let first = 1024 * self.random.u64(..16);
                 let (slots, to) = (format!("{first}-{}", first + 1023), node.to_string());
                 self.checker.servers.nodes.operate(1, &["move", &slots, "--to", &to, "--no-wait"]);
             }
@@ -184,7 +184,7 @@ impl Run {
 fn check(count: u16, faults: &[Fault]) {
     println!("CRABCACHE_SEED={}", seed());
     let checker = Checker::new(Servers::start(count));
-    let (workload, random) = (Workload::new(seed()), Random::new(!seed()));
+    let (workload, random) = (Workload::new(seed()), Rng::with_seed(!seed()));
     let mut run = Run { checker, workload, random, count };
     let policies = run.shuffled(POLICIES.to_vec());
     let faults = run.shuffled(faults.iter().copied().cycle().take(policies.len()).collect());

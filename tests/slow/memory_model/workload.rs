@@ -3,7 +3,7 @@
 use super::LIMIT;
 use super::data::{Element, Key, Keyspace, Kind, Value};
 use super::unit::{Form, Op, Unit};
-use testkit::Random;
+use testkit::Rng;
 
 const TAGS: f64 = 400.0;
 /// Keys of each type under one tag that units choose from.
@@ -24,7 +24,7 @@ const REMOVED_BYTES_MAX: u64 = LIMIT / 128;
 const SCRIPT_HEADERS: [&str; 3] = ["", "", "#!lua\n"];
 
 pub(super) struct Workload {
-    random: Random,
+    random: Rng,
     last_id: u64,
     /// Bytes that the current unit may still write.
     budget: u64,
@@ -32,19 +32,19 @@ pub(super) struct Workload {
 
 impl Workload {
     pub(super) fn new(seed: u64) -> Workload {
-        Workload { random: Random::new(seed), last_id: 0, budget: 0 }
+        Workload { random: Rng::with_seed(seed), last_id: 0, budget: 0 }
     }
 
     pub(super) fn next(&mut self, data: &Keyspace) -> Unit {
-        let form = match self.random.below(20) {
+        let form = match self.random.u64(..20) {
             0 => return self.filler(),
             1..=5 => Form::Transaction,
             6..=10 if cfg!(feature = "scripts") => Form::Script(self.pick(&SCRIPT_HEADERS)),
             _ => Form::Command,
         };
         self.budget = if form == Form::Transaction { QUEUED_BYTES_MAX } else { VALUE_BYTES_MAX };
-        let tag = (TAGS * self.random.unit().powi(3)) as u64;
-        let count = if form == Form::Command { 1 } else { 2 + self.random.below(4) };
+        let tag = (TAGS * self.random.f64().powi(3)) as u64;
+        let count = if form == Form::Command { 1 } else { 2 + self.random.u64(..4) };
         let same_tag = data.range(first_key(tag)..first_key(tag + 1));
         let named = same_tag.filter(|(key, _)| key.index < KEYS_PER_KIND);
         let mut data: Keyspace = named.map(|(key, value)| (*key, value.clone())).collect();
@@ -63,7 +63,7 @@ impl Workload {
 
     /// Writes many new strings that no other unit uses.
     pub(super) fn filler(&mut self) -> Unit {
-        let (tag, len) = (self.random.below(100_000), self.between(100, 8000));
+        let (tag, len) = (self.random.u64(..100_000), self.between(100, 8000));
         let pairs = (0..40).map(|_| {
             let element = self.element(len);
             (Key { tag, kind: Kind::String, index: KEYS_PER_KIND + element.id }, element)
@@ -73,14 +73,14 @@ impl Workload {
     }
 
     fn op(&mut self, tag: u64, form: Form, data: &Keyspace) -> Op {
-        let (kind, index) = (self.pick(&KINDS), self.random.below(KEYS_PER_KIND));
+        let (kind, index) = (self.pick(&KINDS), self.random.u64(..KEYS_PER_KIND));
         let key = Key { tag, kind, index };
         let to = Key { index: (index + 1) % KEYS_PER_KIND, ..key };
         let [stored, stored_to] =
             [key, to].map(|key| data.get(&key).map_or(0, Value::bytes) * kind.copies());
         let copied_max = if form == Form::Command { VALUE_BYTES_MAX } else { COPIED_BYTES_MAX };
         let may_copy = stored > 0 && stored + stored_to <= copied_max;
-        match (self.random.below(100), kind) {
+        match (self.random.u64(..100), kind) {
             (0..8, _) => Op::Delete(key),
             (8..14, _) => Op::Expire(key),
             (14..19, _) if may_copy => Op::Copy { from: key, to },
@@ -116,7 +116,7 @@ impl Workload {
 
     /// New elements of one size, with about `bytes_max` or less in all.
     fn elements(&mut self, count: u64, bytes_max: u64) -> Vec<Element> {
-        let bytes = match self.random.below(1000) {
+        let bytes = match self.random.u64(..1000) {
             0..450 => self.between(1, 200),
             450..850 => self.between(200, 16 << 10),
             850..980 => self.between(16 << 10, 256 << 10),
@@ -137,15 +137,15 @@ impl Workload {
 
     /// A number whose logarithm is uniformly distributed.
     fn between(&mut self, low: u64, high: u64) -> u64 {
-        (low as f64 * (high as f64 / low as f64).powf(self.random.unit())) as u64
+        (low as f64 * (high as f64 / low as f64).powf(self.random.f64())) as u64
     }
 
     fn chance(&mut self, percent: u64) -> bool {
-        self.random.below(100) < percent
+        self.random.u64(..100) < percent
     }
 
     fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[self.random.below(choices.len() as u64) as usize]
+        choices[self.random.usize(..choices.len())]
     }
 }
 

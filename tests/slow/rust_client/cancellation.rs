@@ -7,7 +7,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::task::Poll;
-use testkit::{Node, PATIENCE, Random, seed};
+use testkit::{Node, PATIENCE, Rng, seed};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
@@ -22,7 +22,7 @@ const OTHERS: &str = "connect command batch script publish subscribe psubscribe 
 /// Returns `None` if the future was dropped at its await point with this number, counted from 1.
 pub(super) async fn cancel_at<T>(
     point: usize,
-    random: &mut Random,
+    random: &mut Rng,
     future: impl Future<Output = T>,
 ) -> Option<T> {
     assert!(point < AWAITS_MAX, "the future never completes");
@@ -42,8 +42,8 @@ pub(super) async fn cancel_at<T>(
     output
 }
 
-async fn delay(random: &mut Random) {
-    match random.below(3) {
+async fn delay(random: &mut Rng) {
+    match random.u64(..3) {
         0 => {}
         1 => yield_now().await,
         _ => sleep(millis(1)).await,
@@ -136,7 +136,7 @@ async fn check_cache_call(
     url: &str,
     other: &Client,
     (call, start, point): (&str, Start, usize),
-    random: &mut Random,
+    random: &mut Rng,
 ) -> Outcome<bool> {
     let name = format!("{call}-{start:?}-{point}");
     let settings = |client: &Client| match client.cache::<u8, u64>(&name).ttl(hours(1)) {
@@ -185,7 +185,7 @@ async fn check_cache_call(
 #[test]
 fn cancelled_cache_calls_leave_no_old_value_and_no_lease() {
     println!("CRABCACHE_SEED={}", seed());
-    let (node, random) = (Node::start(&[]), &mut Random::new(seed()));
+    let (node, random) = (Node::start(&[]), &mut Rng::with_seed(seed()));
     let url = url(node.address().port());
     run(async {
         let other = connect(&url).await?;
@@ -237,7 +237,7 @@ async fn other_call(call: &str, url: &str, client: &Client) -> Outcome {
 #[test]
 fn cancelled_commands_run_at_most_once_and_leave_no_connection() {
     println!("CRABCACHE_SEED={}", seed());
-    let (node, random) = (Node::start(&[]), &mut Random::new(seed()));
+    let (node, random) = (Node::start(&[]), &mut Rng::with_seed(seed()));
     let (url, mut operator) = (url(node.address().port()), node.connect());
     run(async {
         for call in OTHERS.split(' ') {
@@ -259,7 +259,7 @@ fn cancelled_commands_run_at_most_once_and_leave_no_connection() {
 }
 
 /// Repeats a call, and cancels it one await point later each time, until it completes.
-pub(super) async fn persist<T>(random: &mut Random, mut call: impl AsyncFnMut() -> T) -> T {
+pub(super) async fn persist<T>(random: &mut Rng, mut call: impl AsyncFnMut() -> T) -> T {
     let mut point = 1;
     loop {
         match cancel_at(point, random, call()).await {
@@ -272,7 +272,7 @@ pub(super) async fn persist<T>(random: &mut Random, mut call: impl AsyncFnMut() 
 #[test]
 fn cancelled_receivers_and_queues_lose_nothing() {
     println!("CRABCACHE_SEED={}", seed());
-    let (node, random) = (Node::start(&[]), &mut Random::new(seed()));
+    let (node, random) = (Node::start(&[]), &mut Rng::with_seed(seed()));
     run(async {
         let client = connect(&url(node.address().port())).await?;
         let (jobs, mut news) = (client.stream("jobs"), client.subscribe(&["news"]).await?);

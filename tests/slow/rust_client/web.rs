@@ -13,7 +13,7 @@ use futures_util::future::try_join_all;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use testkit::ports::free_port;
-use testkit::{Node, PATIENCE, Random, seed};
+use testkit::{Node, PATIENCE, Rng, seed};
 use tower_service::Service;
 
 const PAGES: u64 = 12;
@@ -112,7 +112,7 @@ async fn until_cached(client: &Client, site: &Router, pages: u64) {
 
 async fn cancel_requests(client: &Client, site: &Router) -> Outcome {
     println!("CRABCACHE_SEED={}", seed());
-    let random = &mut Random::new(seed());
+    let random = &mut Rng::with_seed(seed());
     for point in 1.. {
         let current = VERSION.fetch_add(1, SeqCst) + 1;
         cancel_at(point, random, forget_version(0)).await;

@@ -10,7 +10,7 @@ use crabcache_engine::engine::{
 use crabcache_protocol::command::effect::Effect;
 use crabcache_protocol::command::reply::Reply;
 use crabcache_protocol::command::{Time, Value};
-use testkit::Random;
+use testkit::Rng;
 
 const NOW: Time = Time(1_800_000_000_000);
 const MIB: u64 = 1 << 20;
@@ -262,9 +262,9 @@ fn replicas_in_one_shard_do_not_make_it_refuse_writes() {
         let mut shard = engine.lock(engine.shard_of(&key));
         assert_eq!(shard.store().set(&key, Value::Slice(&[0; 4000]), None, NOW), Ok(()));
     }
-    let mut random = Random::new(1);
+    let mut random = Rng::with_seed(1);
     for _ in 0..20_000 {
-        let key = format!("l{}", random.below(600).pow(3) / 360_000);
+        let key = format!("l{}", random.u64(..600).pow(3) / 360_000);
         if !is_replica(&key) {
             succeed(write(&engine, &format!("rpush {key}"), 15_000));
             assert!(engine.used_bytes() < 66 * MIB, "{}", engine.used_bytes());

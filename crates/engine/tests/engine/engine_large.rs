@@ -16,7 +16,7 @@ use crabcache_protocol::command::reply::{Reply, ReplyWriter};
 use crabcache_protocol::resp::{Encoder, Output, Version};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use testkit::Random;
+use testkit::Rng;
 
 pub(crate) const NOW: Time = Time(1_800_000_000_000);
 const MIB: u64 = 1 << 20;
@@ -107,11 +107,11 @@ impl Copying {
     }
 }
 
-fn random_command(random: &mut Random) -> String {
-    let [key, other] = [(); 2].map(|()| KEYS[random.below(6) as usize]);
-    let n = random.below(1000);
+fn random_command(random: &mut Rng) -> String {
+    let [key, other] = [(); 2].map(|()| KEYS[random.usize(..6)]);
+    let n = random.u64(..1000);
     let many = || (n..n + 400).map(|i| format!("{i} {i:0400} ")).collect::<String>();
-    match random.below(28) {
+    match random.u64(..28) {
         0 => format!("rpush {key} {}", many()),
         1 => format!("hset {key} {}", many()),
         2 => format!("zadd {key} {}", many()),
@@ -127,14 +127,14 @@ fn random_command(random: &mut Random) -> String {
         19 => format!("pexpire {key} {}", 100_000 + n),
         20 if n < 100 => "flushall".into(),
         21 | 22 => format!("append {key} {}", "a".repeat(1 + n as usize)),
-        23 | 24 => format!("setrange {key} {} {n}", n * n / (1 + random.below(100))),
+        23 | 24 => format!("setrange {key} {} {n}", n * n / (1 + random.u64(..100))),
         _ => format!("del {key}"),
     }
 }
 
 /// Executes a command, or three as a transaction.
-fn random_step(engine: &Engine, random: &mut Random) {
-    if random.below(8) > 0 {
+fn random_step(engine: &Engine, random: &mut Rng) {
+    if random.u64(..8) > 0 {
         return drop(command(engine, &random_command(random)));
     }
     let when = When { now: NOW, access: Access::Counted, duty: Duty::Any };
@@ -160,7 +160,7 @@ fn log_replicas_and_walks_give_the_same_items() {
         replica.begin_copy(group());
         replica.end_copy(group(), Epoch(1), Seq(0), GroupTime(0));
         let mut walks = [&primary, &replica].map(|from| (from, Copying::new(from)));
-        let (mut random, mut ended) = (Random::new(seed), 0);
+        let (mut random, mut ended) = (Rng::with_seed(seed), 0);
         for round in 0..400 {
             (0..2).for_each(|_| random_step(&primary, &mut random));
             for (header, payload) in records(&primary) {
@@ -170,7 +170,7 @@ fn log_replicas_and_walks_give_the_same_items() {
                 }
             }
             for (from, copying) in &mut walks {
-                if (0..random.below(12)).any(|_| copying.step(from).is_none()) {
+                if (0..random.u64(..12)).any(|_| copying.step(from).is_none()) {
                     (*copying, ended) = (Copying::new(from), ended + 1);
                 }
             }
