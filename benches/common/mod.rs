@@ -2,7 +2,6 @@
 //! results as a table or JSON.
 #![allow(dead_code, unused_imports, reason = "each benchmark uses some of it")]
 
-pub(crate) mod histogram;
 mod report;
 
 pub(crate) use report::{Cell, Report, Table};

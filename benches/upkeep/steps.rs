@@ -57,18 +57,27 @@ pub(crate) fn measure(options: &Options, report: &mut Report) {
 }
 
 pub(crate) fn row(table: &mut Table, when: &str, step: &str, steps: &mut Steps) {
-    let Steps { times: found, long_with_fault, long_with_block, over, .. } = std::mem::take(steps);
-    let mut cells = vec![Cell::text(when), Cell::text(step), Cell::count(found.total())];
+    let Steps { times, longest, long_with_fault, long_with_block, over, .. } =
+        std::mem::take(steps);
+    let between = |from, to| {
+        let buckets = times.0.iter().filter(|bucket| (from..to).contains(&bucket.start()));
+        Cell::count(buckets.map(|bucket| bucket.count()).sum::<u64>())
+    };
+    let quantile = |share| match times.0.quantile_bucket(share) {
+        Ok(Some(bucket)) => bucket.end().min(longest),
+        Ok(None) | Err(_) => 0,
+    };
+    let mut cells = vec![Cell::text(when), Cell::text(step), between(0, u64::MAX)];
     let mut from = 0;
     for to in BOUNDS.map(|power| 1 << power) {
-        cells.push(Cell::count(found.between(from, to)));
+        cells.push(between(from, to));
         from = to;
     }
-    cells.push(Cell::count(found.between(from, u64::MAX)));
+    cells.push(between(from, u64::MAX));
     cells.push(Cell::count(long_with_fault));
     cells.push(Cell::count(long_with_block));
-    cells.extend(SHARES.map(|share| Cell::Number(found.quantile(share) as f64 / 1e3, 1)));
-    cells.push(Cell::Number(found.max() as f64 / 1e3, 1));
+    cells.extend(SHARES.map(|share| Cell::Number(quantile(share) as f64 / 1e3, 1)));
+    cells.push(Cell::Number(longest as f64 / 1e3, 1));
     cells.push(Cell::count(over));
     table.row(cells);
 }

@@ -1,13 +1,13 @@
 //! An engine with one thread that works on it in simulated time, each step on the clock of the
 //! thread.
 
-use crate::common::histogram::Histogram;
 use crate::common::{
     EPOCH, Preparer, UpkeepPace, engine, sum, thread_cpu_nanos, thread_faults, upkeep_step,
 };
 use crabcache::cli::bench::{KeyText, Random};
 use crabcache::command::{Time, Value};
 use crabcache::engine::{Engine, Policy};
+use histogram::Histogram;
 use std::sync::Arc;
 
 const VALUE: &[u8] = &[b'v'; 32];
@@ -41,10 +41,22 @@ pub(crate) const LONG_NANOS: u64 = 1 << 20;
 /// No step should be longer.
 const LONGEST_NANOS: u64 = 2_000_000;
 
+/// Durations in nanoseconds, each known to an eighth.
+#[derive(Debug)]
+pub(crate) struct Times(pub(crate) Histogram);
+
+impl Default for Times {
+    fn default() -> Times {
+        Times(Histogram::new(3, 64).expect("the powers are in range"))
+    }
+}
+
 /// Times of steps of one kind.
 #[derive(Debug, Default)]
 pub(crate) struct Steps {
-    pub(crate) times: Histogram,
+    pub(crate) times: Times,
+    /// How long the longest one took.
+    pub(crate) longest: u64,
     /// Long ones in which memory was touched for the first time.
     pub(crate) long_with_fault: u64,
     /// Long ones that took or gave back blocks of memory.
@@ -65,7 +77,8 @@ impl Steps {
         let began = thread_cpu_nanos();
         let result = step();
         let took = thread_cpu_nanos() - began;
-        self.times.add(took);
+        self.times.0.increment(took).expect("the histogram covers every u64");
+        self.longest = self.longest.max(took);
         self.nanos += took;
         self.last = took;
         self.over += u64::from(took > LONGEST_NANOS);
