@@ -2,10 +2,10 @@
 //! time and blocking. Not for load.
 
 use super::error::BenchError;
-use super::wire::{put_command, read_length};
-use crate::cli::client::{Endpoint, Stream, without_auth_arguments};
+use super::wire::put_command;
+use crate::cli::client::{Endpoint, Reply, Stream, read_reply, without_auth_arguments};
 use crate::limits::{BENCH_CONNECT_MS_MAX, BENCH_CONTROL_REPLY_BYTES_MAX};
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufReader, ErrorKind, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -77,7 +77,6 @@ impl Control {
     /// The CPU time that the server has used so far, in nanoseconds, if its INFO reports it.
     pub(super) fn server_cpu_nanos(&mut self) -> Option<u64> {
         let info = self.command("INFO", &[b"cpu"]).ok()?;
-        let info = std::str::from_utf8(&info).ok()?;
         let field = |name: &str| -> Option<f64> {
             info.lines()
                 .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?
@@ -89,8 +88,8 @@ impl Control {
         Some((seconds * 1e9) as u64)
     }
 
-    /// Sends a command and gives the text of its status or the bytes of its value.
-    fn command(&mut self, name: &'static str, args: &[&[u8]]) -> Result<Vec<u8>, BenchError> {
+    /// Sends a command and returns its reply as text.
+    fn command(&mut self, name: &'static str, args: &[&[u8]]) -> Result<String, BenchError> {
         let mut request = Vec::new();
         let all: Vec<&[u8]> =
             std::iter::once(name.as_bytes()).chain(args.iter().copied()).collect();
@@ -98,45 +97,20 @@ impl Control {
         let stream = self.reader.get_mut();
         let sent = stream.write_all(&request).and_then(|()| stream.flush());
         sent.map_err(BenchError::io("send to the server"))?;
-        let line = self.line()?;
-        match line.split_first() {
-            Some((b'+' | b':', text)) => Ok(text.to_vec()),
-            Some((b'-', text)) => {
-                let reply = String::from_utf8_lossy(text).replace(char::is_control, "?");
+        let unexpected = || BenchError::Protocol(format!("unexpected reply to {name}"));
+        match read_reply(&mut self.reader, BENCH_CONTROL_REPLY_BYTES_MAX as u64) {
+            Ok(Reply::Error(text)) => {
+                let reply = text.replace(char::is_control, "?");
                 let reply = if name == "AUTH" { without_auth_arguments(reply) } else { reply };
                 Err(BenchError::Refused { command: name, reply })
             }
-            Some((b'$' | b'=', digits)) => self.body(digits),
-            _ => Err(BenchError::Protocol(format!(
-                "unexpected reply to {name}: {}",
-                line.escape_ascii()
-            ))),
+            Ok(reply) => reply.into_text().map_err(|_| unexpected()),
+            // An error with a cause comes from the connection, and explains itself.
+            Err(error) => Err(match (error.kind(), error.get_ref()) {
+                (ErrorKind::UnexpectedEof, None) => BenchError::Closed,
+                (ErrorKind::InvalidData, None) => unexpected(),
+                _ => BenchError::io("read from the server")(error),
+            }),
         }
-    }
-
-    fn line(&mut self) -> Result<Vec<u8>, BenchError> {
-        let mut line = Vec::new();
-        (&mut self.reader)
-            .take(BENCH_CONTROL_REPLY_BYTES_MAX as u64)
-            .read_until(b'\n', &mut line)
-            .map_err(BenchError::io("read from the server"))?;
-        match line.strip_suffix(b"\r\n") {
-            Some(text) => Ok(text.to_vec()),
-            None if line.is_empty() => Err(BenchError::Closed),
-            None => Err(BenchError::Protocol("a line does not end with CRLF".to_owned())),
-        }
-    }
-
-    fn body(&mut self, digits: &[u8]) -> Result<Vec<u8>, BenchError> {
-        let length = read_length(digits).map_err(BenchError::Protocol)?;
-        if length > BENCH_CONTROL_REPLY_BYTES_MAX {
-            return Err(BenchError::Protocol(format!(
-                "{length} bytes is too long for a setup reply"
-            )));
-        }
-        let mut body = vec![0; length + 2];
-        self.reader.read_exact(&mut body).map_err(BenchError::io("read from the server"))?;
-        body.truncate(length);
-        Ok(body)
     }
 }

@@ -1,5 +1,5 @@
 //! `crabcache bench`: a load generator people can trust. Speaks to any server of the Redis
-//! protocol over a client of its own, which shares only the TCP and TLS connection with the
+//! protocol over a client of its own, which shares only the connection and its setup with the
 //! other commands.
 
 mod options;

@@ -234,7 +234,7 @@ fn read_memcached_line(line: &[u8], each: &mut impl FnMut(Outcome<'_>)) -> Resul
 }
 
 /// Reads the length of a value.
-pub(super) fn read_length(digits: &[u8]) -> Result<usize, String> {
+fn read_length(digits: &[u8]) -> Result<usize, String> {
     let wrong = || format!("invalid bulk string length: {}", printable(digits));
     if digits.is_empty() || digits.len() > 10 {
         return Err(wrong());

@@ -21,7 +21,7 @@ pub(super) use endpoint::Endpoint;
 pub(super) use frame::{Frame, ListKind};
 pub(super) use options::{ConnectOptions, OptionNames, TlsOptions};
 pub(super) use rate::{call_within_rate, throttled_ms};
-pub(super) use reply::Reply;
+pub(super) use reply::{Reply, read as read_reply};
 pub(super) use stream::Stream;
 pub(super) use target::{CallError, ServerOptions, Target, address_or_default};
 pub(super) use tls::Tls;

@@ -89,7 +89,7 @@ impl Reply {
 
 /// Reads one reply of at most `bytes_max` bytes. Fails with [`io::ErrorKind::InvalidData`] if it is
 /// longer, or is not RESP2.
-pub(super) fn read(from: &mut impl BufRead, bytes_max: u64) -> io::Result<Reply> {
+pub(in crate::cli) fn read(from: &mut impl BufRead, bytes_max: u64) -> io::Result<Reply> {
     let mut limited = from.take(bytes_max);
     match read_nested(&mut limited, CLIENT_REPLY_DEPTH_MAX) {
         Err(_) if limited.limit() == 0 => Err(io::ErrorKind::InvalidData.into()),
