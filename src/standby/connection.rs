@@ -3,10 +3,8 @@
 use crate::config::{self, Text, host_of};
 use crate::limits::standby::{CALL_MS_MAX, LINE_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::resp::write_command;
-use crate::security::{PemFile, crypto_provider};
+use crate::security::{PemFile, TrustedCas, crypto_provider, outgoing_config};
 use bytes::{Buf, Bytes, BytesMut};
-use rustls::sign::SingleCertAndKey;
-use rustls::{ClientConfig, RootCertStore};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -80,27 +78,17 @@ impl Credentials {
 }
 
 fn connector(settings: &config::Standby) -> Result<TlsConnector, String> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match is_set(&settings.cacert) {
-        true => PemFile::read(&settings.cacert)
-            .and_then(|file| file.certificates())
-            .map_err(|error| format!("standby.cacert {error}"))?,
-        false => rustls_native_certs::load_native_certs().certs,
-    });
+    let file = Some(settings.cacert.as_path()).filter(|path| is_set(path));
+    let roots = TrustedCas::load(file).map_err(|error| format!("standby.cacert {error}"))?.roots;
     if roots.is_empty() {
         return Err("no valid CA certificate for the other cluster: set standby.cacert".into());
     }
-    let provider = Arc::new(crypto_provider());
-    let builder = ClientConfig::builder_with_provider(provider.clone());
-    let builder = builder.with_safe_default_protocol_versions().map_err(|it| it.to_string())?;
-    let builder = builder.with_root_certificates(roots);
-    if !is_set(&settings.cert) {
-        return Ok(Arc::new(builder.with_no_client_auth()).into());
-    }
-    let load =
-        || PemFile::read(&settings.cert)?.with_key(&PemFile::read(&settings.key)?, &provider);
-    let key = load().map_err(|error| format!("cannot use standby.cert: {error}"))?;
-    Ok(Arc::new(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)))).into())
+    let load = || {
+        PemFile::read(&settings.cert)?.with_key(&PemFile::read(&settings.key)?, &crypto_provider())
+    };
+    let key = is_set(&settings.cert).then(load).transpose();
+    let key = key.map_err(|error| format!("cannot use standby.cert: {error}"))?;
+    Ok(Arc::new(outgoing_config(roots, key).map_err(|error| error.to_string())?).into())
 }
 
 impl Connection {

@@ -9,14 +9,13 @@ use crate::limits::trace::{
     EXPORT_DELAY_MS, EXPORT_MS_MAX, EXPORT_SPANS_MAX, QUEUE_SPANS_MAX, RETRIES_MAX, RETRY_MS,
     RETRY_MS_MAX, SHUTDOWN_MS_MAX, WARNING_MS_MIN,
 };
-use crate::security::crypto_provider;
+use crate::security::{TrustedCas, outgoing_config};
 use axum::body::Body;
 use bytes::Bytes;
 use cluster::node::NodeId;
 use hyper::http::response::Parts;
 use hyper::{HeaderMap, Request, Uri, header};
 use hyper_util::rt::TokioIo;
-use rustls::{ClientConfig, RootCertStore};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -198,11 +197,8 @@ fn retry_ms(response: &Parts, retries: u32) -> Option<u64> {
 }
 
 fn connector() -> io::Result<TlsConnector> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    let builder = ClientConfig::builder_with_provider(crypto_provider().into());
-    let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
-    Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
+    let roots = TrustedCas::load(None).map_err(io::Error::other)?.roots;
+    Ok(Arc::new(outgoing_config(roots, None).map_err(io::Error::other)?).into())
 }
 
 #[cfg(test)]

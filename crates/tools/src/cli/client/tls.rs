@@ -4,12 +4,12 @@ use super::advice::Explained;
 use super::options::{OptionNames, TlsOptions};
 use super::pinned::{Authorities, PinnedVerifier};
 use crate::config::without_brackets;
-use crate::security::{PemFile, SecurityError, crypto_provider};
+use crate::security::{PemFile, SecurityError, TrustedCas, crypto_provider, outgoing_config};
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use std::io;
 use std::path::Path;
@@ -62,19 +62,15 @@ impl Tls {
         verifier: Arc<dyn ServerCertVerifier>,
         flag: &str,
     ) -> Result<Tls, String> {
-        let builder = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .dangerous()
-            .with_custom_certificate_verifier(verifier);
-        let mut config = match (&options.cert, &options.key) {
-            (None, None) => builder.with_no_client_auth(),
+        let key = match (&options.cert, &options.key) {
+            (None, None) => None,
             (None, Some(_)) => return Err(format!("{flag}key needs {flag}cert FILE")),
-            (Some(cert), key) => {
-                let certified = certified_key(cert, key.as_deref(), flag)?;
-                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
-            }
+            (Some(cert), key) => Some(certified_key(cert, key.as_deref(), flag)?),
         };
+        // The verifier has the trusted CAs.
+        let mut config =
+            outgoing_config(RootCertStore::empty(), key).map_err(|error| error.to_string())?;
+        config.dangerous().set_certificate_verifier(verifier);
         // `bench --connect-rate` is meant to cause full handshakes.
         config.resumption = Resumption::disabled();
         let sni = options.sni.as_deref().map(server_name).transpose();
@@ -106,12 +102,8 @@ fn server_name(host: &str) -> Result<ServerName<'static>, String> {
 
 /// The CAs in the CA file, or else those of the system; `None` if it has none.
 fn authorities(options: &TlsOptions, flag: &str) -> Result<Option<Authorities>, String> {
-    let certificates = match &options.cacert {
-        Some(path) => certificates(path).map_err(|why| format!("{flag}cacert {why}"))?,
-        None => rustls_native_certs::load_native_certs().certs,
-    };
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates.iter().cloned());
+    let TrustedCas { certificates, roots } =
+        TrustedCas::load(options.cacert.as_deref()).map_err(|why| format!("{flag}cacert {why}"))?;
     if let Some(path) = options.cacert.as_ref().filter(|_| roots.is_empty()) {
         return Err(format!("{flag}cacert {}: no valid CA certificate", path.display()));
     }
