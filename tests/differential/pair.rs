@@ -26,10 +26,33 @@ pub(crate) struct Case {
     pub(crate) commands: Vec<Command>,
 }
 
+impl Case {
+    fn hello(&self) -> Command {
+        Command::new(&[b"HELLO", self.protocol.to_string().as_bytes()])
+    }
+}
+
 impl Pair {
     /// Compares the replies and then all data. The commands that read the data are added to `case`.
     pub(crate) fn check(&mut self, case: &mut Case) -> Outcome {
-        let mut outcome = self.replay(case);
+        match self.replay(case) {
+            Outcome::Same => self.compare_databases(case),
+            outcome => outcome,
+        }
+    }
+
+    /// Restarts CrabCache after this signal, and compares all data with that of the reference.
+    /// Returns the commands that read the data.
+    pub(crate) fn check_restart(&mut self, signal: &str, protocol: u8) -> (Case, Outcome) {
+        self.ours.restart(signal);
+        let mut reads = Case { protocol, commands: Vec::new() };
+        self.exchange(&[reads.hello()]);
+        let outcome = self.compare_databases(&mut reads);
+        (reads, outcome)
+    }
+
+    fn compare_databases(&mut self, case: &mut Case) -> Outcome {
+        let mut outcome = Outcome::Same;
         for database in DATABASES {
             if matches!(outcome, Outcome::Same) {
                 outcome = self.compare_data(case, database);
@@ -80,10 +103,9 @@ impl Pair {
     }
 
     fn replay(&mut self, case: &Case) -> Outcome {
-        let hello = Command::new(&[b"HELLO", case.protocol.to_string().as_bytes()]);
         self.ours.reset();
         self.theirs.reset();
-        if !self.exchange(&[hello, Command::new(&[b"FLUSHALL"])]).0[1].is_status("OK") {
+        if !self.exchange(&[case.hello(), Command::new(&[b"FLUSHALL"])]).0[1].is_status("OK") {
             return Outcome::Abandoned;
         }
         let (ours, theirs) = self.exchange(&case.commands);

@@ -4,6 +4,7 @@ use crate::wire::{Command, Reply};
 use std::any::Any;
 use std::io::{BufReader, Write};
 use std::net::TcpStream;
+use std::path::PathBuf;
 use std::process::{self};
 use testkit::nodes::Nodes;
 use testkit::{Client, Node, Redis, variable};
@@ -49,6 +50,8 @@ impl Reference {
 pub(crate) enum Target {
     Reference(Reference),
     SingleNode,
+    /// A single node that logs its writes in this directory.
+    Durable(PathBuf),
     /// The forwarding port of one of three nodes.
     Cluster,
 }
@@ -57,7 +60,7 @@ pub(crate) enum Target {
 pub(crate) struct Server {
     target: Target,
     connection: BufReader<TcpStream>,
-    _processes: Box<dyn Any>,
+    processes: Box<dyn Any>,
 }
 
 impl Server {
@@ -72,13 +75,31 @@ impl Server {
                 let node = Node::start(&["server.workers=1", "memory.max_memory=256MiB"]);
                 (node.connect(), Box::new(node))
             }
+            Target::Durable(directory) => {
+                // Under `sync` every write would wait for the disk.
+                let directory = format!("data.dir={}", directory.display());
+                let node = Node::start(&["server.workers=1", "wal.policy=async", &directory]);
+                node.until("its data is loaded", |client| {
+                    client.send_command(&["DBSIZE"]);
+                    !client.line().starts_with("-LOADING")
+                });
+                (node.connect(), Box::new(node))
+            }
             Target::Cluster => {
                 let nodes = Nodes::start(3, &[]);
                 (nodes.plain(1), Box::new(nodes))
             }
         };
         let connection = BufReader::new(client.stream().try_clone().expect("a socket"));
-        Server { target, connection, _processes: processes }
+        Server { target, connection, processes }
+    }
+
+    /// Ends a single node with this signal, and starts it again.
+    pub(crate) fn restart(&mut self, signal: &str) {
+        let node: &mut Node = self.processes.downcast_mut().expect("a single node");
+        node.signal(signal);
+        node.ended();
+        *self = Server::start(self.target.clone());
     }
 
     /// Ends a transaction that is still open, and skips surplus replies to earlier commands.

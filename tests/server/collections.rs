@@ -1,15 +1,10 @@
-//! Lists, sets, sorted sets and hashes on one node: the replies of Redis, where one is installed,
-//! what a restart keeps, and commands that wait for elements.
+//! Lists, sets, sorted sets and hashes on one node: fields that expire, and commands that wait for
+//! elements.
 
 use std::path::Path;
-use std::process::Command;
 use std::thread;
-use testkit::{Client, Node, Redis, eventually, python, seed};
+use testkit::{Client, Node, eventually};
 
-const BESIDE_REDIS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/beside_redis.py");
-
-/// Under `sync` thousands of commands would each wait for the disk, and deadlines would differ by
-/// that time from those of Redis. The node that is killed has written nothing since its start.
 fn start(folder: &Path) -> Node {
     let node = Node::start(&[&format!("data.dir={}", folder.display()), "wal.policy=async"]);
     node.until("its data is loaded", |client| {
@@ -17,37 +12,6 @@ fn start(folder: &Path) -> Node {
         !client.line().starts_with("-LOADING")
     });
     node
-}
-
-/// Runs the comparison with these words, and shows what it says if it fails.
-fn beside(words: &[&str]) -> bool {
-    let Some(python) = python("socket") else { return false };
-    let output = Command::new(python).arg(BESIDE_REDIS).args(words).output().expect("Python runs");
-    let said = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&said));
-    true
-}
-
-#[test]
-fn replies_are_those_of_redis_and_a_restart_keeps_all() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let Some(redis) = Redis::start("") else { return };
-    let data = folder.path().join("data");
-    let mut node = start(&data);
-    // Few members make small collections, many make large ones.
-    for members in ["30", "2000"] {
-        let seed = seed().to_string();
-        let (ours, theirs) = (node.address().port().to_string(), redis.port.to_string());
-        if !beside(&[&seed, "3000", &ours, &theirs, members]) {
-            return;
-        }
-        for signal in ["SIGTERM", "SIGKILL"] {
-            node.signal(signal);
-            node.ended();
-            node = start(&data);
-            beside(&["state", &node.address().port().to_string(), &theirs]);
-        }
-    }
 }
 
 #[test]
