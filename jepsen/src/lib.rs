@@ -18,6 +18,7 @@ pub mod load;
 pub mod net;
 pub mod nodes;
 pub mod quiet;
+pub mod relay;
 pub mod reply;
 pub mod resize;
 pub mod status;

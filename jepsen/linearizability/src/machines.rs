@@ -1,6 +1,6 @@
 //! What surrounds each node: its settings, its network, its wall clock and its disk.
 
-use crate::relay::{Relay, alias};
+use jepsen::relay::{Relay, alias};
 use jepsen::nodes::{Launcher, PORT_CONTROL};
 use std::fs::{self, File};
 use std::io::{self, Write};

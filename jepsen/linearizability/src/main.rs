@@ -5,7 +5,6 @@ mod large;
 mod machines;
 mod model;
 mod nemesis;
-mod relay;
 mod workload;
 
 use clap::{Parser, ValueEnum};

@@ -1,8 +1,8 @@
 //! The network between nodes. Each node is known by an alias address, at which its datagrams are
 //! dropped, delayed or passed on. This needs no privileges and leaves clients connected.
 
-use jepsen::clock::{self, MS, now_ns};
-use jepsen::nodes::{PORT_CONTROL, PORT_DATA, number_of};
+use crate::clock::{self, MS, now_ns};
+use crate::nodes::{PORT_CONTROL, PORT_DATA, number_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
