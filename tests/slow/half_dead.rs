@@ -1,12 +1,11 @@
 //! A node whose heartbeats arrive, but whose data port or log does not work, gives up its groups.
 
 mod quiet {
-    use crate::relay::{HOST, Relay};
+    use crate::slow_links::relay_between;
     use crate::stalls::move_databases;
     use crate::synchronous::select;
     use jepsen::health::Watch;
     use std::net::SocketAddr;
-    use std::sync::atomic::Ordering;
     use testkit::nodes::{Nodes, answered};
     use testkit::{dataset, eventually};
 
@@ -20,20 +19,20 @@ mod quiet {
     #[test]
     fn leader_with_a_cut_data_port_is_replaced_reported_and_reinstated() {
         let mut nodes = Nodes::prepare_with_default_timeouts(3, &["cluster.sync_databases=16"]);
-        let ports = nodes.reach_by(HOST);
-        let relays: Vec<Relay> = ports.iter().map(|port| Relay::start(&[*port], 0)).collect();
+        let (relay, relayed_ports) = relay_between(&mut nodes);
         (1..=3).for_each(|node| nodes.start_one(node));
         nodes.until_well();
         nodes.hurry();
         dataset::write(&mut nodes.plain(1), DATABASES, KEYS);
         let victim = nodes.status(1).and_then(|it| it["leader"].as_u64()).unwrap_or(1) as u16;
-        let (other, data_port) = (victim % 3 + 1, &relays[usize::from(victim) * 2 - 1].way);
+        let other = victim % 3 + 1;
+        relay.conditions().only_port = Some(relayed_ports[usize::from(victim) * 2 - 1]);
         move_databases(&nodes, victim);
         let address = |node| SocketAddr::from(([127, 0, 0, 1], nodes.forward_port(node)));
         let ports = (1..=3).map(|node| (u64::from(node), address(node))).collect();
         let watch = Watch::start(&ports, &[3], victim.into());
 
-        data_port.lost_percent.store(100, Ordering::Relaxed);
+        relay.conditions().loss_percent = 100;
         eventually("a failover", || primaries(&nodes, other, victim) == Some(0));
         for database in DATABASES {
             let mut client = select(&nodes, other, &database.to_string());
@@ -45,7 +44,7 @@ mod quiet {
         let report = watch.finish().unwrap();
         assert!(report.violations.is_empty(), "{report}");
 
-        data_port.lost_percent.store(0, Ordering::Relaxed);
+        relay.conditions().loss_percent = 0;
         eventually("its groups are back", || primaries(&nodes, other, victim) > Some(300));
         nodes.until_well();
         dataset::verify(&mut nodes.plain(victim), DATABASES, KEYS);

@@ -38,7 +38,6 @@ mod memory_model;
 mod planned_changes;
 mod quiet;
 mod redis_rs;
-mod relay;
 mod replica_reads;
 mod restarts;
 mod rollback;

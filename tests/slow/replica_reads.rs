@@ -1,7 +1,7 @@
 //! The rules for reads from replicas: bounded staleness, reading one's own writes, and reads that
 //! count for eviction. Three real nodes, each with a copy of everything.
 
-use crate::relay::{HOST, Relay};
+use crate::slow_links::relay_between;
 use crabcache::clock::monotonic_nanos;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -199,8 +199,8 @@ fn replica_behind_a_slow_link_serves_nothing_older_than_the_bound() {
     const BOUND_NANOS: u64 = 300_000_000;
     let mut cluster = Cluster::prepare(&[]);
     // The second port is the data port of node 1.
-    let mut ports = cluster.nodes.reach_by(HOST);
-    let (slow, _others) = (Relay::start(&[ports.remove(1)], 0), Relay::start(&ports, 0));
+    let (slow, ports) = relay_between(&mut cluster.nodes);
+    slow.conditions().only_port = Some(ports[1]);
     let cluster = cluster.start();
     cluster.nodes.operate(1, &["config", "set", "cluster.replica_staleness_max=300ms"]);
     let key = cluster.key_of(2);
@@ -211,7 +211,7 @@ fn replica_behind_a_slow_link_serves_nothing_older_than_the_bound() {
     cluster.until_local(&mut reader, &key);
 
     // The new value is a minute behind, while earlier records keep arriving.
-    slow.way.bytes_per_ms.store(50, Ordering::Relaxed);
+    slow.conditions().bytes_per_ms = 50;
     let ballast = ["SET".into(), format!("{key}ballast"), "v".repeat(10_000)];
     writer.run_all(&vec![ballast; 300]);
     writer.check(&["SET", &key, "new"], "+OK\r\n");
@@ -230,7 +230,7 @@ fn replica_behind_a_slow_link_serves_nothing_older_than_the_bound() {
     assert!(reply == Reply::bulk("old") || !cluster.nodes.is_well(1), "{reply:?}");
 
     reader.check(&["CONFIG", "SET", "cluster.replica_staleness_max", "300ms"], "+OK\r\n");
-    slow.way.bytes_per_ms.store(0, Ordering::Relaxed);
+    slow.conditions().bytes_per_ms = 0;
     cluster.until_local(&mut reader, &key);
 }
 
@@ -238,8 +238,8 @@ fn replica_behind_a_slow_link_serves_nothing_older_than_the_bound() {
 fn values_cached_from_a_replica_are_invalidated_without_replication() {
     const INVALIDATE: &str = ">2\r\n$10\r\ninvalidate\r\n";
     let mut cluster = Cluster::prepare(&[]);
-    let mut ports = cluster.nodes.reach_by(HOST);
-    let (link, _others) = (Relay::start(&[ports.remove(1)], 0), Relay::start(&ports, 0));
+    let (link, ports) = relay_between(&mut cluster.nodes);
+    link.conditions().only_port = Some(ports[1]);
     let cluster = cluster.start();
     let key = cluster.key_of(2);
     let [own, other] = ["own", "other"].map(|name| format!("{key}{name}"));
@@ -254,7 +254,7 @@ fn values_cached_from_a_replica_are_invalidated_without_replication() {
     reader.expect(format!("{INVALIDATE}*1\r\n${}\r\n{own}\r\n", own.len()));
 
     // The replica is cut off, and leaves the in-sync set.
-    link.way.lost_percent.store(100, Ordering::Relaxed);
+    link.conditions().loss_percent = 100;
     cluster.nodes.client(2).check(&["SET", &other, "new"], "+OK\r\n");
     reader.expect(INVALIDATE);
 }

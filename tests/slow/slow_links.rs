@@ -1,18 +1,27 @@
 //! Nodes that are far from each other, or reach each other badly. Real nodes as processes, and a
 //! relay between them.
 
-use crate::relay::{HOST, Relay};
 use crabcache::clock::monotonic_nanos;
-use std::sync::atomic::Ordering;
+use jepsen::relay::{Conditions, LOCALHOST_ALIAS, Relay};
+use std::net::Ipv4Addr;
 use testkit::eventually;
 use testkit::nodes::{Nodes, check_answered};
 
+/// Puts a relay between nodes that have not started yet. Returns it with the control port and the
+/// data port of each node.
+pub(crate) fn relay_between(nodes: &mut Nodes) -> (Relay, Vec<u16>) {
+    let (relay, ports) = (Relay::start(), nodes.reach_by(LOCALHOST_ALIAS));
+    relay.add(Ipv4Addr::LOCALHOST, &ports).expect("free ports");
+    (relay, ports)
+}
+
 /// Three nodes with a relay between them that holds each packet back for so long, and how long they
 /// took to become a cluster.
-fn far_apart(hold_ms: u64, change: impl FnOnce(&Relay)) -> (Nodes, Relay, u64) {
+fn far_apart(hold_ms: u64, change: impl FnOnce(&mut Conditions)) -> (Nodes, Relay, u64) {
     let mut nodes = Nodes::prepare_with_default_timeouts(3, &[]);
-    let relay = Relay::start(&nodes.reach_by(HOST), hold_ms);
-    change(&relay);
+    let (relay, _) = relay_between(&mut nodes);
+    relay.conditions().delay_ms = hold_ms;
+    change(&mut relay.conditions());
     let begun = monotonic_nanos();
     (1..=3).for_each(|number| nodes.start_one(number));
     nodes.until_well();
@@ -82,9 +91,7 @@ fn nodes_whose_addresses_have_all_changed_say_what_to_do() {
 }
 
 mod quiet {
-    use super::{
-        Ordering, Relay, check_answered, eventually, fail_over, far_apart, lists_of_node_2,
-    };
+    use super::{Conditions, check_answered, eventually, fail_over, far_apart, lists_of_node_2};
     use crate::synchronous::select;
 
     #[test]
@@ -153,7 +160,7 @@ mod quiet {
         nodes.until_well();
         let [mut flooded, mut cache, mut queue] = ["1", "2", "16"].map(|it| select(&nodes, 1, it));
         check_answered(&mut queue, &["SET", "a", "0"], "+OK\r\n");
-        relay.way.bytes_per_ms.store(500, Ordering::Relaxed);
+        relay.conditions().bytes_per_ms = 500;
         // The link needs 14 s for these.
         let value = "v".repeat(10_000);
         (0..700).for_each(|_| flooded.check(&["SET", "a", &value], "+OK\r\n"));
@@ -164,17 +171,17 @@ mod quiet {
             // Together, these waits last longer than a lease.
             flooded.check(&["WAIT", "1", "100"], ":0\r\n");
         }
-        relay.way.bytes_per_ms.store(0, Ordering::Relaxed);
+        relay.conditions().bytes_per_ms = 0;
         assert!(flooded.number(&["WAIT", "1", "0"]) > 0);
     }
 
     #[test]
     fn a_bad_network_is_enough() {
-        let bad = |relay: &Relay| {
-            relay.way.lost_percent.store(5, Ordering::Relaxed);
-            relay.way.jitter_ms.store(40, Ordering::Relaxed);
+        let bad = |network: &mut Conditions| {
+            network.loss_percent = 5;
+            network.jitter_ms = 40;
             // The least that IPv6 promises, less its headers.
-            relay.way.bytes_max.store(1280 - 48, Ordering::Relaxed);
+            network.datagram_bytes_max = Some(1280 - 48);
         };
         let (mut nodes, _relay, formed_ms) = far_apart(10, bad);
         let failed_ms = fail_over(&mut nodes);

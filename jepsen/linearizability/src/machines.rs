@@ -1,18 +1,17 @@
 //! What surrounds each node: its settings, its network, its wall clock and its disk.
 
+use jepsen::nodes::{Launcher, PORT_CONTROL, PORT_DATA};
 use jepsen::relay::{Relay, alias};
-use jepsen::nodes::{Launcher, PORT_CONTROL};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::Arc;
 use tempfile::TempDir;
 
 #[derive(Debug)]
 pub struct Machines {
-    pub relay: Arc<Relay>,
+    pub relay: Relay,
     dir: TempDir,
     seeds: u32,
     settings: Vec<String>,
@@ -64,7 +63,7 @@ pub fn set_disk_full(pid: u32, is_full: bool) -> io::Result<()> {
 
 impl Launcher for Machines {
     fn prepare(&self, id: u64, address: Ipv4Addr, command: &mut Command) -> io::Result<()> {
-        self.relay.add(address)?;
+        self.relay.add(address, &[PORT_CONTROL, PORT_DATA])?;
         let node = |number| alias(Ipv4Addr::from_bits(address.to_bits() - id as u32 + number));
         let seeds: Vec<_> =
             (1..=self.seeds).map(|it| format!("{}:{PORT_CONTROL}", node(it))).collect();
