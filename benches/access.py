@@ -6,21 +6,19 @@ Needs `openssl`, and a Valkey that was built with TLS.
 """
 
 import json
-import socket
 import statistics
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, NamedTuple
+
+import compare_servers as start
 
 ROUNDS = 5
 SECONDS = 3
 KEYS = 100_000
-START_SECONDS_MAX = 10
 # The clients whose latency is measured send this many requests per second.
 STEADY_RATE = 10_000
 NEW_CONNECTIONS_PER_SECOND = 500
@@ -32,11 +30,6 @@ class Ports(NamedTuple):
     tls: int
 
 
-def free_ports() -> Ports:
-    with socket.create_server(("127.0.0.1", 0)) as a, socket.create_server(("127.0.0.1", 0)) as b:
-        return Ports(a.getsockname()[1], b.getsockname()[1])
-
-
 def create_certificate(directory: Path) -> tuple[Path, Path]:
     cert, key = directory / "server.crt", directory / "server.key"
     args = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost"
@@ -44,28 +37,6 @@ def create_certificate(directory: Path) -> tuple[Path, Path]:
     words = [*args.split(), *extensions.split(), "-keyout", str(key), "-out", str(cert)]
     subprocess.run(words, check=True, capture_output=True)
     return cert, key
-
-
-@contextmanager
-def running(args: list[str]) -> Iterator[int]:
-    """Runs a program, and yields its process ID."""
-    with subprocess.Popen(args, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
-        try:
-            yield process.pid
-        finally:
-            process.terminate()
-
-
-def wait_for(port: int) -> None:
-    deadline = time.monotonic() + START_SECONDS_MAX
-    while True:
-        try:
-            socket.create_connection(("127.0.0.1", port)).close()
-            return
-        except ConnectionRefusedError:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.05)
 
 
 class Bench(NamedTuple):
@@ -110,7 +81,9 @@ def compare_latency(bench: Bench, ports: Ports) -> None:
                 if name == "new connections":
                     options += f" --connect-rate {NEW_CONNECTIONS_PER_SECOND}"
                 elif name == "throttled client":
-                    stack.enter_context(running(bench.args(ports, True, flood)))
+                    quiet = subprocess.DEVNULL
+                    client = subprocess.Popen(bench.args(ports, True, flood), stdout=quiet, stderr=quiet)
+                    stack.callback(stack.enter_context(client).terminate)
                 values.append(bench.run(ports, True, options)["all"]["p99_us"])
     print("p99 of other TLS clients, us", "median", "rounds", sep="\t")
     for name, values in samples.items():
@@ -120,16 +93,12 @@ def compare_latency(bench: Bench, ports: Ports) -> None:
 def main(binary: str, valkey: str) -> None:
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
         cert, key = create_certificate(Path(directory))
-        ours = free_ports()
-        settings = [f"server.port={ours.plain}", f"tls.port={ours.tls}", "http.port=0"]
-        settings += [f"tls.cert={cert}", f"tls.key={key}", f"server.users={LIMITED_USER}"]
-        stack.enter_context(running([binary, "server", *(f"--set={one}" for one in settings)]))
-        wait_for(ours.plain)
-        theirs = free_ports()
-        options = f"--bind 127.0.0.1 --port {theirs.plain} --tls-port {theirs.tls} --dir {directory}"
-        options += f" --tls-cert-file {cert} --tls-key-file {key} --tls-auth-clients no"
-        stack.enter_context(running([valkey, *options.split(), "--save", ""]))
-        wait_for(theirs.plain)
+        port = start.free_port()
+        settings = [f"tls.port={port}", f"tls.cert={cert}", f"tls.key={key}", f"server.users={LIMITED_USER}"]
+        ours = Ports(start.crabcache(stack, binary, *settings).port, port)
+        port = start.free_port()
+        options = f"--tls-port {port} --tls-cert-file {cert} --tls-key-file {key} --tls-auth-clients no"
+        theirs = Ports(start.redis(stack, valkey, options).port, port)
         bench, servers = Bench(binary, cert), {"CrabCache": ours, "Valkey": theirs}
         for ports in servers.values():
             bench.run(ports, False, "--fill --requests 0")

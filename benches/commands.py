@@ -7,15 +7,13 @@ Words choose the cases whose names contain them. Needs `redis-server`.
 """
 import argparse
 import contextlib
-import functools
-import glob
 import hashlib
 import random
 import socket
 import statistics
-import subprocess
-import tempfile
-import time
+
+import compare_load
+import compare_servers
 
 CONNECTIONS, PIPELINE, KEYS, ROUNDS = 50, 16, 100_000, 3
 TURN_PIPELINES = 1000
@@ -83,13 +81,8 @@ CASES = {
 }
 
 
-@functools.lru_cache(1024)
-def bulk(word):
-    return f"${len(str(word))}\r\n{word}\r\n"
-
-
 def encode(commands):
-    return "".join(f"*{len(words)}\r\n{''.join(map(bulk, words))}" for words in commands).encode()
+    return b"".join(compare_load.encode(*map(str, words)) for words in commands)
 
 
 def filling(fill, keys):
@@ -100,17 +93,10 @@ def filling(fill, keys):
 class Server:
     """A server with its connections."""
 
-    def __init__(self, process, port):
-        self.process, self.connections = process, []
-        deadline = time.monotonic() + WAIT_SECONDS_MAX
-        while len(self.connections) < CONNECTIONS:
-            try:
-                address = ("127.0.0.1", port)
-                self.connections.append(socket.create_connection(address, WAIT_SECONDS_MAX))
-            except ConnectionRefusedError:
-                if process.poll() is not None or time.monotonic() > deadline:
-                    raise
-                time.sleep(0.05)
+    def __init__(self, stack, process):
+        self.process, address = process, ("127.0.0.1", process.port)
+        self.connections = [stack.enter_context(socket.create_connection(address, WAIT_SECONDS_MAX))
+                            for _ in range(CONNECTIONS)]
 
     def send(self, pipelines):
         """Sends pipelines, one on each connection at a time, and waits for all replies."""
@@ -133,31 +119,15 @@ class Server:
             raise SystemExit(f"the server failed: {replies[:200]}")
         return replies
 
-    def cpu_nanos(self):
-        threads = glob.glob(f"/proc/{self.process.pid}/task/*/schedstat")
-        return sum(int(open(path).read().split()[0]) for path in threads)
-
-    def resident_bytes(self):
-        return int(open(f"/proc/{self.process.pid}/statm").read().split()[1]) * 4096
-
 
 @contextlib.contextmanager
 def started(program):
     """A new CrabCache, or without a program a new Redis."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
-    words = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", ""]
-    with tempfile.TemporaryDirectory() as folder:
-        words += ["--dir", folder]
+    with contextlib.ExitStack() as stack:
         if program:
-            settings = [f"server.port={port}", "http.port=0", "server.workers=1"]
-            words = [program, "server", *(f"--set={setting}" for setting in settings)]
-        process = subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        try:
-            yield Server(process, port)
-        finally:
-            process.kill()
-            process.wait()
+            yield Server(stack, compare_servers.crabcache(stack, program, "server.workers=1"))
+        else:
+            yield Server(stack, compare_servers.redis(stack, "redis-server"))
 
 
 def cpu(program, fill, make, count):
@@ -171,13 +141,13 @@ def cpu(program, fill, make, count):
             for server in micros:
                 server.send([encode([("FLUSHALL",), ("SCRIPT", "LOAD", SCRIPT)])])
                 server.send(before)
-            began = {server: server.cpu_nanos() for server in micros}
+            began = {server: server.process.cpu_seconds() for server in micros}
             # Short turns, so that both have the same share of what disturbs the machine.
             for at in range(0, len(pipelines), TURN_PIPELINES):
                 for server in micros:
                     server.send(pipelines[at:at + TURN_PIPELINES])
             for server in micros:
-                micros[server].append((server.cpu_nanos() - began[server]) / count / 1000)
+                micros[server].append((server.process.cpu_seconds() - began[server]) / count * 1e6)
         return map(statistics.median, micros.values())
 
 
@@ -186,9 +156,9 @@ def memory(program, fill, keys=1_000_000):
     pipelines = filling(fill, keys)
     for one in [program, None]:
         with started(one) as server:
-            before = server.resident_bytes()
+            before = server.process.resident_bytes()
             server.send(pipelines)
-            yield (server.resident_bytes() - before) / keys
+            yield (server.process.resident_bytes() - before) / keys
 
 
 def main():

@@ -16,8 +16,10 @@ FILL_BATCH = 500
 Plan = dict[int, list[str]]
 
 
-def encode(*words: str) -> bytes:
-    return (f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words)).encode()
+def encode(*words: str | bytes) -> bytes:
+    """A command in RESP."""
+    parts = (word.encode() if isinstance(word, str) else word for word in words)
+    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(part), part) for part in parts)
 
 
 @dataclass(frozen=True)

@@ -1,4 +1,4 @@
-"""Starts CrabCache and its peers for `compare.py`, alone and as clusters. They end with the stack."""
+"""Starts CrabCache and its peers for benchmarks, alone and as clusters. They end with the stack."""
 
 import re
 import shutil
@@ -92,7 +92,7 @@ def name_of(program: str) -> str:
 
 def spawn(stack: ExitStack, name: str, port: int, words: list[str]) -> Server:
     directory = stack.enter_context(tempfile.TemporaryDirectory())
-    quiet = subprocess.DEVNULL
+    words, quiet = [find(words[0]), *words[1:]], subprocess.DEVNULL
     process = stack.enter_context(subprocess.Popen(words, cwd=directory, stdout=quiet, stderr=quiet))
     stack.callback(process.kill)
     wait_until(name, lambda: "LOADING" not in call(port, "PING"))
@@ -112,9 +112,9 @@ def redis(stack: ExitStack, program: str, options: str = "") -> Server:
     return spawn(stack, name_of(program), port, words)
 
 
-def memcached(stack: ExitStack, program: str, mib: int) -> Server:
+def memcached(stack: ExitStack, program: str, mib: int, threads: int = 2) -> Server:
     port = free_port()
-    options = f"-l 127.0.0.1 -p {port} -m {mib} -t 2 -c 4096 -u nobody".split()
+    options = f"-l 127.0.0.1 -p {port} -m {mib} -t {threads} -c 4096 -u nobody".split()
     server = spawn(stack, name_of(program), port, [program, *options])
     server.options = ["--memcached"]
     return server

@@ -6,7 +6,6 @@ Meanwhile clients write a small key every millisecond; the figures are their lon
 """
 
 import argparse
-import json
 import os
 import signal
 import socket
@@ -17,12 +16,12 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from compare_load import encode
+from compare_servers import FORWARD_OFFSET
+from demo_cluster import BASE, Demo, demo
+
 VALUE = os.urandom(1000)
 BATCH = 500
-
-
-def command(*words: bytes) -> bytes:
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(w), w) for w in words)
 
 
 class Client:
@@ -32,28 +31,24 @@ class Client:
         self.call(b"SELECT", b"%d" % database)
 
     def call(self, *words: bytes) -> bytes:
-        self.socket.sendall(command(*words))
+        self.socket.sendall(encode(*words))
         line = self.replies.readline()
         return self.replies.read(int(line[1:]) + 2) if line.startswith(b"$") else line
 
 
-class Demo:
-    def __init__(self, binary: str, base: int) -> None:
-        self.binary, self.base = binary, base
+class Databases:
+    def __init__(self, cluster: Demo) -> None:
+        self.cluster = cluster
 
     def client(self, node: int, database: int) -> Client:
-        return Client(self.base + 200 + node, database)
-
-    def operate(self, *words: str) -> subprocess.CompletedProcess[bytes]:
-        options = ["cluster", *words, "--address", str(self.base + 1)]
-        return subprocess.run([self.binary, *options], capture_output=True, check=False)
+        return Client(self.cluster.base + FORWARD_OFFSET + node, database)
 
     def settled_status(self) -> dict[str, Any]:
         for _ in range(1200):
-            done = self.operate("status", "--json")
-            if done.returncode == 0:
-                return dict(json.loads(done.stdout))
-            time.sleep(0.25)
+            try:
+                return dict(self.cluster.json("cluster status"))
+            except subprocess.CalledProcessError:
+                time.sleep(0.25)
         raise RuntimeError("the cluster did not become healthy")
 
     def holders(self) -> tuple[int, int]:
@@ -68,7 +63,7 @@ class Demo:
         client = self.client(self.holders()[0], 1)
         for first in range(0, megabytes * 1000, BATCH):
             numbers = range(first, first + BATCH)
-            client.socket.sendall(b"".join(command(b"SET", b"key:%d" % i, VALUE) for i in numbers))
+            client.socket.sendall(b"".join(encode(b"SET", b"key:%d" % i, VALUE) for i in numbers))
             if any(client.replies.readline() != b"+OK\r\n" for _ in numbers):
                 raise RuntimeError("a write failed")
         time.sleep(10)
@@ -102,22 +97,20 @@ def observe(what: str, clients: list[Client], act: Callable[[], object]) -> None
     print(f"{what}: took {took:.3f} s, longest wait {max(gaps) * 1000:.0f} ms, {len(errors)} errors")
 
 
-def measure(demo: Demo, megabytes: int) -> None:
-    demo.settled_status()
-    demo.fill(megabytes)
-    primary, other = demo.holders()
-    others = [demo.client(primary, 0), demo.client(primary, 2)]
+def measure(nodes: Databases, megabytes: int) -> None:
+    nodes.fill(megabytes)
+    primary, other = nodes.holders()
+    others = [nodes.client(primary, 0), nodes.client(primary, 2)]
     observe("idle, databases 0 and 2", others, lambda: None)
-    observe("FLUSHDB, databases 0 and 2", others, lambda: demo.client(primary, 1).call(b"FLUSHDB"))
+    observe("FLUSHDB, databases 0 and 2", others, lambda: nodes.client(primary, 1).call(b"FLUSHDB"))
 
-    demo.fill(megabytes)
-    move = ["move", "--db", "1", "--to", str(other)]
-    observe("move", [demo.client(primary, 1)], lambda: demo.operate(*move).check_returncode())
+    nodes.fill(megabytes)
+    observe("move", [nodes.client(primary, 1)], lambda: nodes.cluster.run(f"cluster move --db 1 --to {other}"))
 
-    primary, other = demo.holders()
-    info = demo.client(primary, 0).call(b"INFO", b"server").decode()
+    primary, other = nodes.holders()
+    info = nodes.client(primary, 0).call(b"INFO", b"server").decode()
     pid = int(info.partition("process_id:")[2].split()[0])
-    client = demo.client(other, 1)
+    client = nodes.client(other, 1)
     observe("kill -9 of the primary", [client], lambda: os.kill(pid, signal.SIGKILL))
     print(f"{int(client.call(b'DBSIZE')[1:]) - 1} of {megabytes * 1000} keys are left")
 
@@ -126,17 +119,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary")
     parser.add_argument("--mb", type=int, default=1000)
-    parser.add_argument("--port", type=int, default=17000)
+    parser.add_argument("--port", type=int, default=BASE)
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
-        options = ["demo", "--dir", directory, "--memory", f"{args.mb * 3}MiB"]
-        options += ["--port-base", str(args.port)]
-        process = subprocess.Popen([args.binary, *options], stdout=subprocess.DEVNULL)
-        try:
-            measure(Demo(args.binary, args.port), args.mb)
-        finally:
-            process.send_signal(signal.SIGTERM)
-            process.wait()
+        options = f"--dir {directory} --memory {args.mb * 3}MiB"
+        with demo(args.binary, more_options=options, base=args.port) as cluster:
+            measure(Databases(cluster), args.mb)
 
 
 if __name__ == "__main__":

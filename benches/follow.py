@@ -8,13 +8,14 @@ import signal
 import socket
 import subprocess
 import sys
-import tempfile
 import time
+from contextlib import ExitStack
 from typing import BinaryIO
 
+import compare_servers as start
 from demo_cluster import BASE, demo
 
-SOURCE_PORT, TARGET_PORT = BASE + 50, BASE + 201
+TARGET_PORT = BASE + 201
 SECONDS, STEPS_PER_SECOND = 10, 100
 # Ten writes, of which the last two span slots.
 WRITES = (
@@ -40,32 +41,24 @@ def write(port: int) -> float:
         return time.monotonic()
 
 
-def measure(program: str, source_program: str, directory: str) -> float:
+def measure(program: str, source_port: int) -> float:
     """Seconds from the last write until `migrate` has confirmed that the target has them all."""
-    options = f"--bind 127.0.0.1 --port {SOURCE_PORT} --repl-diskless-sync-delay 0".split()
-    addresses = f"--from 127.0.0.1:{SOURCE_PORT} --to 127.0.0.1:{TARGET_PORT}".split()
-    source_line = [source_program, *options, "--dir", directory, "--save", ""]
-    with subprocess.Popen(source_line, stdout=subprocess.DEVNULL) as source:
+    addresses = f"--from 127.0.0.1:{source_port} --to 127.0.0.1:{TARGET_PORT}".split()
+    with subprocess.Popen([program, "migrate", "--follow", "--replace", "--quiet", *addresses]) as follow:
         try:
-            time.sleep(1)
-            follow_line = [program, "migrate", "--follow", "--replace", "--quiet", *addresses]
-            with subprocess.Popen(follow_line) as follow:
-                try:
-                    time.sleep(2)
-                    ended = write(SOURCE_PORT)
-                finally:
-                    follow.send_signal(signal.SIGINT)
-                if follow.wait(120) != 0:
-                    raise SystemExit("the target does not have all writes")
-                return time.monotonic() - ended
+            time.sleep(2)
+            ended = write(source_port)
         finally:
-            source.terminate()
+            follow.send_signal(signal.SIGINT)
+        if follow.wait(120) != 0:
+            raise SystemExit("the target does not have all writes")
+        return time.monotonic() - ended
 
 
 def main(program: str, *source_programs: str) -> None:
     for source_program in source_programs:
-        with demo(program), tempfile.TemporaryDirectory() as directory:
-            seconds = measure(program, source_program, directory)
+        with demo(program), ExitStack() as stack:
+            seconds = measure(program, start.redis(stack, source_program, "--repl-diskless-sync-delay 0").port)
         print(f"{source_program}: finished {seconds * 1000:.0f} ms after the last write")
 
 

@@ -15,6 +15,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from compare_load import encode
+
 PIPELINE = 16
 KEYS = 1024
 # The difference between a short and a long run leaves out startup and shutdown.
@@ -24,22 +26,18 @@ SCRIPT = "return redis.call('GET', KEYS[1])"
 SHA = hashlib.sha1(SCRIPT.encode()).hexdigest()
 
 
-def command(*words: str) -> bytes:
-    return (f"*{len(words)}\r\n" + "".join(f"${len(w)}\r\n{w}\r\n" for w in words)).encode()
-
-
 def transaction(key: str) -> bytes:
-    return command("MULTI") + command("SET", key, VALUE) + command("GET", key) + command("EXEC")
+    return encode("MULTI") + encode("SET", key, VALUE) + encode("GET", key) + encode("EXEC")
 
 
 OK = b"+OK\r\n"
 FOUND = f"${len(VALUE)}\r\n{VALUE}\r\n".encode()
 # For each workload, the request for a key and its reply.
 WORKLOADS: dict[str, tuple[Callable[[str], bytes], bytes]] = {
-    "GET": (lambda key: command("GET", key), FOUND),
-    "SET": (lambda key: command("SET", key, VALUE), OK),
+    "GET": (lambda key: encode("GET", key), FOUND),
+    "SET": (lambda key: encode("SET", key, VALUE), OK),
     "EXEC": (transaction, OK + b"+QUEUED\r\n" * 2 + b"*2\r\n" + OK + FOUND),
-    "EVALSHA": (lambda key: command("EVALSHA", SHA, "1", key), FOUND),
+    "EVALSHA": (lambda key: encode("EVALSHA", SHA, "1", key), FOUND),
 }
 
 
@@ -85,13 +83,13 @@ def wait_for_cluster(binary: str, client: socket.socket, process: int) -> None:
 
 def drive(client: socket.socket, workload: str, rounds: int) -> None:
     keys = [f"key:{i:012}" for i in range(KEYS)]
-    exchange(client, b"".join(command("SET", key, VALUE) for key in keys), OK * KEYS)
-    exchange(client, command("SCRIPT", "LOAD", SCRIPT), f"$40\r\n{SHA}\r\n".encode())
+    exchange(client, b"".join(encode("SET", key, VALUE) for key in keys), OK * KEYS)
+    exchange(client, encode("SCRIPT", "LOAD", SCRIPT), f"$40\r\n{SHA}\r\n".encode())
     request, reply = WORKLOADS[workload]
     batches = [b"".join(map(request, keys[i : i + PIPELINE])) for i in range(0, KEYS, PIPELINE)]
     for i in range(rounds):
         exchange(client, batches[i % len(batches)], reply * PIPELINE)
-    client.sendall(command("SHUTDOWN", "NOSAVE"))
+    client.sendall(encode("SHUTDOWN", "NOSAVE"))
 
 
 def instructions(binary: str, workload: str, rounds: int, options: list[str]) -> int:

@@ -15,6 +15,9 @@ FOLDER has to be on the disk that is meant. Who is not measured is stopped (SIGS
 import argparse, json, os, pathlib, re, shutil, signal, socket, statistics, subprocess, tempfile, time
 import urllib.request
 
+from compare_load import encode
+from compare_servers import free_port
+
 TICK = os.sysconf("SC_CLK_TCK")
 
 
@@ -29,7 +32,7 @@ class Server:
     def call(self, *words, timeout=120):
         with socket.create_connection(("127.0.0.1", self.port), 5) as s:
             s.settimeout(timeout)
-            s.sendall(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w.encode()) for w in words))
+            s.sendall(encode(*words))
             return s.recv(65536).decode(errors="replace")
 
     def ready(self, timeout=120):
@@ -68,12 +71,6 @@ class Server:
         self.process.send_signal(signal.SIGCONT)
         self.process.send_signal(how)
         self.process.wait(30)
-
-
-def free_port():
-    with socket.socket() as s:
-        s.bind(("127.0.0.1", 0))
-        return s.getsockname()[1]
 
 
 class Lab:

@@ -12,6 +12,8 @@ import struct
 import sys
 import time
 
+from compare_load import encode
+
 SUBSCRIBERS, MESSAGES, PAUSE_SECONDS = 1000, 200, 0.05
 # Linux's number, which Python has no name for.
 SO_TIMESTAMPNS = 35
@@ -21,23 +23,18 @@ def connect(port):
     return socket.create_connection(("127.0.0.1", port), timeout=10)
 
 
-def send(connection, *words):
-    bulks = b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
-    connection.sendall(b"*%d\r\n" % len(words) + bulks)
-
-
 def main(ports):
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     subscribers = [connect(ports[i % len(ports)]) for i in range(SUBSCRIBERS)]
     for subscriber in subscribers:
         subscriber.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
-        send(subscriber, b"SUBSCRIBE", b"benchmark")
+        subscriber.sendall(encode(b"SUBSCRIBE", b"benchmark"))
         subscriber.recv(256)
     publisher, millis = connect(ports[0]), []
     time.sleep(1)
     for number in range(MESSAGES):
         message, sent = b"%016d" % number, time.time_ns()
-        send(publisher, b"PUBLISH", b"benchmark", message)
+        publisher.sendall(encode(b"PUBLISH", b"benchmark", message))
         time.sleep(PAUSE_SECONDS)
         publisher.recv(256)
         for subscriber in subscribers:

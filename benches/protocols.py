@@ -3,7 +3,6 @@
 Usage: protocols.py BINARY MEMCACHED
 """
 
-import getpass
 import socket
 import statistics
 import struct
@@ -11,10 +10,11 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
-from pathlib import Path
 from typing import NamedTuple
 
-from access import free_ports, running, wait_for
+import compare_servers as start
+from compare_load import encode
+from demo_cluster import cpu_seconds
 
 ROUNDS = 7
 SECONDS = 1.0
@@ -42,16 +42,11 @@ def large_binary_get(_: bytes) -> bytes:
 
 
 def resp_get(key: bytes) -> bytes:
-    return b"*2\r\n$3\r\nGET\r\n$%d\r\n%s\r\n" % (len(key), key)
+    return encode("GET", key)
 
 
 def rest_get(key: bytes) -> bytes:
     return b"GET /v1/keys/%s HTTP/1.1\r\nHost: localhost\r\n\r\n" % key
-
-
-def cpu_nanos(pid: int) -> int:
-    threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
-    return sum(int(path.read_text().split()[0]) for path in threads)
 
 
 def fill(port: int) -> None:
@@ -84,7 +79,7 @@ def measure(case: Case) -> float:
     length, address = reply_length(case) * case.pipeline, ("127.0.0.1", case.port)
     with ExitStack() as stack:
         clients = [stack.enter_context(socket.create_connection(address)) for _ in range(CONNECTIONS)]
-        sent, before, end = 0, cpu_nanos(case.pid), time.monotonic() + SECONDS
+        sent, before, end = 0, cpu_seconds(case.pid), time.monotonic() + SECONDS
         while time.monotonic() < end:
             for client in clients:
                 client.sendall(batches[sent % len(batches)])
@@ -92,21 +87,17 @@ def measure(case: Case) -> float:
             for client in clients:
                 if VALUE not in client.recv(length, socket.MSG_WAITALL):
                     raise RuntimeError("a reply has no value")
-        return (cpu_nanos(case.pid) - before) / (1000 * sent * case.pipeline)
+        return (cpu_seconds(case.pid) - before) * 1e6 / (sent * case.pipeline)
 
 
 def main(binary: str, memcached: str) -> None:
-    (resp, rest), (text, peer) = free_ports(), free_ports()
-    settings = [f"server.port={resp}", f"api.port={rest}", "http.port=0"]
-    settings.append(f"server.listeners=mc 127.0.0.1:{text} memcached")
-    options = f"-l 127.0.0.1 -p {peer} -t 1 -u {getpass.getuser()}"
-    with (
-        running([binary, "server", *(f"--set={one}" for one in settings)]) as ours,
-        running([memcached, *options.split()]) as theirs,
-    ):
-        cases = [Case("RESP GET", ours, resp, resp_get, 1), Case("REST GET", ours, rest, rest_get, 1)]
-        for name, pid, port in [("CrabCache", ours, text), ("memcached", theirs, peer)]:
-            wait_for(port)
+    with ExitStack() as stack:
+        rest, text = start.free_port(), start.free_port()
+        node = start.crabcache(stack, binary, f"api.port={rest}", f"server.listeners=mc 127.0.0.1:{text} memcached")
+        peer = start.memcached(stack, memcached, mib=64, threads=1)
+        ours = node.pids[0]
+        cases = [Case("RESP GET", ours, node.port, resp_get, 1), Case("REST GET", ours, rest, rest_get, 1)]
+        for name, pid, port in [("CrabCache", ours, text), ("memcached", peer.pids[0], peer.port)]:
             fill(port)
             cases += [Case(f"{name} get, pipeline {n}", pid, port, text_get, n) for n in (1, 16)]
             cases.append(Case(f"{name} binary get, 512 KiB", pid, port, large_binary_get, 1))

@@ -8,23 +8,22 @@ The figure is anonymous resident memory above that of the idle process, as a mul
 
 import argparse
 import random
-import signal
 import socket
-import subprocess
 import tempfile
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
+
+from compare_load import encode
+from compare_servers import FORWARD_OFFSET, call, crabcache, wait_until
+from demo_cluster import BASE, demo
 
 MIB = 1 << 20
 BATCH_BYTES = 256 * 1024
 TYPES = "string,list,set,hash,zset,stream"
 FILLER = random.Random(1).randbytes(1 << 16)
-
-
-def command(*words: bytes) -> bytes:
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(w), w) for w in words)
 
 
 def new_key(rng: random.Random, kind: str, key: bytes) -> list[bytes]:
@@ -33,7 +32,7 @@ def new_key(rng: random.Random, kind: str, key: bytes) -> list[bytes]:
     elements = [FILLER[start : start + rng.randint(100, 600)] for start in starts]
     numbered = [word for i, element in enumerate(elements) for word in (b"%d" % i, element)]
     if kind == "stream":
-        return [command(b"XADD", key, b"*", b"f", element) for element in elements]
+        return [encode(b"XADD", key, b"*", b"f", element) for element in elements]
     words = {
         "string": [b"SET", key, b"".join(elements)],
         "list": [b"RPUSH", key, *elements],
@@ -41,7 +40,7 @@ def new_key(rng: random.Random, kind: str, key: bytes) -> list[bytes]:
         "hash": [b"HSET", key, *numbered],
         "zset": [b"ZADD", key, *numbered],
     }
-    return [command(*words[kind])]
+    return [encode(*words[kind])]
 
 
 def batches(kinds: list[str], total_bytes: int) -> Iterator[list[bytes]]:
@@ -78,31 +77,16 @@ def resident(pid: int) -> int:
     return next(int(line.split()[1]) * 1024 for line in lines if line.startswith("RssAnon:"))
 
 
-def wait_for_writes(port: int) -> None:
-    for _ in range(300):
-        try:
-            with socket.create_connection(("127.0.0.1", port)) as client:
-                client.sendall(command(b"DEL", b"key"))
-                if client.recv(1) == b":":
-                    return
-        except ConnectionError:
-            pass
-        time.sleep(0.1)
-    raise RuntimeError("the node did not start")
-
-
-def start(args: argparse.Namespace, directory: str) -> tuple["subprocess.Popen[bytes]", int]:
-    """Returns the process and the port of a node that accepts all keys."""
+def start(stack: ExitStack, args: argparse.Namespace) -> tuple[list[int], int]:
+    """Returns the process IDs of the nodes, and a port that accepts all keys."""
+    directory = stack.enter_context(tempfile.TemporaryDirectory())
     if args.cluster:
-        options = ["demo", "--dir", directory, "--memory", f"{args.mib}MiB"]
-        options += ["--port-base", str(args.port)]
-    else:
-        settings = [f"server.port={args.port}", "http.port=0", f"data.dir={directory}"]
-        settings += [f"memory.max_memory={args.mib}MiB", "wal.policy=async", *args.set]
-        options = ["server", *(word for setting in settings for word in ("--set", setting))]
-    quiet = subprocess.DEVNULL
-    process = subprocess.Popen([args.binary, *options], stdout=quiet, stderr=quiet)
-    return process, args.port + (201 if args.cluster else 0)
+        options = f"--dir {directory} --memory {args.mib}MiB"
+        cluster = stack.enter_context(demo(args.binary, more_options=options, base=args.port))
+        return cluster.nodes(), cluster.base + FORWARD_OFFSET + 1
+    settings = [f"data.dir={directory}", f"memory.max_memory={args.mib}MiB", "wal.policy=async", *args.set]
+    node = crabcache(stack, args.binary, *settings)
+    return node.pids, node.port
 
 
 def measure(args: argparse.Namespace, pids: list[int], port: int) -> None:
@@ -134,20 +118,14 @@ def main() -> None:
     parser.add_argument("--mib", type=int, default=128)
     parser.add_argument("--cluster", action="store_true", help="three nodes of `crabcache demo`")
     parser.add_argument("--types", default=TYPES)
-    parser.add_argument("--port", type=int, default=17000)
+    parser.add_argument("--port", type=int, default=BASE, help="the base port of the cluster")
     parser.add_argument("--set", action="append", default=[], help="a setting of a single node")
     args = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory:
-        process, port = start(args, directory)
-        try:
-            wait_for_writes(port)
-            time.sleep(3)
-            tasks = Path(f"/proc/{process.pid}/task").iterdir()
-            nodes = [int(pid) for task in tasks for pid in (task / "children").read_text().split()]
-            measure(args, nodes or [process.pid], port)
-        finally:
-            process.send_signal(signal.SIGTERM)
-            process.wait()
+    with ExitStack() as stack:
+        pids, port = start(stack, args)
+        wait_until("writes", lambda: call(port, "DEL key").startswith(":"))
+        time.sleep(3)
+        measure(args, pids, port)
 
 
 if __name__ == "__main__":
