@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from statistics import median
 
@@ -190,9 +191,7 @@ def compare(
 ) -> list[Table]:
     report, clusters = Report(), [CrabCache(stack, program, name) for name, program in builds.items()]
     system_calls = counters.system_call_event() if selection.with_counts else None
-    # Tracing slows an earlier release so much that it may drop connections.
-    counted = {name: it for name, it in builds.items() if system_calls and name != OURS_BASELINE}
-    allocations = {name: counters.allocation_event(stack, it) for name, it in counted.items()}
+    allocation_event = cache(lambda program: counters.allocation_event(stack, program))
     for case in sorted(set(selection.cases), key=CASES.index):
         with ExitStack() as servers:
             targets = [*(cluster.target(case) for cluster in clusters), valkey_target(servers, valkey, case)]
@@ -203,7 +202,10 @@ def compare(
                     loads = {it.name: Load(clients, it.plan, it.operation, connections) for it in targets}
                     for target in turns(targets):
                         report.sample(row, target, loads[target.name], seconds)
-                    for target in (it for it in targets if it.name != OURS_BASELINE):
-                        count(report.system_calls, row, target, loads[target.name], system_calls)
-                        count(report.allocations, row, target, loads[target.name], allocations.get(target.name))
+                    # Tracing slows an earlier release so much that it may drop connections.
+                    for target in (it for it in targets if system_calls and it.name != OURS_BASELINE):
+                        load = loads[target.name]
+                        count(report.system_calls, row, target, load, system_calls)
+                        if target.name in builds:
+                            count(report.allocations, row, target, load, allocation_event(builds[target.name]))
     return report.tables(selection.with_threads)
