@@ -290,6 +290,9 @@ def main() -> None:
     paths = parser.add_argument_group("the part `paths`")
     paths.add_argument("--case", choices=compare_paths.CASES, action="append", help="a case to run; can be repeated")
     paths.add_argument("--connections", type=int, nargs="+", default=compare_paths.CONNECTIONS, help="numbers of clients")
+    paths.add_argument("--pipeline", type=int, choices=range(1, 257), default=1, metavar="1-256", help="pipeline depth")
+    paths.add_argument("--factor", type=int, choices=(1, 2), default=2, help="copies of each key; 1 omits sync-set")
+    paths.add_argument("--lag", action="store_true", help="also measure replication lag in replicated-set")
     paths.add_argument("--no-counts", action="store_true", help="do not count system calls and allocations")
     paths.add_argument("--threads", action="store_true", help="print each thread's share of its node's CPU")
     options = parser.parse_args()
@@ -302,8 +305,11 @@ def main() -> None:
         options.redis, options.memcached = start.find(options.redis), start.find(options.memcached)
     builds = {OURS: options.crabcache, OURS_PGO: options.pgo, OURS_BASELINE: options.baseline}
     programs = {name: it for name, it in builds.items() if it}, options.valkey, options.redis, options.memcached
-    cases = options.case or list(compare_paths.CASES)
-    selection = compare_paths.Selection(cases, options.connections, not options.no_counts, options.threads)
+    cases = options.case or [it for it in compare_paths.CASES if options.factor > 1 or it != "sync-set"]
+    if options.factor == 1 and (options.lag or "sync-set" in cases):
+        parser.error("--lag and sync-set need replicas, so they cannot be combined with --factor 1")
+    reports = not options.no_counts, options.threads, options.lag
+    selection = compare_paths.Selection(cases, options.connections, *reports, options.pipeline, options.factor)
     comparison, charted = Comparison(*programs, options.rounds, options.seconds, selection), {}
     for part in parts:
         with ExitStack() as stack:

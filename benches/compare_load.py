@@ -1,4 +1,4 @@
-"""A closed-loop client without a pipeline, which sends chosen keys to each port and checks every reply."""
+"""A closed-loop client, which sends chosen keys to each port and checks every reply."""
 
 import select
 import socket
@@ -50,6 +50,12 @@ def fill(port: int, keys: list[str]) -> list[str]:
     return accepted
 
 
+def pipelines(operation: Operation, keys: list[str], depth: int) -> list[bytes]:
+    """Pipelines of exactly `depth` requests, which together use every key."""
+    requests = cycle(map(operation.request, keys))
+    return [b"".join(islice(requests, depth)) for _ in range(0, len(keys), depth)]
+
+
 @dataclass(slots=True)
 class Client:
     connection: socket.socket
@@ -61,10 +67,11 @@ class Client:
 class Load:
     """Open connections, spread evenly over the ports of a plan. They close with the stack."""
 
-    def __init__(self, stack: ExitStack, plan: Plan, operation: Operation, connections: int) -> None:
-        self.reply, self.poll = operation.reply, stack.enter_context(select.epoll())
+    def __init__(self, stack: ExitStack, plan: Plan, operation: Operation, connections: int, pipeline: int) -> None:
+        self.pipeline = pipeline
+        self.reply, self.poll = operation.reply * pipeline, stack.enter_context(select.epoll())
         self.clients: dict[int, Client] = {}
-        requests = {port: cycle([operation.request(key) for key in keys]) for port, keys in plan.items()}
+        requests = {port: cycle(pipelines(operation, keys, pipeline)) for port, keys in plan.items()}
         for port in islice(cycle(plan), connections):
             connection = stack.enter_context(connect(port))
             connection.setblocking(False)
@@ -72,7 +79,7 @@ class Load:
             self.clients[connection.fileno()] = Client(connection, requests[port])
 
     def run(self, seconds: float) -> list[float]:
-        """Returns the latency of each request, in seconds."""
+        """Returns the latency of each pipeline, in seconds."""
         clock, latencies = time.perf_counter, []
         end, waiting = clock() + seconds, len(self.clients)
         for client in self.clients.values():
@@ -84,7 +91,7 @@ class Load:
                 raise SystemExit(f"no reply for {REPLY_SECONDS_MAX} s")
             for descriptor, _ in events:
                 client = self.clients[descriptor]
-                part = client.connection.recv(256)
+                part = client.connection.recv(256 * self.pipeline)
                 client.received += part
                 if client.received != self.reply:
                     if part and self.reply.startswith(client.received):

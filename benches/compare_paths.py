@@ -1,10 +1,12 @@
 """The cost of a request on each path through a cluster, beside Valkey with a proxy, replicas and WAIT."""
 
+import json
 import os
 import signal
 import tempfile
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import cache
@@ -38,6 +40,7 @@ CASES = ("local-get", "forwarded-get", "forwarded-set", "replicated-set", "sync-
 CONNECTIONS = (1, 50)
 KEYS = [f"key:{number:08}" for number in range(9000)]
 WARMUP_SECONDS, COUNT_SECONDS = 0.1, 0.5
+LAG_SECONDS, LAG_POLL_SECONDS = 4, 0.1
 # Replicas and logs finish a little later than the clients.
 SETTLE_SECONDS = 0.02
 # Threads below this share on every node are not listed.
@@ -66,8 +69,8 @@ def operation_of(case: str) -> Operation:
 class CrabCache:
     """Three nodes. Forwarded requests enter at the first, with keys of the other two."""
 
-    def __init__(self, stack: ExitStack, program: str, name: str) -> None:
-        self.server, self.cluster = start.crabcache_cluster(stack, program, name)
+    def __init__(self, stack: ExitStack, program: str, name: str, factor: int) -> None:
+        self.server, self.cluster = start.crabcache_cluster(stack, program, name, factor)
         # The demo's own process polls the cluster's status, which would distort the counts.
         os.kill(self.cluster.pid, signal.SIGSTOP)
         stack.callback(os.kill, self.cluster.pid, signal.SIGCONT)
@@ -91,6 +94,19 @@ class CrabCache:
             start.wait_until("two replicas", lambda: has_replicas(port, 2) and self.cluster.is_balanced(3))
         return Target(self.server.name, self.server.pids, plan, operation_of(case))
 
+    def lags_ms(self, load: Load, seconds: float) -> list[float]:
+        """Runs the load, and returns the replication lags that the nodes report meanwhile."""
+        lags: list[float] = []
+        with ThreadPoolExecutor() as pool:
+            running = pool.submit(load.run, seconds)
+            while not wait([running], LAG_POLL_SECONDS).done:
+                status = json.loads(self.cluster.run("cluster status --json", check=False))
+                lags += [node["lag"]["ms"] for node in status["nodes"] if node["lag"]]
+            running.result()
+        if not lags:
+            raise SystemExit("no node reported its replication lag")
+        return lags
+
 
 def has_replicas(port: int, count: int) -> bool:
     with connect(port) as connection, connection.makefile("rb") as replies:
@@ -106,10 +122,10 @@ def valkey_primary(stack: ExitStack, program: str, replicas: int) -> Server:
     return server
 
 
-def valkey_target(stack: ExitStack, program: str, case: str) -> Target:
+def valkey_target(stack: ExitStack, program: str, case: str, factor: int) -> Target:
     """Starts the servers for a case. They run without TLS and cluster mode, which favours them."""
     is_forwarded, is_sync = case.startswith("forwarded"), case == "sync-set"
-    primaries, replicas = (1, 2) if is_sync else (2 if is_forwarded else 3, 1)
+    primaries, replicas = (1, 2) if is_sync else (2 if is_forwarded else 3, factor - 1)
     servers = [valkey_primary(stack, program, replicas) for _ in range(primaries)]
     start.wait_until("replicas", lambda: all(has_replicas(it.port, replicas) for it in servers))
     plan: Plan = {}
@@ -137,6 +153,7 @@ class Report:
         self.wake_ups = Table("wake-ups per request", is_cost=False)
         self.system_calls = Table("system calls per request", is_cost=False)
         self.allocations = Table("allocations per request", is_cost=False)
+        self.lag = Table("replication lag in ms", is_cost=False)
         self.shares: dict[str, Table] = {}
 
     def sample(self, row: str, target: Target, load: Load, seconds: float) -> None:
@@ -146,8 +163,9 @@ class Report:
         latencies = load.run(seconds)
         time.sleep(SETTLE_SECONDS)
         threads = counters.threads_since(target.pids, before)
-        self.cpu.add(row, target.name, sum(it.cpu_micros for it in threads) / len(latencies))
-        self.wake_ups.add(row, target.name, sum(it.wake_ups for it in threads) / len(latencies))
+        requests = len(latencies) * load.pipeline
+        self.cpu.add(row, target.name, sum(it.cpu_micros for it in threads) / requests)
+        self.wake_ups.add(row, target.name, sum(it.wake_ups for it in threads) / requests)
         self.latency.add(row, target.name, median(latencies) * 1e6)
         if target.name == OURS:
             table = self.shares.setdefault(row, Table(f"{row}: % of the node's CPU", is_cost=False))
@@ -160,7 +178,7 @@ class Report:
                     table.add(name, f"node {number}", round(100 * micros / total, 1))
 
     def tables(self, with_threads: bool) -> list[Table]:
-        tables = [self.cpu, self.latency, self.wake_ups, self.system_calls, self.allocations]
+        tables = [self.cpu, self.latency, self.wake_ups, self.system_calls, self.allocations, self.lag]
         for table in self.shares.values() if with_threads else ():
             table.rows = {name: row for name, row in table.rows.items() if max(map(median, row.values())) >= PERCENT_MIN}
             tables.append(table)
@@ -170,7 +188,8 @@ class Report:
 def count(table: Table, row: str, target: Target, load: Load, event: str | None) -> None:
     """Tracing slows a server down, so each event gets a sample of its own."""
     if event:
-        table.add(row, target.name, counters.events_per_request(event, target.pids, lambda: len(load.run(COUNT_SECONDS))))
+        events = counters.events_per_request(event, target.pids, lambda: len(load.run(COUNT_SECONDS)) * load.pipeline)
+        table.add(row, target.name, events)
 
 
 @dataclass
@@ -179,6 +198,16 @@ class Selection:
     connections: list[int]
     with_counts: bool
     with_threads: bool
+    with_lag: bool
+    pipeline: int
+    factor: int
+
+    def row(self, case: str, connections: int) -> str:
+        path, command = case.split("-")
+        if self.factor == 1:
+            path = f"unreplicated {path}".removesuffix(" replicated")
+        row = f"{path} {command.upper()}, {connections} connection{'s' * (connections > 1)}"
+        return f"{row}, pipeline {self.pipeline}" if self.pipeline > 1 else row
 
 
 def compare(
@@ -189,19 +218,24 @@ def compare(
     turns: Callable[[list[Target]], Iterator[Target]],
     seconds: float,
 ) -> list[Table]:
-    report, clusters = Report(), [CrabCache(stack, program, name) for name, program in builds.items()]
+    report, factor, pipeline = Report(), selection.factor, selection.pipeline
+    clusters = [CrabCache(stack, program, name, factor) for name, program in builds.items()]
     system_calls = counters.system_call_event() if selection.with_counts else None
     allocation_event = cache(lambda program: counters.allocation_event(stack, program))
     for case in sorted(set(selection.cases), key=CASES.index):
         with ExitStack() as servers:
-            targets = [*(cluster.target(case) for cluster in clusters), valkey_target(servers, valkey, case)]
+            targets = [*(cluster.target(case) for cluster in clusters), valkey_target(servers, valkey, case, factor)]
             for connections in selection.connections:
-                path, command = case.split("-")
-                row = f"{path} {command.upper()}, {connections} connection{'s' * (connections > 1)}"
+                row = selection.row(case, connections)
                 with ExitStack() as clients:
-                    loads = {it.name: Load(clients, it.plan, it.operation, connections) for it in targets}
+                    loads = {it.name: Load(clients, it.plan, it.operation, connections, pipeline) for it in targets}
                     for target in turns(targets):
                         report.sample(row, target, loads[target.name], seconds)
+                    for cluster in clusters if selection.with_lag and case == "replicated-set" else ():
+                        name = cluster.server.name
+                        lags = cluster.lags_ms(loads[name], LAG_SECONDS)
+                        report.lag.add(f"{row}, median", name, median(lags))
+                        report.lag.add(f"{row}, maximum", name, max(lags))
                     # Tracing slows an earlier release so much that it may drop connections.
                     for target in (it for it in targets if system_calls and it.name != OURS_BASELINE):
                         load = loads[target.name]

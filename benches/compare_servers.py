@@ -120,11 +120,11 @@ def memcached(stack: ExitStack, program: str, mib: int, threads: int = 2) -> Ser
     return server
 
 
-def crabcache_cluster(stack: ExitStack, program: str, name: str = OURS) -> tuple[Server, Demo]:
-    """Three nodes with two copies of each key and an asynchronous log."""
+def crabcache_cluster(stack: ExitStack, program: str, name: str = OURS, factor: int = 2) -> tuple[Server, Demo]:
+    """Three nodes with `factor` copies of each key and an asynchronous log."""
     directory = stack.enter_context(tempfile.TemporaryDirectory())
     base, options = BASE + 10 * BUILDS.index(name), f"--memory 1GiB --dir {directory}/demo"
-    cluster = stack.enter_context(demo(program, more_options=options, base=base))
+    cluster = stack.enter_context(demo(program, factor=factor, more_options=options, base=base))
     if "yes" not in call(base + 1, "CONFIG GET appendonly"):
         raise SystemExit("the cluster has no log")
     return Server(name, base + 1, cluster.nodes()), cluster
