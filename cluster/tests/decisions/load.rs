@@ -281,7 +281,7 @@ fn memory_comes_first_and_limits_hold() {
 
 #[test]
 fn a_group_that_no_node_can_serve_is_named_and_moves_end() {
-    for count in [30, 100] {
+    for count in testkit::shortened([30, 100]) {
         let mut world = World::new(count);
         let ranked = |rank: u16| Group::new(rank * 61 % 1024).unwrap();
         world.cpu.extend((1..=300).map(|rank| (ranked(rank), 100 + 30_000 / u64::from(rank))));

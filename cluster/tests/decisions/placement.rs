@@ -71,7 +71,7 @@ fn runs(map: &Map) -> usize {
 
 #[test]
 fn shares_from_a_blank_map() {
-    for count in 1..=100 {
+    for count in 1..=testkit::scaled(100) {
         for factor in 1..=3 {
             let nodes = nodes(1..=count);
             let map = place(&blank(), &nodes, &settings(count * 7, factor));
@@ -82,9 +82,15 @@ fn shares_from_a_blank_map() {
 
 #[test]
 fn who_is_added_gets_its_share_and_nobody_else_gets_anything() {
-    for (factor, most, seed) in
-        [(1u8, 20, 5), (2, 100, 5), (3, 20, 5), (2, 12, 6), (2, 12, 7), (2, 12, 8), (3, 12, 9)]
-    {
+    for (factor, most, seed) in testkit::shortened([
+        (2u8, 12, 6),
+        (1, 20, 5),
+        (2, 100, 5),
+        (3, 20, 5),
+        (2, 12, 7),
+        (2, 12, 8),
+        (3, 12, 9),
+    ]) {
         let mut map = place(&blank(), &nodes(1..=3), &settings(seed, factor));
         for count in 4..=most {
             let grown = nodes(1..=count);
@@ -223,7 +229,9 @@ fn spread(map: &Map, nodes: &[Candidate]) -> (usize, usize) {
 fn zones_of_any_size_hold_whoever_comes_and_goes() {
     let layouts: [fn(usize) -> usize; 5] =
         [|i| i % 2, |i| i % 3, |i| i % 5, |i| [0, 1, 0, 2][i % 4], |i| usize::from(i == 1)];
-    for (factor, count) in [(2, 8), (2, 31), (2, 60), (2, 99), (3, 12), (3, 30), (3, 99)] {
+    for (factor, count) in
+        testkit::shortened([(2, 8), (2, 31), (2, 60), (2, 99), (3, 12), (3, 30), (3, 99)])
+    {
         for layout in layouts {
             let zone = |i| ["a", "b", "c", "d", "e"][layout(i)];
             let all = zoned((1..).zip((0..=count).map(zone)));

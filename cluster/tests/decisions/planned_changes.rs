@@ -226,7 +226,7 @@ fn layouts(nodes: usize, largest: usize) -> Vec<Vec<usize>> {
 
 #[test]
 fn the_loss_of_any_zone_is_survived_or_reported() {
-    for layout in (3..=9).flat_map(|nodes| layouts(nodes, nodes)) {
+    for layout in testkit::shortened((3..=9).flat_map(|nodes| layouts(nodes, nodes))) {
         for factor in [2, 3] {
             println!("{layout:?} with factor {factor}");
             let settings = Settings { factor, ..Settings::default() };
@@ -248,7 +248,9 @@ fn the_loss_of_any_zone_is_survived_or_reported() {
 
 #[test]
 fn uneven_zones_are_spread_after_the_upgrade_and_then_stay() {
-    for (layout, factor) in [([3, 1, 1], 2), ([4, 1, 1], 2), ([5, 1, 1], 3), ([7, 1, 1], 3)] {
+    for (layout, factor) in
+        testkit::shortened([([3, 1, 1], 2), ([4, 1, 1], 2), ([5, 1, 1], 3), ([7, 1, 1], 3)])
+    {
         println!("{layout:?} with factor {factor}");
         let settings = Settings { factor, ..Settings::default() };
         let mut world = World::formed(&layout, settings.clone(), RECOVERY_PROTOCOL - 1);

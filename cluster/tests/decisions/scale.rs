@@ -124,7 +124,7 @@ fn non_voter_traffic_is_constant_once_all_nodes_are_upgraded() {
 
 #[test]
 fn a_hundred_nodes_plan_a_failover_within_half_a_second() {
-    for victim in [2, 50].map(node) {
+    for victim in testkit::shortened([2, 50].map(node)) {
         let mut state = formed(100);
         let mut network = Network::new(&state);
         network.check_down(&[]);

@@ -163,7 +163,7 @@ const FAULTS: [Fault; 3] = [Fault::DiskStalled, Fault::LogFailing, Fault::DataPo
 
 #[test]
 fn faulty_node_is_replaced_within_five_seconds_and_stays_out_until_it_works() {
-    for (count, factor) in [(3, 2), (3, 3), (5, 2), (9, 2)] {
+    for (count, factor) in testkit::shortened([(3, 2), (3, 3), (5, 2), (9, 2)]) {
         for fault in FAULTS {
             let mut world = World::new(count, factor);
             world.run(1000);

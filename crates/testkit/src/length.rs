@@ -17,6 +17,13 @@ pub fn scaled<T: TryFrom<u64> + TryInto<u64>>(full: T) -> T {
     count.expect("CRABCACHE_TEST_PERCENT is too large")
 }
 
+/// The first of these cases, as many as [`scaled`] allows.
+pub fn shortened<T>(cases: impl IntoIterator<Item = T>) -> Vec<T> {
+    let mut cases = Vec::from_iter(cases);
+    cases.truncate(scaled(cases.len()));
+    cases
+}
+
 /// The seed of random commands: `CRABCACHE_SEED`, or 1.
 pub fn seed() -> u64 {
     number("CRABCACHE_SEED").unwrap_or(1)

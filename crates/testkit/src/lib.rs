@@ -46,7 +46,7 @@ mod wait;
 
 pub use client::{Client, resp};
 pub use fastrand::Rng;
-pub use length::{number, scaled, seed};
+pub use length::{number, scaled, seed, shortened};
 pub use node::Node;
 pub use prerequisites::{python, require, require_program, require_some, variable};
 pub use process::{Running, binary, crabcache, with_timeout};
