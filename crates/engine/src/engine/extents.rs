@@ -445,7 +445,7 @@ mod tests {
             (seed >> 33) as usize % n
         };
         let mut held: Vec<(u8, Bytes)> = Vec::new();
-        for step in 0..4_000 {
+        for step in 0..testkit::scaled(4_000) {
             if held.len() == 150 || (!held.is_empty() && below(3) == 0) {
                 let (pattern, value) = held.swap_remove(below(held.len()));
                 assert!(value.iter().all(|&b| b == pattern), "step {step}");

@@ -112,7 +112,7 @@ fn check_walk(store: &Store, model: &Model, now: Time, exact: bool, seed: u64) {
 
 #[test]
 fn without_bounds_nothing_is_lost() {
-    for seed in 0..6 {
+    for seed in 0..testkit::scaled(6) {
         run(seed, store(Policy::TinyLfu, None, None), true, 60_000, 1 + 300 * (seed * seed), 200);
     }
     run(9, store(Policy::TinyLfu, None, None), true, 4_000, 50, 40_000);
@@ -120,7 +120,7 @@ fn without_bounds_nothing_is_lost() {
 
 #[test]
 fn with_bounds_what_is_there_is_right() {
-    for (i, (_, policy)) in Policy::NAMES.iter().enumerate() {
+    for (i, (_, policy)) in testkit::shortened(Policy::NAMES.iter().enumerate()) {
         let seed = i as u64;
         let bytes = Some(2 * 1024 * 1024);
         run(seed, store(*policy, bytes, None), false, 60_000, 30_000, 300);
