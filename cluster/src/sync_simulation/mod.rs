@@ -69,58 +69,47 @@ mod tests {
         assert!(replies > 10 * count);
     }
 
-    /// A seed that is known to catch a bug which few seeds reach. It is tried first, so an outdated
-    /// one only costs time.
-    fn known_seed(bug: Bug) -> Option<u64> {
-        match bug {
-            Bug::Core(Mutant::WaitWithoutEpoch) => Some(1382),
-            Bug::Core(Mutant::NoIncarnationCheck) => Some(619),
-            Bug::Core(Mutant::MarkerRevived) => Some(5772),
-            Bug::Core(Mutant::LostMemberBlocksItsNode) => Some(283),
-            Bug::Core(Mutant::DiscardWhileExpanding) => Some(1256),
-            Bug::ExcessiveDrift => Some(540),
-            _ => None,
-        }
-    }
+    /// Each bug with a seed that is known to catch it. If that seed no longer does, the test
+    /// searches for another one and prints it, so an outdated seed only costs time.
+    const BUGS: &[(Bug, u64)] = &[
+        (Bug::Core(Mutant::AckBeforeSync), 85),
+        (Bug::Core(Mutant::PromoteLearner), 54),
+        (Bug::Core(Mutant::CommitBelowMinIsr), 4),
+        (Bug::Core(Mutant::WaitWithoutEpoch), 1382),
+        (Bug::Core(Mutant::NoIndexRule), 47),
+        (Bug::Core(Mutant::NoInSyncLease), 47),
+        (Bug::Core(Mutant::NoWaitAfterFailover), 2),
+        (Bug::Core(Mutant::HandoverBeforeCommit), 48),
+        (Bug::Core(Mutant::NoCatchUpAcrossEpochs), 65),
+        (Bug::Core(Mutant::PendingIgnoredForCommits), 20),
+        (Bug::Core(Mutant::PendingIgnoredForLease), 47),
+        (Bug::Core(Mutant::PendingForgotten), 47),
+        (Bug::Core(Mutant::ExpandWhileLagging), 54),
+        (Bug::Core(Mutant::NoIncarnationCheck), 619),
+        (Bug::Core(Mutant::ShrinkWhenProposed), 2),
+        (Bug::Core(Mutant::AnyRestoredDataCounts), 87),
+        (Bug::Core(Mutant::MarkerRevived), 5772),
+        (Bug::Core(Mutant::LostMemberBlocksItsNode), 283),
+        (Bug::Core(Mutant::RecreateLostGroup), 20),
+        (Bug::Core(Mutant::SwitchKeepsProposals), 116),
+        (Bug::Core(Mutant::DiscardWhileInSync), 56),
+        (Bug::Core(Mutant::DiscardWhileExpanding), 1256),
+        (Bug::Core(Mutant::ReassignWhileApplying), 18),
+        (Bug::Core(Mutant::AckWhileApplying), 5),
+        (Bug::UngatedReads, 1),
+        (Bug::ExcessiveDrift, 540),
+    ];
 
     #[test]
     fn every_mutant_is_caught() {
-        let mutants = [
-            Mutant::AckBeforeSync,
-            Mutant::PromoteLearner,
-            Mutant::CommitBelowMinIsr,
-            Mutant::WaitWithoutEpoch,
-            Mutant::NoIndexRule,
-            Mutant::NoInSyncLease,
-            Mutant::NoWaitAfterFailover,
-            Mutant::HandoverBeforeCommit,
-            Mutant::NoCatchUpAcrossEpochs,
-            Mutant::PendingIgnoredForCommits,
-            Mutant::PendingIgnoredForLease,
-            Mutant::PendingForgotten,
-            Mutant::ExpandWhileLagging,
-            Mutant::NoIncarnationCheck,
-            Mutant::ShrinkWhenProposed,
-            Mutant::AnyRestoredDataCounts,
-            Mutant::MarkerRevived,
-            Mutant::LostMemberBlocksItsNode,
-            Mutant::RecreateLostGroup,
-            Mutant::SwitchKeepsProposals,
-            Mutant::DiscardWhileInSync,
-            Mutant::DiscardWhileExpanding,
-            Mutant::ReassignWhileApplying,
-            Mutant::AckWhileApplying,
-        ];
-        let survives = |bug: &Bug| {
+        let survives = |(bug, known_seed): &(Bug, u64)| {
             ACTIVE.set(if let Bug::Core(mutant) = *bug { Some(mutant) } else { None });
             let violation = |seed| Some((seed, World::new(seed, Some(*bug)).run().err()?));
-            let caught = known_seed(*bug).into_iter().chain(0..10_000).find_map(violation);
+            let caught = [*known_seed].into_iter().chain(0..10_000).find_map(violation);
             ACTIVE.set(None);
             println!("{bug:?}: {caught:?}");
             caught.is_none_or(|(seed, _)| World::new(seed, None).run().is_err())
         };
-        let bugs =
-            mutants.map(Bug::Core).into_iter().chain([Bug::UngatedReads, Bug::ExcessiveDrift]);
-        assert_eq!(bugs.filter(survives).collect::<Vec<_>>(), []);
+        assert_eq!(BUGS.iter().copied().filter(survives).collect::<Vec<_>>(), []);
     }
 }

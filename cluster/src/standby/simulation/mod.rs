@@ -43,28 +43,31 @@ mod tests {
         assert!(count < 100 || totals.iter().all(|total| *total > count / 4));
     }
 
+    /// Each bug with a seed that is known to catch it. If that seed no longer does, the test
+    /// searches for another one and prints it, so an outdated seed only costs time.
+    const BUGS: &[(Bug, u64)] = &[
+        (Bug::PositionLoggedSeparately, 1),
+        (Bug::LocalExpiry, 19),
+        (Bug::UnreplicatedSeal, 9),
+        (Bug::UnmarkedEviction, 6),
+        (Bug::Core(Mutant::ActivateBeforeYield), 0),
+        (Bug::Core(Mutant::ResumePartialGroup), 8),
+        (Bug::Core(Mutant::IgnoredHistory), 0),
+        (Bug::Core(Mutant::IgnoredRecreation), 5),
+        (Bug::Core(Mutant::AnySealResumes), 1084),
+        (Bug::Core(Mutant::CopyWhileDraining), 533),
+    ];
+
     #[test]
     fn every_mutant_is_caught() {
-        let bugs = [
-            Bug::PositionLoggedSeparately,
-            Bug::LocalExpiry,
-            Bug::UnreplicatedSeal,
-            Bug::UnmarkedEviction,
-            Bug::Core(Mutant::ActivateBeforeYield),
-            Bug::Core(Mutant::ResumePartialGroup),
-            Bug::Core(Mutant::IgnoredHistory),
-            Bug::Core(Mutant::IgnoredRecreation),
-            Bug::Core(Mutant::AnySealResumes),
-            Bug::Core(Mutant::CopyWhileDraining),
-        ];
-        let survives = |bug: &Bug| {
+        let survives = |(bug, known_seed): &(Bug, u64)| {
             ACTIVE.set(if let Bug::Core(mutant) = *bug { Some(mutant) } else { None });
             let violation = |seed| Some((seed, World::new(seed, Some(*bug)).run().err()?));
-            let caught = (0..50_000).find_map(violation);
+            let caught = [*known_seed].into_iter().chain(0..50_000).find_map(violation);
             ACTIVE.set(None);
             println!("{bug:?}: {caught:?}");
             caught.is_none_or(|(seed, _)| World::new(seed, None).run().is_err())
         };
-        assert_eq!(bugs.into_iter().filter(survives).collect::<Vec<_>>(), []);
+        assert_eq!(BUGS.iter().copied().filter(survives).collect::<Vec<_>>(), []);
     }
 }
