@@ -110,7 +110,7 @@ impl World {
 
     /// A state at the newest message version, in which the pinned databases exist.
     fn blank_state_with_databases(&self) -> ControlState {
-        let first = Registration { protocol: PROTOCOLS, ..Registration::new(self.nodes[0].id, 1) };
+        let first = Registration::current(self.nodes[0].id, 1);
         let (mut formed, mut state) = (ControlState::blank(), ControlState::blank());
         let (cluster, settings) = (ClusterId(1), Settings::default());
         formed.apply(&ControlCommand::Form { cluster, settings, nodes: vec![first] });

@@ -37,8 +37,7 @@ fn formed(address: String) -> ControlState {
     let addresses = Addresses { data: address, ..Addresses::default() };
     let registration = |number| Registration {
         addresses: addresses.clone(),
-        protocol: PROTOCOLS,
-        ..Registration::new(id(number), number)
+        ..Registration::current(id(number), number)
     };
     let nodes = (1..=2).map(registration).collect();
     let mut state = ControlState::blank();

@@ -4,7 +4,7 @@
 
 use cluster::control::{ControlCommand, ControlState, Position, Settings};
 use cluster::database::Database;
-use cluster::message::{Acked, Have, Message, ResyncBegin, ResyncDone};
+use cluster::message::{Acked, Have, Message, ResyncDone};
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::record::frame::OpenFrame;
 use cluster::record::select::{FrameParts, Selection};

@@ -115,7 +115,8 @@ mod tests {
     #[test]
     fn only_planned_removals_count_and_only_for_a_while() {
         let [_, lost, leaving] = [1, 2, 3].map(|number| NodeId::new(number).unwrap());
-        let nodes = (1..=3).filter_map(NodeId::new).map(|id| Registration::new(id, 1)).collect();
+        let nodes =
+            (1..=3).filter_map(NodeId::new).map(|id| Registration::current(id, 1)).collect();
         let (mut state, mut removals) = (ControlState::blank(), PlannedRemovals::default());
         let (cluster, settings) = (ClusterId(1), Settings::default());
         state.apply(&ControlCommand::Form { cluster, settings, nodes });
