@@ -51,11 +51,8 @@ pub(super) async fn keep(core: Arc<Core>) {
         last_leader = published.leader.or(last_leader);
         // A node gets no lease before it is registered, however long it has known the leader.
         let is_new = published.me.is_some() && !has_joined;
-        if core.shared.lease_ok()
-            || core.shared.is_withdrawn()
-            || published.leader.is_none()
-            || is_new
-        {
+        let expects_lease = published.leader.is_some() && !is_new && !core.shared.is_withdrawn();
+        if core.shared.lease_ok() || !expects_lease {
             led = now();
         }
         let unled = (now().since(led) >= CONTROL_UNLED_MS).then(|| UNLED.to_owned());
@@ -65,7 +62,9 @@ pub(super) async fn keep(core: Arc<Core>) {
         }
         if core.is_removed() {
             core.shared.expected("this node has left its cluster", REMOVED.into());
-            return std::future::pending().await;
+            // A node that is replaying the log may find that it has joined again.
+            let _ = changes.changed().await;
+            continue;
         }
         if published.me.is_some() {
             core.signs.lock().joins = false;

@@ -46,10 +46,12 @@ pub(super) async fn lead(core: Arc<Core>) {
         let _ = timeout(pause, changes.changed()).await;
         sleep(Duration::from_millis(CONTROL_LOOK_MS_MIN)).await;
         changes.mark_unchanged();
-        if let Some(raft) = core.raft().filter(|_| core.has_resigned()) {
-            // The voters elect another leader as soon as this one is silent.
-            raft.runtime_config().heartbeat(false);
-            return std::future::pending().await;
+        // The voters elect another leader as soon as this one is silent.
+        let has_resigned = core.has_resigned();
+        core.raft().inspect(|raft| raft.runtime_config().heartbeat(!has_resigned));
+        if has_resigned {
+            (term, rest) = (None, None);
+            continue;
         }
         core.shorten_log().await;
         let metrics = core.metrics().filter(|metrics| leader(metrics) == Some(core.me()));
