@@ -129,12 +129,8 @@ impl Core {
         {
             answers = self.look_around(self.all_addresses()).await;
         }
-        if let Some(reason) = &self.shared.get().must_end {
-            return Some(reason.clone());
-        }
-        let twin = self.twin.lock().clone();
-        if let Some(address) = twin {
-            return Some(self.yield_to(&address));
+        if let Some(reason) = self.reason_to_end() {
+            return Some(reason);
         }
         self.note_seeds_with_data(&answers);
         if self.log.is_blank() {
@@ -198,6 +194,12 @@ impl Core {
                 joined.map(|reason| format!("{error}; {reason}"))
             }
         }
+    }
+
+    /// Why this process must end instead of registering, after it has asked the other nodes.
+    fn reason_to_end(&self) -> Option<String> {
+        let twin = self.twin.lock().clone();
+        twin.map(|address| self.yield_to(&address)).or_else(|| self.shared.get().must_end.clone())
     }
 
     /// Explains why there is no leader, as far as the votes show.
@@ -298,9 +300,7 @@ impl Core {
             }
             if iam.registration.node != self.me() {
                 self.seen.lock().insert(iam.registration.node, iam.clone());
-                if iam.registered {
-                    self.end_beside_older(iam.registration.node, iam.registration.protocol);
-                }
+                self.end_if_member_is_older(iam);
             } else if iam.registration.start != self.registration.start && iam.registered {
                 twin = Some(at.clone());
             }

@@ -249,6 +249,9 @@ impl Core {
         if call.store != self.store || call.ask.generation() < self.generation() {
             return codec::encode(&RaftAnswer::NotHere).unwrap_or_default().into();
         }
+        if matches!(call.ask, RaftAsk::Vote(_)) && self.is_older_candidate(from).await {
+            return codec::encode(&RaftAnswer::NotHere).unwrap_or_default().into();
+        }
         // Before it is answered, which may take a sync. One that was deposed is no leader.
         if call.ask.leads().is_some_and(|vote| self.log.vote().is_none_or(|own| own <= *vote)) {
             self.heard_raft();
