@@ -4,6 +4,7 @@
 use crate::cluster_world;
 
 use crate::cluster_world::with_short_wait;
+use crate::links::linked;
 use cluster::message::{Forward, Forwarded, Message, Undone};
 use cluster::slot::{GROUPS, Slot};
 use cluster_world::{Value, World, ask};
@@ -256,9 +257,9 @@ fn a_node_that_is_away_is_told_so() {
 }
 
 #[test]
-fn replicas_answer_readers_who_say_so() {
-    // These nodes are not linked, so no primary can confirm that a replica is fresh.
-    let world = World::start(2, &["cluster.replica_staleness_max=0s"]);
+fn a_replica_that_no_primary_has_confirmed_forwards_readonly_reads() {
+    // These nodes send no probes. `tests/slow/replica_reads.rs` covers confirmed replicas.
+    let (world, _links) = linked(2);
     world.publish(&|_| vec![0]);
     let (mut one, mut two) = (world.connect(0), world.connect(1));
     // Copies are made by hand here: the second was primary once.
@@ -269,8 +270,7 @@ fn replicas_answer_readers_who_say_so() {
     let moved = format!("-MOVED 12182 127.0.0.1:{}\r\n", world.port(0));
     two.check(&["GET", HIGH], &moved);
     two.check(&["READONLY"], "+OK\r\n");
-    two.check(&["GET", HIGH], "$4\r\ncopy\r\n");
-    two.check(&["MGET", HIGH, "{foo}"], "*2\r\n$4\r\ncopy\r\n$-1\r\n");
+    two.check(&["GET", HIGH], "$8\r\noriginal\r\n");
     two.check(&["SET", HIGH, "x"], &moved);
     // Its copies are not its keys.
     two.check(&["DBSIZE"], ":0\r\n");
