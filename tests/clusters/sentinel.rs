@@ -90,7 +90,8 @@ fn the_standalone_port_looks_like_a_single_redis() {
     let info = ask(client, "INFO server replication cluster");
     assert_has(&info, &["redis_mode:standalone", "role:master", "cluster_enabled:0"]);
     assert_has(&ask(client, "HELLO"), &["mode standalone role master"]);
-    assert_eq!(ask(client, "ROLE"), "*[master :0 *[]]");
+    let replica = port(&world, 2, STANDALONE);
+    assert_eq!(ask(client, "ROLE"), format!("*[master :0 *[*[127.0.0.1 {replica} 0]]]"));
     let own_port = port(&world, 1, STANDALONE);
     assert_has(&info, &[&format!("tcp_port:{own_port}\r\n")]);
     assert_eq!(ask(client, "CONFIG GET cluster-enabled"), "*[cluster-enabled no]");
