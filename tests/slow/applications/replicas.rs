@@ -1,6 +1,6 @@
 //! Libraries that are given all addresses or read from replicas, and a lock that ends the
-//! connection of a frozen holder. `tests/processes/libraries` covers the libraries that neither PyPI
-//! nor Debian has.
+//! connection of a frozen holder. `tests/processes/libraries` covers the libraries that neither
+//! PyPI nor Debian has.
 
 use super::{Process, SCRIPTS};
 use crate::examples::works;
