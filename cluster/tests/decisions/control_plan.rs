@@ -255,9 +255,19 @@ impl World {
             *primaries.entry(primary.node).or_insert(0) += 1;
         }
         assert!(copies.keys().eq(active.iter()) && primaries.keys().eq(active.iter()));
-        for counts in [copies, primaries] {
-            let (most, least) = (counts.values().max(), counts.values().min());
-            assert!(most <= least.map(|least| least + 1).as_ref(), "{counts:?}");
+        let is_even = |counts: &BTreeMap<NodeId, usize>| {
+            counts.values().max() <= counts.values().min().map(|least| least + 1).as_ref()
+        };
+        assert!(is_even(&primaries), "{primaries:?}");
+        // Two zones for each group rank above equal shares, up to 1.5 times a node's share.
+        let zone = |id: &NodeId| &self.state.nodes[id].zone;
+        let zone_size = |id| active.iter().filter(|other| zone(other) == zone(id)).count();
+        let largest_zone = active.iter().map(zone_size).max().expect("a node");
+        if factor * largest_zone > active.len() && largest_zone < active.len() {
+            let most = (1536 * factor).div_ceil(active.len());
+            assert!(copies.values().all(|count| *count <= most), "{copies:?}");
+        } else {
+            assert!(is_even(&copies), "{copies:?}");
         }
     }
 }
