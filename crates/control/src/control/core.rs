@@ -425,7 +425,7 @@ impl Watcher for Applier {
             return;
         }
         core.register_addresses(&state);
-        core.removals.lock().note(&published.state, &state, now());
+        core.note_removals(&published.state, &state);
         let voters = applied.voters();
         core.follow_lives(index, &state, &voters);
         let registered = core.fits(&state) && core.is_registered(&state);

@@ -8,7 +8,7 @@ use super::pulse::now;
 use crate::limits::MEMBERSHIP_NOTICE_MS;
 use crate::logging;
 use cluster::control::{ControlCommand, ControlState, Outcome, Rejection};
-use cluster::node::{NodeId, Phase};
+use cluster::node::{Node, NodeId, Phase};
 use cluster::time::Millis;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,6 +38,17 @@ impl PlannedRemovals {
 }
 
 impl Core {
+    /// Notes the removals between two consecutive states, and warns if this process was removed
+    /// without having left as planned.
+    pub(super) fn note_removals(&self, before: &ControlState, after: &ControlState) {
+        self.removals.lock().note(before, after, now());
+        let was_active = |node: &Node| node.phase == Phase::Active && self.is_registered(before);
+        if after.member(self.me()).is_none() && before.nodes.get(&self.me()).is_some_and(was_active)
+        {
+            logging::warn!("this node was removed from the cluster");
+        }
+    }
+
     /// Whether a node has left as planned so recently that it may not know yet.
     pub(super) fn has_just_left(&self, node: NodeId) -> bool {
         self.removals.lock().recent(now()).any(|removed| removed == node)
