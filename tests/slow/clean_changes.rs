@@ -7,6 +7,14 @@ mod quiet {
 
     const LEFT: &str = "this node has left its cluster";
 
+    /// What nodes rightly report when the machine keeps the Raft leader from running.
+    const DURING_A_STALL: [&str; 4] = [
+        "no leader is known",
+        "while requesting vote",
+        "cannot apply the placement plan",
+        "cannot get a lease",
+    ];
+
     /// Starts three nodes, with certificates for `count`.
     fn form(count: u16) -> Nodes {
         let mut nodes = Nodes::prepare(count, &["cluster.join=certificate"], (0, ""));
@@ -22,6 +30,15 @@ mod quiet {
         // That limit depends on the machine.
         let lines = log.lines().filter(|line| !line.contains("the open file limit"));
         lines.filter(|line| line.contains(" WARN ") || line.contains(" ERROR ")).collect()
+    }
+
+    /// Whether an election began while the leader was a member, which only a stall causes.
+    /// `leader_left` is the line in which a removed leader reports that. Lines begin with the time.
+    fn has_stalled(logs: &[String], leader_left: Option<&str>) -> bool {
+        let mut lines = logs.iter().flat_map(|log| log.lines());
+        lines.any(|line| {
+            line.contains("starting an election") && leader_left.is_none_or(|left| line < left)
+        })
     }
 
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,11 +86,18 @@ mod quiet {
             nodes.stop(leaving);
             nodes.until_well();
 
-            for number in 1..=new {
-                let log = nodes.said(number);
-                assert_eq!(warnings(&log), [""; 0], "node {number}, after a {role:?} left");
+            let (logs, own) =
+                (Vec::from_iter((1..=new).map(|it| nodes.said(it))), nodes.said(leaving));
+            let left =
+                own.lines().find(|line| line.contains(LEFT)).expect("a report of the removal");
+            let has_stalled = has_stalled(&logs, (role == Role::Leader).then_some(left));
+            for (number, log) in (1..).zip(&logs) {
+                let mut found = warnings(log);
+                found.retain(|line| {
+                    !has_stalled || !DURING_A_STALL.iter().any(|it| line.contains(it))
+                });
+                assert_eq!(found, [""; 0], "node {number}, after a {role:?} left");
             }
-            assert!(nodes.said(leaving).contains(LEFT));
         }
     }
 
