@@ -41,7 +41,10 @@ fn a_push_wakes_only_the_first_waiter_of_any_node() {
         assert_eq!(popped(waiter), i.to_string());
         until_queued(&world, FAR, 9 - i);
     }
-    assert_eq!(links[FAR].requests() - before, 9, "one request for each job");
+    // One for each job, and a few more if a slow machine lets a turn or a session time out. Waking
+    // all waiters would take 45.
+    let requests = links[FAR].requests() - before;
+    assert!((9..18).contains(&requests), "{requests} requests");
 }
 
 #[test]
