@@ -80,7 +80,7 @@ impl World {
         let words: Vec<String> = ["MSET".to_owned()].into_iter().chain(pairs).collect();
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         check_answered(&mut client, &words, "+OK\r\n");
-        client.check(&["WAIT", "1", "60000"], ":1\r\n");
+        assert!(client.number(&["WAIT", "1", "60000"]) >= 1);
     }
 
     /// All keys have this value, whoever is asked.
