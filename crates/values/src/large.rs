@@ -2,6 +2,7 @@
 
 mod deadlines;
 
+use crate::compaction::{Compactor, Cursor};
 use crate::edits::{Edit, Edits, Hint};
 use crate::element::{self, field, member};
 use crate::limits::{PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX};
@@ -10,6 +11,7 @@ use crate::sequence::{Names, Order, Sequence};
 use crate::stream::Stream;
 use crate::{Kind, View};
 use deadlines::Deadlines;
+use std::ops::ControlFlow::{self, Continue};
 
 /// A collection that has outgrown the packed form. A clone shares its memory, and a change copies
 /// only the part that it changes.
@@ -222,6 +224,26 @@ impl Large {
             skipped = 0;
         }
         None
+    }
+
+    /// Passes its allocations to the compactor, from the cursor on. If the step ends first, it
+    /// breaks with the cursor for the next one. Its elements and its size do not change.
+    #[doc(hidden)]
+    pub fn compact(&mut self, from: Cursor, compactor: &mut Compactor) -> ControlFlow<Cursor> {
+        let deadlines = self.deadlines.sequence_mut();
+        if from == Cursor::default() {
+            compactor.visit_box(deadlines);
+        }
+        let sequences = match &mut self.form {
+            Form::Plain(elements) => [Some(elements), deadlines.as_deref_mut()],
+            Form::Sorted { ordered, named } => [Some(ordered), Some(named)],
+            Form::Stream(stream) => return stream.compact(from, compactor),
+        };
+        for (tree, sequence) in sequences.into_iter().flatten().enumerate().skip(from.tree) {
+            let at = if tree == from.tree { from.at } else { 0 };
+            sequence.compact(at, compactor).map_break(|at| Cursor { tree, at })?;
+        }
+        Continue(())
     }
 
     /// Frees about `parts` parts of its memory, and returns whether there is more. What other

@@ -3,6 +3,7 @@
 //! replicas repeat. Knows no key, lock, command or clock.
 
 mod collection;
+mod compaction;
 mod edits;
 mod element;
 mod large;
@@ -13,6 +14,8 @@ pub mod stream;
 mod view;
 
 pub use collection::Collection;
+#[doc(hidden)]
+pub use compaction::{Census, Compactor, Cursor};
 pub use edits::{Edit, Edits, EditsError, Hint, decode};
 pub use element::{Field, Member, field, member, score_bytes};
 pub use large::Large;

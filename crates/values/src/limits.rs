@@ -25,6 +25,10 @@ pub(crate) const SEARCHED_LONG_LEAF_BYTES_MAX: usize = if cfg!(test) { 256 } els
 pub(crate) const CHUNK_ENTRIES_MAX: usize = if cfg!(test) { 4 } else { 128 };
 /// A subtree that clones share counts as one more freed part for each so many of its bytes.
 pub(crate) const SHARED_PART_BYTES: usize = 16 * 1024;
+/// A step of compaction ends after visiting this many allocations, …
+pub(crate) const COMPACT_STEP_PARTS: usize = if cfg!(test) { 7 } else { 1024 };
+/// … or after copying this many bytes.
+pub(crate) const COMPACT_STEP_BYTES: usize = 128 * 1024;
 /// Most levels of chunks. Neighbours that are small are joined, so a chunk has a third of its
 /// entries on average.
 pub(crate) const HEIGHT_MAX: usize = if cfg!(test) { 32 } else { 18 };

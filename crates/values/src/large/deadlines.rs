@@ -65,6 +65,10 @@ impl Deadlines {
         leaves.flatten().map(parts).take_while(move |(deadline, _)| *deadline <= end)
     }
 
+    pub(super) fn sequence_mut(&mut self) -> &mut Option<Box<Sequence>> {
+        &mut self.0
+    }
+
     /// Memory in use.
     pub(super) fn bytes(&self) -> usize {
         self.0.as_ref().map_or(0, |fields| size_of::<Sequence>() + fields.bytes())

@@ -7,7 +7,9 @@ use proptest::prelude::*;
 use super::{Form, Large};
 use crate::element::put_field;
 use crate::run::take_bytes;
-use crate::{Edit, Edits, Field, Kind, Packed, View, decode, field, member, score_bytes};
+use crate::{
+    Compactor, Edit, Edits, Field, Kind, Packed, View, decode, field, member, score_bytes,
+};
 
 const SEED: u64 = 7;
 
@@ -218,6 +220,7 @@ fn run(kind: Kind, steps: &[Step]) {
     for (i, step) in steps.iter().enumerate() {
         apply(&mut large, &model.step(kind, step));
         if i.is_multiple_of(32) {
+            Compactor::move_all(|from, compactor| large.compact(from, compactor));
             check(&large, &model, i * 7);
         }
         if let Some(from) = cursor {
@@ -327,5 +330,23 @@ fn packed_and_large_hold_the_same() {
         }
         let shrunk = large.shrunk().map(|packed| sorted(elements(packed.view())));
         assert_eq!(shrunk, Some(sorted(elements(packed.view()))));
+    }
+}
+
+#[test]
+fn compaction_reaches_every_part_that_no_clone_shares() {
+    for kind in [Kind::List, Kind::Set, Kind::Sorted, Kind::Hash] {
+        let (mut large, mut model) = (empty(kind), Model::default());
+        for name in 0..400 {
+            apply(
+                &mut large,
+                &model.step(kind, &Step::Put { name, value: name as u8, long: false }),
+            );
+        }
+        let (bytes, clone) = (large.bytes() - size_of::<Large>(), large.clone());
+        assert!(Compactor::move_all(|from, it| large.compact(from, it)) < 100, "{kind:?}");
+        drop(clone);
+        let moved = Compactor::move_all(|from, it| large.compact(from, it));
+        assert!((bytes..bytes + bytes / 4).contains(&moved), "{kind:?}: {moved} of {bytes} bytes");
     }
 }

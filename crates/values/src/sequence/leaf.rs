@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::compaction::Compactor;
 use crate::limits::{LEAF_BYTES_MAX, LONG_LEAF_BYTES_MAX};
 use crate::run::splice;
 
@@ -63,8 +64,11 @@ impl Leaf {
 
     /// Memory that it takes.
     pub(super) fn size(&self) -> usize {
-        let bytes = COUNTS_BYTES + self.0.len();
-        allocated(bytes + padding(bytes))
+        block_bytes(COUNTS_BYTES + self.0.len())
+    }
+
+    pub(super) fn compact(&mut self, compactor: &mut Compactor) {
+        compactor.visit_bytes(&mut self.0);
     }
 
     /// Replaces the bytes `from..to` of the elements.
@@ -96,7 +100,13 @@ fn padding(bytes: usize) -> usize {
 
 /// The largest request that takes no more memory than this one.
 fn largest_request(bytes: usize) -> usize {
-    allocated(bytes + padding(bytes)) - padding(bytes)
+    block_bytes(bytes) - padding(bytes)
+}
+
+/// The size of the block that a request gets.
+#[inline]
+pub(crate) fn block_bytes(request: usize) -> usize {
+    allocated(request + padding(request))
 }
 
 /// Bytes that mimalloc takes for a request: multiples of 16 up to 128, then four classes between

@@ -5,6 +5,7 @@
 mod change;
 #[cfg(test)]
 mod check;
+mod compact;
 mod leaf;
 mod order;
 mod pack;
@@ -18,7 +19,7 @@ use leaf::Leaf;
 use crate::limits::{CHUNK_ENTRIES_MAX, HEIGHT_MAX};
 use crate::run::take_bytes;
 
-pub(crate) use leaf::allocated;
+pub(crate) use leaf::{allocated, block_bytes};
 pub(crate) use order::{Names, Order};
 pub(crate) use read::{LeafElements, Leaves, Position};
 

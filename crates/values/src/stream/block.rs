@@ -3,6 +3,7 @@
 
 use super::Id;
 use super::wire::{Fields, take_wide};
+use crate::compaction::Compactor;
 use crate::run::{put_bytes, put_number, take_bytes, take_number};
 use crate::sequence::allocated;
 
@@ -100,6 +101,11 @@ impl Block {
                 *buffer = buffer.as_slice().to_vec();
             }
         }
+    }
+
+    pub(super) fn compact(&mut self, compactor: &mut Compactor) {
+        compactor.visit_vec(&mut self.names);
+        compactor.visit_vec(&mut self.entries);
     }
 
     /// The entries in order.

@@ -3,6 +3,8 @@
 use super::Id;
 use super::tree::Tree;
 use super::wire::Delivery;
+use crate::compaction::Compactor;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 /// Name of a group or consumer. Clones of it share its bytes.
@@ -12,7 +14,7 @@ pub(super) type Name = Arc<[u8]>;
 const NAME_OVERHEAD: usize = 24;
 
 /// A consumer group.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Group {
     last: Id,
     read: Option<u64>,
@@ -51,18 +53,6 @@ impl Consumer {
 }
 
 impl Group {
-    pub(super) fn new() -> Group {
-        Group {
-            last: Id::MIN,
-            read: None,
-            pending: Tree::default(),
-            owned: Tree::default(),
-            numbers: Tree::default(),
-            consumers: Tree::default(),
-            names_bytes: 0,
-        }
-    }
-
     /// ID of the last entry that was delivered to any of its consumers.
     pub fn last(&self) -> Id {
         self.last
@@ -221,6 +211,15 @@ impl Group {
     /// Pending entries in the order of their consumers, from this place on.
     pub(super) fn owned_at(&self, place: usize) -> impl Iterator<Item = (Delivery, &Consumer)> {
         self.owned.at(place).filter_map(|((_, id), ())| self.pending(*id))
+    }
+
+    /// Visits its trees from a position on, and breaks with the one for the next step.
+    pub(super) fn compact(&mut self, from: usize, compactor: &mut Compactor) -> ControlFlow<usize> {
+        let start = &mut 0;
+        self.pending.compact_nodes((start, from), compactor)?;
+        self.owned.compact_nodes((start, from), compactor)?;
+        self.numbers.compact_nodes((start, from), compactor)?;
+        self.consumers.compact_nodes((start, from), compactor)
     }
 
     /// Frees a part of its memory, and returns whether there is more. It must not be used for

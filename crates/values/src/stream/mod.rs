@@ -3,6 +3,7 @@
 
 mod block;
 mod change;
+mod compact;
 mod export;
 mod group;
 mod id;
@@ -269,7 +270,7 @@ impl Stream {
             }
             Some(Change::Group { name, last, read }) => {
                 if self.group(name).is_none() {
-                    let group = Group::new();
+                    let group = Group::default();
                     self.bytes += group.bytes() + group::name_bytes(name);
                     self.groups.insert(Name::from(name), Arc::new(group));
                 }

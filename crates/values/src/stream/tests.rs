@@ -1,7 +1,7 @@
 //! Streams against a simple model.
 
 use super::{Counters, Delivery, Id, Keep, NewFields, Stream, group};
-use crate::{Edit, Edits, Kind, decode};
+use crate::{Compactor, Edit, Edits, Kind, decode};
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
 use proptest::{collection, option, proptest};
 use std::collections::BTreeMap;
@@ -277,6 +277,8 @@ proptest! {
             apply(&mut stream, &edits);
             if let Op::Clone = op {
                 clones.push((stream.clone(), model.clone()));
+            } else if model.entries.len() % 8 == 0 {
+                Compactor::move_all(|from, compactor| stream.compact(from, compactor));
             }
         }
         clones.push((stream, model));
@@ -385,4 +387,20 @@ fn ids_end_with_the_largest() {
     assert_eq!(stream.range_back(Id::MIN, Id::MAX).next().map(|entry| entry.id), Some(Id::MAX));
     assert_eq!((Id::MAX.next(), Id::MIN.previous()), (None, None));
     assert_eq!(Id::new(1, 0).previous(), Some(Id::new(0, u64::MAX)));
+}
+
+#[test]
+fn compaction_reaches_entries_and_groups() {
+    let (mut stream, mut edits) = (stream_of(1..3000), Edits::new());
+    for name in (0..9_u8).map(|i| [i]) {
+        edits.group(&name, Id::MIN, None);
+        edits.consumer(&name, b"consumer", 0, None);
+        let pending = (1..200).map(|ms| Delivery { id: Id::new(ms, 0), time: 0, count: 1 });
+        edits.deliver(&name, b"consumer", pending);
+    }
+    apply(&mut stream, &edits);
+    let (bytes, before) = (stream.bytes(), description(&stream));
+    let moved = Compactor::move_all(|from, compactor| stream.compact(from, compactor));
+    assert!((bytes * 9 / 10..bytes * 5 / 4).contains(&moved), "{moved} of {bytes} bytes");
+    assert_eq!((stream.bytes(), description(&stream)), (bytes, before));
 }

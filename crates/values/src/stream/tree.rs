@@ -1,6 +1,8 @@
 //! An ordered map whose nodes are shared with its clones until one of them changes: a B+ tree. Each
 //! node knows how many entries are below it, so that places can be looked up, too.
 
+mod compact;
+
 use std::borrow::Borrow;
 use std::slice;
 use std::sync::Arc;
@@ -38,7 +40,7 @@ struct Child<K, V> {
 
 impl<K, V> Default for Tree<K, V> {
     fn default() -> Tree<K, V> {
-        Tree { root: Node::Leaf(Vec::new()), len: 0, below: 0 }
+        Tree { root: Node::default(), len: 0, below: 0 }
     }
 }
 

@@ -1,0 +1,142 @@
+//! A census of the allocator's pages: how much of each one large collections use.
+
+use std::collections::BTreeMap;
+
+/// The kinds of mimalloc's pages: the largest block, and the binary logarithm of the page's size,
+/// to which it is also aligned. A larger block has pages of its own, which are freed with it.
+const KINDS: [(usize, u32); 3] = [(10 * 1024, 16), (80 * 1024, 19), (512 * 1024, 22)];
+/// Bytes of a page that hold no blocks.
+const HEADER_BYTES: u32 = 256;
+/// Neighbouring pages that are stored together.
+const RUN_PAGES: usize = 256;
+/// Pages are compared by how many of this many parts are in use.
+const LEVELS: usize = 32;
+/// The allocator fills only pages that are at most seven eighths full, so fuller ones stay.
+const SPARSE_LEVELS: usize = LEVELS / 8 * 7;
+
+/// A block of the allocator.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Block {
+    pub(super) address: usize,
+    pub(super) bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Page {
+    used_bytes: u32,
+    /// Bytes of all its blocks; 0 if none of them was counted.
+    usable_bytes: u32,
+}
+
+impl Page {
+    fn free_bytes(self) -> u64 {
+        self.usable_bytes.saturating_sub(self.used_bytes).into()
+    }
+
+    /// How full it is, if it is worth emptying.
+    fn sparse_level(self) -> Option<usize> {
+        let level = (self.used_bytes as usize * LEVELS).checked_div(self.usable_bytes as usize)?;
+        (level < SPARSE_LEVELS).then_some(level)
+    }
+}
+
+/// Pages by their kind and address.
+#[derive(Debug, Default)]
+pub(super) struct Pages(BTreeMap<(usize, usize), Box<[Page; RUN_PAGES]>>);
+
+/// The run of a block's page, and the page's index in it.
+fn locate(block: Block) -> Option<((usize, usize), usize)> {
+    let kind = KINDS.iter().position(|(bytes_max, _)| block.bytes <= *bytes_max)?;
+    let number = block.address >> KINDS[kind].1;
+    Some(((kind, number / RUN_PAGES), number % RUN_PAGES))
+}
+
+impl Pages {
+    /// Counts a block that is in use.
+    pub(super) fn add(&mut self, block: Block) {
+        let Some((run, index)) = locate(block) else { return };
+        let pages = self.0.entry(run).or_insert_with(|| Box::new([Page::default(); RUN_PAGES]));
+        let (page, bytes) = (&mut pages[index], block.bytes as u32);
+        if page.usable_bytes == 0 {
+            page.usable_bytes = ((1 << KINDS[run.0].1) - HEADER_BYTES) / bytes * bytes;
+        }
+        page.used_bytes = page.used_bytes.saturating_add(bytes);
+    }
+
+    /// Whether the page of a block is among these.
+    pub(super) fn contains(&self, block: Block) -> bool {
+        let page = locate(block).and_then(|(run, index)| Some(self.0.get(&run)?[index]));
+        page.is_some_and(|page| page.usable_bytes > 0)
+    }
+
+    /// Removes the page of a block.
+    pub(super) fn remove(&mut self, block: Block) {
+        if let Some((run, index)) = locate(block)
+            && let Some(pages) = self.0.get_mut(&run)
+        {
+            pages[index] = Page::default();
+        }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = Page> {
+        self.0.values().flat_map(|pages| pages.iter().copied())
+    }
+
+    /// The unused bytes of the pages that are worth emptying.
+    pub(super) fn sparse_free_bytes(&self) -> u64 {
+        self.iter().filter(|page| page.sparse_level().is_some()).map(Page::free_bytes).sum()
+    }
+
+    /// Keeps only the emptiest pages, which hold about `budget` bytes together.
+    pub(super) fn keep_emptiest(&mut self, budget: u64) {
+        let mut budgets = [0_u64; SPARSE_LEVELS];
+        for page in self.iter() {
+            if let Some(level) = page.sparse_level() {
+                budgets[level] += u64::from(page.used_bytes);
+            }
+        }
+        let mut left = budget;
+        for bytes in &mut budgets {
+            *bytes = left.min(*bytes);
+            left -= *bytes;
+        }
+        for page in self.0.values_mut().flat_map(|pages| pages.iter_mut()) {
+            match page.sparse_level().map(|level| &mut budgets[level]) {
+                Some(bytes) if *bytes > 0 => *bytes = bytes.saturating_sub(page.used_bytes.into()),
+                Some(_) | None => *page = Page::default(),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Block, Pages};
+
+    /// The first block of a page of 64 KiB that has 63 blocks.
+    fn block(page: usize) -> Block {
+        Block { address: (page << 16) + 256, bytes: 1024 }
+    }
+
+    #[test]
+    fn emptiest_pages_are_kept_within_the_budget() {
+        let mut pages = Pages::default();
+        for (page, blocks) in [(1, 63), (2, 40), (3, 4), (900, 10), (901, 60)] {
+            (0..blocks).for_each(|_| pages.add(block(page)));
+        }
+        assert_eq!(pages.sparse_free_bytes(), (23 + 59 + 53) * 1024);
+        pages.keep_emptiest(12 * 1024);
+        let kept = [1, 2, 3, 4, 900, 901].map(|page| pages.contains(block(page)));
+        assert_eq!(kept, [false, false, true, false, true, false]);
+        pages.remove(block(3));
+        assert!(!pages.contains(block(3)));
+    }
+
+    #[test]
+    fn larger_blocks_have_larger_pages() {
+        let mut pages = Pages::default();
+        pages.add(Block { address: 1 << 19, bytes: 64 * 1024 });
+        pages.add(Block { address: 1 << 30, bytes: 1 << 20 });
+        assert_eq!(pages.sparse_free_bytes(), 6 * 64 * 1024);
+    }
+}
