@@ -20,6 +20,8 @@ const EXPECTED_GROWTH: u64 = 4;
 const EXPECTED_ITEMS_MIN: u64 = 4096;
 /// An item counts as large from this many times the mean size.
 pub(super) const LARGE_FACTOR: u64 = 4;
+/// Large collections keep the hand moving from this part of the main region's bytes.
+const COLLECTIONS_PART: u64 = 16;
 /// The window's share of the items may exceed its share of the bytes by this much, …
 const WINDOW_ITEMS_EXCESS_MAX: f64 = 0.4;
 /// … up to this share.
@@ -268,8 +270,10 @@ impl Store {
             (Some(victim), Some(admission)) => admission.admit(candidate, victim),
             _ => true,
         };
-        if let Some(victim) = victim.as_ref().filter(|_| admit) {
-            self.evict(victim, now);
+        match &victim {
+            Some(victim) if admit => _ = self.evict(victim, now),
+            Some(victim) if self.passes_winners() => _ = self.pass_over(victim, now),
+            _ => {}
         }
         // Look up the item again, because the search for a victim removes expired items, and every
         // removal can move index slots.
@@ -293,6 +297,13 @@ impl Store {
         self.limit_items == u64::MAX
             && main.big_bytes > window.bytes + window.big_bytes
             && window.items as f64 > most * (window.items + main.items) as f64
+    }
+
+    /// Whether the hand passes an item that has won its comparison. A small one wins against every
+    /// new key of its kind, and would keep the hand from the large collections that nobody uses.
+    fn passes_winners(&self) -> bool {
+        self.limit_items == u64::MAX
+            && self.larges.bytes() > self.segments.sums(Region::Main).bytes / COLLECTIONS_PART
     }
 
     /// Whether an item is several times as large as the mean of the main region, or of the window
@@ -377,7 +388,7 @@ impl Store {
         true
     }
 
-    /// Moves a protected item out of the way: out of the window, where the hand would see nothing
+    /// Moves an item that stays out of the way: out of the window, where the hand would see nothing
     /// but a large value, and to the end of the main region, not of the segment being examined.
     fn pass_over(&mut self, found: &Found, now: Time) -> bool {
         self.advance_hand();
