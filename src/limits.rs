@@ -42,14 +42,7 @@ pub use listeners::{
     SENTINEL_SUBSCRIPTIONS_BYTES_MAX, SHED_GRACE_MS, SHED_IDLE_MS, SHED_LOOK_MS, SHED_STAGE_MS_MAX,
     SHED_STEP_MS,
 };
-pub use messages::{
-    BROADCAST_KEYS_MAX, COUNTS_FULL_RETRY_MS, COUNTS_REPORT_MS, COUNTS_WAIT_MS_MAX,
-    FEED_ATTACHED_BYTES_MAX, FEED_ATTACHED_READS_BYTES_MAX, FEED_MONITOR_BYTES_MAX,
-    HELD_MESSAGES_MAX, HELD_MS_MAX, MESSAGES_CALL_BYTES_MAX, MESSAGES_CALL_MS_MAX,
-    MESSAGES_PIECE_BYTES, MESSAGES_QUEUE_BYTES_MAX, MESSAGES_RETRY_MS, NODE_DOWN_CHECK_MS,
-    RELAY_CALL_MS_MAX, RELAY_KEPT_MS, RELAY_PREFIX_BYTES_MAX, RELAY_RENEW_MS,
-    SUBSCRIBER_COUNT_BYTES, SUBSCRIBERS_CALL_MS_MAX, SUBSCRIPTION_BYTES, SUBSCRIPTIONS_PART,
-};
+pub use messages::*;
 pub(crate) use replication::RESYNC_TURN_NANOS_MAX;
 pub use replication::{
     ALONE_MS, BACKLOG_ACKED_BYTES_MIN, BACKLOG_BYTES_MIN, BACKLOG_PART, CAPACITY_CHECK_MS,
@@ -69,7 +62,7 @@ pub use replication::{
     STOPPED_FORWARD_MS_MAX, UNSENT_BYTES_MIN, UNSENT_BYTES_UNLIMITED,
 };
 pub use replication::{RESYNC_FAILURES_LOGGED_MIN, RESYNC_WARNING_MS};
-pub use room::{INCOMING_STEP_BYTES, OVERHEAD_SAMPLE_MS, UPKEEP_REST_BATCHES, UPKEEP_REST_MS};
+pub use room::*;
 pub use scripts::{
     FUNCTION_ATTEMPTS_MAX, FUNCTION_EDITS_MAX, FUNCTION_FOLLOW_MS_MAX, FUNCTION_LOAD_MS_MAX,
     FUNCTION_RETRY_MS, FUNCTION_SPREAD_MS_MAX, LIBRARIES_BYTES_MAX, LIBRARIES_MAX,
@@ -84,6 +77,9 @@ pub use scripts::{
 pub const WAKEUP_MS_MAX: u64 = 50;
 /// Most clients that wait for one woken client; further ones continue at once.
 pub const WAKERS_MAX: usize = 16;
+/// How often in one round of a worker the connections that others have called get their turns. A
+/// push, the client that it wakes, the next one in the queue and the push's reply take one each.
+pub const CALL_PASSES_MAX: usize = 8;
 /// Shortest and longest interval at which a blocked client polls a node where it cannot register.
 pub const WAIT_AGAIN_MS_MIN: u64 = 1;
 /// See [`WAIT_AGAIN_MS_MIN`].

@@ -5,6 +5,7 @@ mod api;
 mod call_thread;
 mod certificates;
 mod cluster;
+mod compaction;
 mod copies;
 mod elastic;
 mod error;
@@ -26,6 +27,7 @@ mod modes;
 mod neighbours;
 mod relay;
 mod removal;
+mod resident;
 mod returned;
 mod shard_filters;
 mod shared;
@@ -322,6 +324,12 @@ impl Parts {
 fn check_memory(config: &Config, engine: &Engine) -> Result<(), NodeError> {
     if let Some(reason) = config.databases.oversized_quota(&config.memory) {
         tracing::warn!("{reason}, so that quota has no effect on this node");
+    }
+    if config.memory.max_bytes().is_some_and(|bytes| bytes > limits::SHARD_SEGMENT_BYTES_MAX) {
+        tracing::warn!(
+            "each of the databases 1 to 16, which include that of the standalone port, holds at \
+             most 64 GiB of keys and values below 16 KiB, although memory.max_memory is higher"
+        );
     }
     for warning in config.memcached_policy_warnings() {
         tracing::warn!("{warning}");

@@ -5,11 +5,13 @@
 
 use super::{HeldBytes, NodeContext};
 use crate::command::Arg;
+use crate::config::Config;
 use crate::limits::{
     BUFFERS_ANSWER_BYTES_MIN, BUFFERS_ANSWER_PART, BUFFERS_BYTES_MIN, BUFFERS_BYTES_UNBOUNDED,
     BUFFERS_COMMAND_BYTES_MIN, BUFFERS_COMMAND_PART, BUFFERS_COMMAND_TIMES, BUFFERS_PART,
-    BUFFERS_QUEUE_PART,
+    BUFFERS_QUEUE_PART, TRACKING_PART,
 };
+use crate::messages::TrackingLimits;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Bytes in the buffers of all connections of a node.
@@ -34,6 +36,12 @@ impl Buffers {
     pub fn bytes_max(max_memory: Option<u64>) -> u64 {
         max_memory
             .map_or(BUFFERS_BYTES_UNBOUNDED, |max| (max / BUFFERS_PART).max(BUFFERS_BYTES_MIN))
+    }
+
+    /// The limits of the table for client-side caching under these settings.
+    pub(crate) fn tracking_limits(config: &Config) -> TrackingLimits {
+        let bytes = Buffers::bytes_max(config.memory.max_bytes()) / TRACKING_PART;
+        TrackingLimits { keys: config.server.tracking_keys, bytes }
     }
 
     /// Bytes in use.

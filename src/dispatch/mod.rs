@@ -80,7 +80,7 @@ pub(crate) use stats::{Tally, command_index, uses_database};
 pub(crate) use transaction::{EXEC, ExecFailure, WOULD_WAIT, exec_aborted};
 pub use view::{ClusterView, Entrance, Lease, Reached, TopologyAnswer, ViewParts, Views};
 pub use waiters::Waiters;
-pub(crate) use waiters::{Ticket, Unblocked, WaitKeys, Wants};
+pub(crate) use waiters::{Client as Waiter, Ticket, Unblocked, WaitKeys, Wants};
 pub(crate) use wakeup::{Serving, Wakeup, WakeupBudget, has_woken_clients};
 pub use watch_tickets::WatchTickets;
 

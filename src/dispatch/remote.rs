@@ -244,7 +244,9 @@ impl Dispatch<'_> {
         } else if self.is_locked_out(&plan) {
             return Err(Retry::Paused);
         } else {
-            out.integer(self.node.watch_tickets.add(self.watch(names)?) as i64);
+            let watch = self.watch(&names.iter().collect::<Vec<_>>())?;
+            let bytes_max = super::Buffers::bytes_max(self.engine.max_memory());
+            out.integer(self.node.watch_tickets.add(watch, bytes_max) as i64);
         }
         Ok(())
     }

@@ -27,8 +27,7 @@ pub struct RemoteWait {
 
 impl RemoteWait {
     pub(crate) fn new(group: Group, names: Vec<Box<[u8]>>, wants: Wants) -> RemoteWait {
-        let by_group = matches!(wants, Wants::Deliveries(_));
-        RemoteWait { group, keys: WaitKeys { database: group.database(), names, wants, by_group } }
+        RemoteWait { group, keys: WaitKeys { database: group.database(), names, wants } }
     }
 
     /// The memory that its keys are counted with.
@@ -84,7 +83,7 @@ struct Woken {
 
 /// What a ticket knows of a client of another node.
 #[derive(Debug)]
-pub(super) struct RemoteClient {
+pub(crate) struct RemoteClient {
     id: u64,
     woken: Arc<Woken>,
     state: Mutex<State>,
@@ -153,7 +152,7 @@ impl RemoteWaiters {
             return false;
         }
         let client = RemoteClient { id, woken: self.woken.clone(), state: State::Asleep.into() };
-        let ticket = node.waiters.add(&node.engine, Client::Remote(client), wait.keys);
+        let ticket = node.waiters.join(&node.engine, Client::Remote(client), wait.keys);
         self.registered.insert(id, Registered { ticket, group, bytes, notified: None });
         self.bytes += bytes;
         true

@@ -93,9 +93,17 @@ fn has_effect(plan: &Plan<'_>) -> bool {
 
 impl Dispatch<'_> {
     /// Watches keys of this node.
-    pub(crate) fn watch(&self, names: Args<'_>) -> Result<Watch, Retry> {
-        let when = When { access: Access::Untouched, ..self.when(true) };
-        Ok(self.engine.watch(names.iter(), when)?)
+    pub(crate) fn watch(&self, names: &[&[u8]]) -> Result<Watch, Retry> {
+        Ok(self.engine.watch(names.iter().copied(), self.when_watching())?)
+    }
+
+    /// Adds keys to a watch of the selected database.
+    pub(crate) fn extend_watch(&self, watch: &mut Watch, names: &[&[u8]]) -> Result<(), Retry> {
+        Ok(self.engine.extend_watch(watch, names.iter().copied(), self.when_watching())?)
+    }
+
+    fn when_watching(&self) -> When {
+        When { access: Access::Untouched, ..self.when(true) }
     }
 
     /// Executes a transaction that arrived in one batch and has only commands on one key each, with

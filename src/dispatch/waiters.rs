@@ -1,263 +1,157 @@
 //! Queues of blocked clients, which are woken in order of arrival when a key changes. Clients of
 //! other nodes are in the same queues.
 
-use super::remote_waiters::RemoteClient;
-use super::wakeup::{self, Serving, Wakers};
-use crate::engine::{Change, Engine, Listener};
-use cluster::database::{DATABASES, Database};
+mod queue;
+mod ticket;
+
+pub(crate) use ticket::{Client, Ticket, Unblocked, WaitKeys, Wants};
+
+use super::{Buffers, wakeup};
+use crate::engine::{Change, ClientMemory, ClientTable, Engine, Listener};
+use crate::limits::waiters::QUEUE_BYTES;
+use cluster::database::Database;
 use cluster::slot::Group;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use queue::{Counts, Queue};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use tokio::sync::Notify;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-/// All clients that are blocked on keys of this node.
-#[derive(Debug, Default)]
+/// All clients that are blocked on keys of this node, and those of this node that are blocked
+/// elsewhere.
+#[derive(Debug)]
 pub struct Waiters {
     queues: Mutex<Queues>,
+    /// For each group, whether it has queues. Changes of other groups need no lock.
+    has_queues: Box<[AtomicBool]>,
 }
 
 #[derive(Debug, Default)]
 struct Queues {
-    /// By database, and then by name.
-    by_key: [BTreeMap<Box<[u8]>, Queue>; DATABASES],
+    by_key: BTreeMap<Group, BTreeMap<Box<[u8]>, Queue>>,
     by_client: BTreeMap<u64, Arc<Ticket>>,
-    /// What clients of this node wait for on other nodes. Only INFO needs it.
-    elsewhere: BTreeMap<u64, WaitKeys>,
-    /// Receives the engine's changes. Registered only while a client is blocked.
+    counts: Counts,
+    last_number: u64,
+    /// Receives the engine's changes. Registered only while clients are blocked.
     listener: Option<Arc<dyn Listener>>,
 }
 
-type Queue = VecDeque<Arc<Ticket>>;
-
-/// A client's place in the queues of its keys.
-#[derive(Debug)]
-pub(crate) struct Ticket {
-    client: Client,
-    keys: WaitKeys,
-    woken: AtomicBool,
-    wake: Notify,
-    /// The clients that have woken it and wait until it has looked at its keys.
-    wakers: Wakers,
-    unblocked: AtomicU8,
-}
-
-/// The owner of a ticket.
-#[derive(Debug)]
-pub(super) enum Client {
-    /// The client of this node with this ID.
-    Local(u64),
-    /// A client of another node.
-    Remote(RemoteClient),
-}
-
-/// The keys that a client waits for, and what it wants of them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct WaitKeys {
-    pub(crate) database: Database,
-    pub(crate) names: Vec<Box<[u8]>>,
-    pub(crate) wants: Wants,
-    /// Whether the command is XREADGROUP.
-    pub(crate) by_group: bool,
-}
-
-impl WaitKeys {
-    /// No keys of this node, for a wait that only CLIENT UNBLOCK has to find.
-    pub(crate) fn none() -> WaitKeys {
-        WaitKeys {
-            database: Database::SPREAD,
-            names: Vec::new(),
-            wants: Wants::Entries,
-            by_group: false,
-        }
-    }
-}
-
-/// What a client waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Wants {
-    /// To take values of a list. Later clients keep waiting, since there may be only one value.
-    Values,
-    /// To take members of a sorted set, likewise.
-    Members,
-    /// To read entries of a stream, as others may too.
-    Entries,
-    /// To receive entries of a stream that only one consumer of a group receives. Clients with the
-    /// same number would receive the same entries.
-    Deliveries(u64),
-}
-
-/// How CLIENT UNBLOCK ended a wait.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unblocked {
-    /// As if it had timed out.
-    AsTimeout = 1,
-    /// With an error.
-    WithError = 2,
-    /// With an error, because its listener has become a replica.
-    Demoted = 3,
-}
-
-impl Ticket {
-    /// Waits until a key may have something for the client, or it was unblocked.
-    pub(crate) async fn woken(&self) {
-        self.wake.notified().await;
-    }
-
-    /// Marks the client as checking its keys, until the result is dropped. Any later change wakes
-    /// it again.
-    pub(crate) fn begin_look(&self) -> Serving {
-        // In this order, so that a waker that is added later also wakes the client again.
-        self.woken.store(false, Ordering::Release);
-        self.wakers.serve()
-    }
-
-    /// How CLIENT UNBLOCK ended the wait, if it did.
-    pub(crate) fn unblocked(&self) -> Option<Unblocked> {
-        match self.unblocked.load(Ordering::Acquire) {
-            0 => None,
-            1 => Some(Unblocked::AsTimeout),
-            2 => Some(Unblocked::WithError),
-            _ => Some(Unblocked::Demoted),
-        }
-    }
-
-    /// Wakes the client, and has the command that runs on this thread wait until it has looked.
-    fn wake_for_change(&self) {
-        // Waiting for a client of another node would add two round trips to every push.
-        if self.remote().is_none() {
-            self.wakers.add_current();
-        }
-        self.wake();
-    }
-
-    pub(super) fn wake(&self) {
-        if let Some(remote) = self.remote() {
-            remote.wake();
-        } else if !self.woken.swap(true, Ordering::AcqRel) {
-            self.wake.notify_one();
-        }
-    }
-
-    pub(super) fn keys(&self) -> &WaitKeys {
-        &self.keys
-    }
-
-    pub(super) fn remote(&self) -> Option<&RemoteClient> {
-        match &self.client {
-            Client::Local(_) => None,
-            Client::Remote(remote) => Some(remote),
-        }
+impl Default for Waiters {
+    fn default() -> Waiters {
+        let has_queues = Group::with_pinned().map(|_| AtomicBool::new(false)).collect();
+        Waiters { queues: Mutex::default(), has_queues }
     }
 }
 
 impl Waiters {
     /// Adds a client to the queues of these keys. It is woken once immediately, because they may
-    /// have changed since it checked them.
+    /// have changed since it checked them. A client of this node whose keys do not fit is refused.
     pub(crate) fn join(
         self: &Arc<Waiters>,
         engine: &Engine,
-        client: u64,
-        keys: WaitKeys,
-    ) -> Arc<Ticket> {
-        self.add(engine, Client::Local(client), keys)
-    }
-
-    /// Like [`Waiters::join`], for a client of any node.
-    pub(super) fn add(
-        self: &Arc<Waiters>,
-        engine: &Engine,
         client: Client,
-        keys: WaitKeys,
+        mut keys: WaitKeys,
     ) -> Arc<Ticket> {
-        let ticket = Arc::new(Ticket {
-            client,
-            keys,
-            woken: AtomicBool::new(false),
-            wake: Notify::new(),
-            wakers: Wakers::default(),
-            unblocked: AtomicU8::new(0),
-        });
+        keys.names.sort_unstable();
+        keys.names.dedup();
+        let is_refused = !matches!(client, Client::Remote(_)) && !has_memory_for(engine, &keys);
+        if is_refused {
+            keys.names = Vec::new();
+        }
+        let charge = engine.client_memory().charge(ClientTable::Blocked);
         let mut queues = self.queues.lock();
-        for key in &ticket.keys.names {
-            let queue = queues.by_key[ticket.keys.database.index()].entry(key.clone()).or_default();
-            if !queue.back().is_some_and(|last| Arc::ptr_eq(last, &ticket)) {
-                queue.push_back(ticket.clone());
-            }
+        queues.last_number += 1;
+        let ticket = Arc::new(Ticket::new(client, queues.last_number, keys, charge));
+        self.change_queues(&mut queues, engine, &ticket.keys, |queue| queue.add(&ticket));
+        if let Client::Local(id) | Client::Forwarding(id) = ticket.client {
+            queues.by_client.insert(id, ticket.clone());
         }
-        if let Client::Local(client) = ticket.client {
-            queues.by_client.insert(client, ticket.clone());
-        }
-        if queues.listener.is_none() && !ticket.keys.names.is_empty() {
+        if queues.listener.is_none() && queues.counts.places > 0 {
             let listener: Arc<dyn Listener> = self.clone();
             engine.add_listener(&listener);
             queues.listener = Some(listener);
         }
         drop(queues);
+        if is_refused {
+            ticket.unblock(Unblocked::NoMemory);
+        }
         ticket.wake();
         ticket
     }
 
-    /// Removes a client from its queues, and wakes the next one, since elements may be left.
+    /// Removes a client from its queues, and wakes the next one if elements may be left.
     pub(crate) fn leave(&self, engine: &Engine, ticket: &Arc<Ticket>) {
         let mut queues = self.queues.lock();
-        let is_same = |other: &Arc<Ticket>| Arc::ptr_eq(other, ticket);
-        if let Client::Local(client) = ticket.client
-            && queues.by_client.get(&client).is_some_and(is_same)
+        if let Client::Local(id) | Client::Forwarding(id) = ticket.client
+            && queues.by_client.get(&id).is_some_and(|other| Arc::ptr_eq(other, ticket))
         {
-            queues.by_client.remove(&client);
-            queues.elsewhere.remove(&client);
+            queues.by_client.remove(&id);
         }
         // Clients that have woken it now wait for those behind it.
         let _serving = ticket.wakers.serve();
-        let (by_key, wants) = (&mut queues.by_key[ticket.keys.database.index()], ticket.keys.wants);
-        for key in &ticket.keys.names {
-            let Some(queue) = by_key.get_mut(key) else { continue };
-            let first = queue.iter().find(|other| other.keys.wants == wants);
-            let had_turn = wants != Wants::Entries && first.is_some_and(is_same);
-            queue.retain(|other| !is_same(other));
-            match queue.is_empty() {
-                true => drop(by_key.remove(key)),
-                false => pass_turn(queue, had_turn.then_some(wants)),
-            }
-        }
-        if queues.by_key.iter().all(BTreeMap::is_empty)
+        self.change_queues(&mut queues, engine, &ticket.keys, |queue| queue.remove(ticket));
+    }
+
+    /// Ends the reports of changes if nobody waits. Call it regularly. It is not done when the last
+    /// client leaves, since the next one often follows at once.
+    pub fn rest(&self, engine: &Engine) {
+        let mut queues = self.queues.lock();
+        if queues.counts.places == 0
             && let Some(listener) = queues.listener.take()
         {
             engine.remove_listener(&listener);
         }
     }
 
+    /// Applies a change to the queue of each key. A queue exists while it has clients.
+    fn change_queues(
+        &self,
+        Queues { by_key, counts, .. }: &mut Queues,
+        engine: &Engine,
+        WaitKeys { database, names, .. }: &WaitKeys,
+        change: impl Fn(&mut Queue),
+    ) {
+        for name in names {
+            let group = database.group_of(name);
+            let of_group = by_key.entry(group).or_default();
+            if !of_group.contains_key(name) {
+                let mut charge = engine.client_memory().charge(ClientTable::Blocked);
+                charge.set(name.len() + QUEUE_BYTES);
+                of_group.insert(name.clone(), Queue::new(charge));
+            }
+            let Some(queue) = of_group.get_mut(name) else { continue };
+            let before = queue.counts();
+            change(queue);
+            counts.change(before, queue.counts());
+            if queue.is_empty() {
+                of_group.remove(name);
+            }
+            self.has_queues(group).store(!of_group.is_empty(), Ordering::Relaxed);
+            if of_group.is_empty() {
+                by_key.remove(&group);
+            }
+        }
+    }
+
+    fn has_queues(&self, group: Group) -> &AtomicBool {
+        &self.has_queues[usize::from(group.number())]
+    }
+
     /// Number of places in all queues: one for each key of each waiting client, of any node.
     pub fn places(&self) -> usize {
-        self.queues.lock().by_key.iter().flat_map(BTreeMap::values).map(Queue::len).sum()
+        self.queues.lock().counts.places
     }
 
     /// Number of keys that clients of any node wait for.
     pub fn keys(&self) -> usize {
-        self.queues.lock().by_key.iter().map(BTreeMap::len).sum()
-    }
-
-    /// Records the keys of other nodes that a client waits for, until it leaves.
-    pub(crate) fn note_elsewhere(&self, client: u64, keys: WaitKeys) {
-        self.queues.lock().elsewhere.insert(client, keys);
+        self.queues.lock().counts.keys
     }
 
     /// Like [`Waiters::keys`], including the keys that this node's clients wait for elsewhere.
     /// With `only_groups`, counts only the keys that XREADGROUP waits for.
     pub fn keys_anywhere(&self, only_groups: bool) -> usize {
-        let (queues, counts) =
-            (self.queues.lock(), |keys: &WaitKeys| keys.by_group || !only_groups);
-        let is_counted = |queue: &Queue| queue.iter().any(|ticket| counts(&ticket.keys));
-        let mut elsewhere = BTreeSet::new();
-        for WaitKeys { database, names, .. } in queues.elsewhere.values().filter(|it| counts(it)) {
-            let here = &queues.by_key[database.index()];
-            let names = names.iter().filter(|name| !here.get(*name).is_some_and(is_counted));
-            elsewhere.extend(names.map(|name| (database, name)));
-        }
-        let here = queues.by_key.iter().flat_map(BTreeMap::values);
-        here.filter(|queue| is_counted(queue)).count() + elsewhere.len()
+        let counts = self.queues.lock().counts;
+        if only_groups { counts.group_keys } else { counts.keys_anywhere }
     }
 
     /// Executes CLIENT UNBLOCK, and returns whether the client was blocked.
@@ -270,60 +164,23 @@ impl Waiters {
         self.end_wait(client, Unblocked::Demoted);
     }
 
-    fn end_wait(&self, client: u64, how: Unblocked) -> bool {
-        let queues = self.queues.lock();
-        let Some(ticket) = queues.by_client.get(&client) else { return false };
-        ticket.unblocked.store(how as u8, Ordering::Release);
-        ticket.woken.store(true, Ordering::Release);
-        ticket.wake.notify_one();
-        true
+    fn end_wait(&self, client: u64, reason: Unblocked) -> bool {
+        self.queues.lock().by_client.get(&client).map(|ticket| ticket.unblock(reason)).is_some()
     }
 
     /// Makes a client that is blocked execute its command again, and so have it checked again.
     pub fn wake_client(&self, client: u64) {
         if let Some(ticket) = self.queues.lock().by_client.get(&client) {
-            ticket.wake.notify_one();
+            ticket.wake();
         }
     }
 }
 
-/// After a change, wakes all readers, and the first client of each kind that takes elements.
-///
-/// A client of another node needs a round trip to look. If it has been woken already, the change
-/// may be a further element, so the next one is woken too. A client of this node would be faster
-/// and take the element of the first, so it waits for its turn.
-fn wake_next(queue: &Queue) {
-    // For each kind of taker: whether a further client of another node is to be woken.
-    let mut seen = BTreeMap::new();
-    for ticket in queue {
-        let is_busy = || ticket.remote().is_some_and(RemoteClient::is_woken);
-        match (ticket.keys.wants, seen.get_mut(&ticket.keys.wants)) {
-            (Wants::Entries, _) => ticket.wake_for_change(),
-            (wants, None) => {
-                seen.insert(wants, is_busy());
-                ticket.wake_for_change();
-            }
-            (_, Some(is_open)) if *is_open && !is_busy() => {
-                *is_open = false;
-                ticket.remote().into_iter().for_each(RemoteClient::wake);
-            }
-            (_, Some(_)) => {}
-        }
-    }
-}
-
-/// After a client has left, wakes all readers, and the first client of each kind that takes
-/// elements. A client of another node needs a round trip to check its keys, so it is woken only if
-/// `turn` passes to it.
-fn pass_turn(queue: &Queue, turn: Option<Wants>) {
-    let mut seen = BTreeSet::new();
-    for ticket in queue {
-        let wants = ticket.keys.wants;
-        let is_next = wants == Wants::Entries || seen.insert(wants);
-        if is_next && (ticket.remote().is_none() || turn == Some(wants)) {
-            ticket.wake_for_change();
-        }
-    }
+/// Whether a client may wait for these keys, if nobody else waits for them yet.
+fn has_memory_for(engine: &Engine, keys: &WaitKeys) -> bool {
+    let own = keys.bytes() + keys.names.iter().map(|it| it.len() + QUEUE_BYTES).sum::<usize>();
+    let all = engine.client_memory().bytes(ClientTable::Blocked) + own as u64;
+    ClientMemory::admits(own, all, Buffers::bytes_max(engine.max_memory()))
 }
 
 impl Listener for Waiters {
@@ -335,63 +192,24 @@ impl Listener for Waiters {
         if change == Change::Deadline || !(change.is_of_value() || change == Change::CLAIMABLE) {
             return;
         }
-        if let Some(queue) = self.queues.lock().by_key[database.index()].get(key) {
+        // A client looks at its keys after it has joined, under the lock that the caller has now.
+        let group = database.group_of(key);
+        if self.has_queues(group).load(Ordering::Relaxed)
+            && let Some(queue) =
+                self.queues.lock().by_key.get_mut(&group).and_then(|it| it.get_mut(key))
+            && queue.counts().places > 0
+        {
             wakeup::begin();
-            wake_next(queue);
+            queue.wake_next(change == Change::Deleted);
         }
     }
 
     fn emptied(&self, group: Group) {
-        let (queues, database) = (self.queues.lock(), group.database());
-        let of_database = queues.by_key[database.index()].iter();
-        let of_group = of_database.filter(|(key, _)| database.group_of(key) == group);
-        of_group.flat_map(|(_, queue)| queue).for_each(|ticket| ticket.wake());
+        if let Some(queues) = self.queues.lock().by_key.get_mut(&group) {
+            queues.values_mut().for_each(Queue::wake_all);
+        }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{WaitKeys, Waiters, Wants};
-    use crate::engine::{Change, Engine, EngineOptions, Listener};
-    use std::sync::Arc;
-    use std::sync::atomic::Ordering;
-
-    fn keys(wants: Wants) -> WaitKeys {
-        WaitKeys { names: vec![b"k"[..].into()], wants, ..WaitKeys::none() }
-    }
-
-    #[test]
-    fn first_come_first_served() {
-        let (engine, waiters) = (Engine::new(&EngineOptions::default()), Arc::<Waiters>::default());
-        let tickets: Vec<_> =
-            (0..3).map(|client| waiters.join(&engine, client, keys(Wants::Values))).collect();
-        let reader = waiters.join(&engine, 9, keys(Wants::Entries));
-        tickets.iter().chain([&reader]).for_each(|ticket| drop(ticket.begin_look()));
-        let woken = || {
-            let all = tickets.iter().chain([&reader]);
-            all.map(|ticket| ticket.woken.load(Ordering::Relaxed)).collect::<Vec<_>>()
-        };
-        waiters.changed(b"other", Change::Value);
-        assert_eq!(woken(), [false; 4]);
-        waiters.changed(b"k", Change::Value);
-        assert_eq!(woken(), [true, false, false, true]);
-        waiters.leave(&engine, &tickets[0]);
-        assert_eq!(woken(), [true, true, false, true]);
-        assert!(waiters.unblock(2, true) && !waiters.unblock(0, true));
-        for ticket in [&tickets[1], &tickets[2], &reader] {
-            waiters.leave(&engine, ticket);
-        }
-        assert!(waiters.queues.lock().listener.is_none());
-    }
-
-    #[test]
-    fn one_is_woken_for_each_type_that_a_key_may_have() {
-        let (engine, waiters) = (Engine::new(&EngineOptions::default()), Arc::<Waiters>::default());
-        let tickets = [Wants::Members, Wants::Members, Wants::Values, Wants::Values]
-            .map(|wants| waiters.join(&engine, 1, keys(wants)));
-        tickets.iter().for_each(|ticket| drop(ticket.begin_look()));
-        waiters.changed(b"k", Change::Value);
-        let woken = tickets.map(|ticket| ticket.woken.load(Ordering::Relaxed));
-        assert_eq!(woken, [true, false, true, false]);
-    }
-}
+mod tests;

@@ -9,7 +9,9 @@ use crate::clock;
 use crate::limits::{WAKERS_MAX, WAKEUP_MS_MAX};
 use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Waker};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -58,12 +60,13 @@ impl Wakeup {
         CREATED.take().map(Wakeup)
     }
 
-    /// Waits, for a limited time, until all of them have looked at their keys.
-    pub(crate) async fn served(self) {
-        self.served_within(&mut WakeupBudget::default()).await;
+    /// Whether all of them have looked at their keys. If not, the waker is called once they have.
+    /// It must not be asked again after that.
+    pub(crate) fn is_served(&mut self, waker: &Waker) -> bool {
+        Pin::new(&mut self.0).poll(&mut Context::from_waker(waker)).is_ready()
     }
 
-    /// Like [`Wakeup::served`], where several waits share the time limit.
+    /// Waits until all of them have looked at their keys. Several waits share the time limit.
     pub(crate) async fn served_within(self, budget: &mut WakeupBudget) {
         let began = clock::monotonic_nanos();
         let left = Duration::from_millis(WAKEUP_MS_MAX).saturating_sub(budget.spent);

@@ -24,6 +24,8 @@ struct Kept {
     watches: BTreeMap<u64, (u64, Watch)>,
     /// Number of keys of all watches.
     keys: usize,
+    /// Their memory.
+    bytes: u64,
     /// Whether a task removes old watches.
     is_cleaned: bool,
 }
@@ -32,18 +34,26 @@ impl WatchTickets {
     /// Creates an empty set.
     pub fn new() -> Arc<WatchTickets> {
         let last = clock::random_u64() >> 2;
-        let kept = Kept { last, watches: BTreeMap::new(), keys: 0, is_cleaned: false };
+        let kept = Kept { last, watches: BTreeMap::new(), keys: 0, bytes: 0, is_cleaned: false };
         Arc::new(WatchTickets(Mutex::new(kept)))
     }
 
-    /// Keeps a watch and returns its ticket.
-    pub(super) fn add(self: &Arc<WatchTickets>, watch: Watch) -> u64 {
+    /// The memory of all watches.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.0.lock().bytes
+    }
+
+    /// Keeps a watch and returns its ticket. The oldest ones end while all take over `bytes_max`.
+    pub(super) fn add(self: &Arc<WatchTickets>, watch: Watch, bytes_max: u64) -> u64 {
         let mut kept = self.0.lock();
         kept.last += 1;
         let ticket = kept.last;
         kept.keys += watch.len();
+        kept.bytes += watch.bytes() as u64;
         kept.watches.insert(ticket, (clock::monotonic_nanos(), watch));
-        while kept.keys > FORWARD_WATCHED_KEYS_MAX && kept.watches.len() > 1 {
+        while (kept.keys > FORWARD_WATCHED_KEYS_MAX || kept.bytes > bytes_max)
+            && kept.watches.len() > 1
+        {
             kept.remove_oldest();
         }
         if !kept.is_cleaned
@@ -69,11 +79,7 @@ impl WatchTickets {
 
     /// The watch of a ticket, if it is known.
     fn take(&self, ticket: &[u8]) -> Option<Watch> {
-        let ticket = parse(ticket)?;
-        let mut kept = self.0.lock();
-        let (_, watch) = kept.watches.remove(&ticket)?;
-        kept.keys -= watch.len();
-        Some(watch)
+        self.0.lock().remove(parse(ticket)?)
     }
 
     /// Removes old watches until none is left.
@@ -100,9 +106,16 @@ fn parse(ticket: &[u8]) -> Option<u64> {
 }
 
 impl Kept {
+    fn remove(&mut self, ticket: u64) -> Option<Watch> {
+        let (_, watch) = self.watches.remove(&ticket)?;
+        self.keys -= watch.len();
+        self.bytes -= watch.bytes() as u64;
+        Some(watch)
+    }
+
     fn remove_oldest(&mut self) {
-        if let Some((_, (_, watch))) = self.watches.pop_first() {
-            self.keys -= watch.len();
+        if let Some((&oldest, _)) = self.watches.first_key_value() {
+            self.remove(oldest);
         }
     }
 }

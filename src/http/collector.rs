@@ -5,7 +5,7 @@
 use super::HttpState;
 use super::compat;
 use super::families::Families;
-use crate::metrics::{CommandTotals, LogHealth, METRICS, Reading, RequestCounts};
+use crate::metrics::{CommandTotals, Detail, LogHealth, METRICS, Reading, RequestCounts};
 use crate::vitals::CODES;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{MetricFamily, MetricType};
@@ -38,7 +38,7 @@ impl Collector for NodeCollector {
 
     fn collect(&self) -> Vec<MetricFamily> {
         let HttpState { stats, metrics, facts, ready, redis_compat, .. } = &self.state;
-        let reading = Reading::now(stats, metrics, facts());
+        let reading = Reading::now(stats, metrics, facts(), Detail::Full);
         let mut all = families(&reading, ready.load(Ordering::Acquire), redis_compat());
         all.extend(requests(&metrics.requests));
         all

@@ -4,8 +4,49 @@
 pub const SUBSCRIPTION_BYTES: usize = 192;
 /// All subscriptions may take this part of the memory for waiting commands and replies.
 pub const SUBSCRIPTIONS_PART: u64 = 4;
-/// Small messages for a client are copied together into buffers of this size.
-pub const MESSAGES_PIECE_BYTES: usize = 64 * 1024;
+/// Patterns are looked up by at most this many of their first bytes.
+pub const PATTERN_PREFIX_BYTES_MAX: usize = 64;
+/// The table of client-side caching may take this part of that memory, …
+pub const TRACKING_PART: u64 = 2;
+/// … and the prefixes of BCAST mode this part of the table.
+pub const TRACKED_PREFIXES_PART: u64 = 2;
+/// Memory of such a prefix beyond its name.
+pub const TRACKED_PREFIX_BYTES: usize = 160;
+/// Memory of a tracked key beyond its name, …
+pub const TRACKED_KEY_BYTES: usize = 96;
+/// … of its set of readers if it has several, …
+pub const TRACKED_READERS_BYTES: usize = 160;
+/// … and of each of those.
+pub const TRACKED_READER_BYTES: usize = 32;
+/// The table is swept when this part of its registrations may be of clients that have gone.
+pub const TRACKING_STALE_PART: usize = 8;
+/// Registrations that a sweep examines under one lock, …
+pub const TRACKING_SWEEP_ITEMS: usize = 256;
+/// … and how often it does that in a row.
+pub const TRACKING_SWEEP_STEPS_MAX: usize = 2048;
+/// Above this part of the memory for waiting commands and replies, unread messages disconnect the
+/// clients whose sockets are full. At all of it, they disconnect any client with a backlog.
+pub const UNREAD_PART: u64 = 2;
+/// Such clients are disconnected until this part of that limit is free.
+pub const UNREAD_FREED_PART: u64 = 8;
+/// One message counts with at most this part of it, so that a single large one can be delivered.
+pub const UNREAD_MESSAGE_PART: u64 = 4;
+/// A client may have so many bytes of unread messages, whatever the others have.
+pub const UNREAD_BYTES_MIN: usize = 16 * 1024;
+/// PUBLISH waits for a subscriber whose socket has not been offered so many bytes yet, …
+pub const UNOFFERED_BYTES_MAX: usize = 256 * 1024;
+/// … for at most this long. After that, the subscriber counts as one that does not read.
+pub const UNOFFERED_MS_MAX: u64 = 1000;
+/// Longest message that is copied into a write. Longer ones are sent by reference.
+pub const MESSAGE_COPIED_BYTES_MAX: usize = 1024;
+/// A write to a subscriber takes no further message after this many bytes, …
+pub const MAIL_WRITE_BYTES: usize = 256 * 1024;
+/// … or after this many that were copied.
+pub const MAIL_WRITE_COPIED_BYTES: usize = 32 * 1024;
+/// Most such writes in one turn of a connection.
+pub const MAIL_TURN_WRITES_MAX: usize = 8;
+/// Places for messages that an empty mailbox keeps, and that are not counted.
+pub const MAIL_SLOTS_KEPT: usize = 4;
 /// Most bytes of messages that go to another node together; a single one may be longer.
 pub const MESSAGES_CALL_BYTES_MAX: usize = 256 * 1024;
 /// Longest wait until another node has delivered them.

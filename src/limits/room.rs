@@ -11,3 +11,9 @@ const _: () = assert!(INCOMING_STEP_BYTES > super::SHARED_VALUE_BYTES_MIN);
 pub const UPKEEP_REST_MS: u64 = 1000;
 /// Batches per maintenance round up to which a worker counts as idle.
 pub const UPKEEP_REST_BATCHES: u64 = 2;
+/// Compaction runs for this long before it looks at the node's memory again.
+pub const COMPACTION_SLICE_NANOS: u64 = 1_000_000;
+/// After large collections have changed, their memory is checked this often, …
+pub const COMPACTION_CHECK_MS: u64 = 100;
+/// … and this many times.
+pub const COMPACTION_CHECKS: u32 = 10;

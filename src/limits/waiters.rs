@@ -1,5 +1,11 @@
-//! Bounds of clients that are blocked on keys of another node.
+//! Bounds of blocked clients, most of them for those that wait for keys of another node.
 
+/// Memory of a blocked client's place in the queues, …
+pub const TICKET_BYTES: usize = 384;
+/// … of each of its keys beyond the name, …
+pub const TICKET_KEY_BYTES: usize = 96;
+/// … and of a key's queue beyond the name.
+pub const QUEUE_BYTES: usize = 512;
 /// Most blocked clients that a node registers at one other node. Further ones poll.
 pub const REGISTRATIONS_MAX: usize = 16 * 1024;
 /// Most memory for the keys of these registrations.

@@ -1,7 +1,7 @@
 //! What changes keys on this thread at the moment: listeners to changes learn only the key. Set
 //! only where somebody may ask for it.
 
-use super::together;
+use super::tracking::send_broadcasts;
 use crate::command::spec::Spec;
 use crate::command::{ExpiryChange, KeyOp, SetExpiry};
 use std::cell::Cell;
@@ -52,7 +52,7 @@ impl Drop for InForce {
             causes.depth.replace(causes.depth.get() - 1) == 1
         });
         if was_outermost {
-            together::send();
+            send_broadcasts();
         }
     }
 }

@@ -1,10 +1,11 @@
 //! Channels: who has subscribed to which, by name or by pattern. A channel exists while it has
 //! subscribers.
 
+use super::patterns::Patterns;
 use super::{CountLog, Inbox, Message};
 use crate::acl::User;
 use crate::command::Value;
-use crate::engine::glob_match;
+use crate::engine::{ClientMemory, ClientTable, glob_match};
 use crate::limits::SUBSCRIPTION_BYTES;
 use bytes::Bytes;
 use cluster::database::Database;
@@ -84,6 +85,7 @@ pub struct Channels {
     table: RwLock<Table>,
     /// Most memory for subscriptions.
     bytes_max: usize,
+    memory: Arc<ClientMemory>,
     /// The counts for other nodes, once there are any. It is locked after `table`.
     count_log: Mutex<Option<CountLog>>,
     counts_are_due: Notify,
@@ -96,6 +98,8 @@ type Inboxes = BTreeMap<u64, Arc<dyn Inbox>>;
 struct Table {
     /// For each [`Kind`], the receivers by name.
     names: [HashMap<Bytes, Inboxes>; Kind::ALL.len()],
+    /// The names of [`Kind::Pattern`].
+    patterns: Patterns,
     /// Memory of all subscriptions, approximately.
     bytes: usize,
     /// Number of clients with subscriptions to channels.
@@ -107,10 +111,10 @@ struct Table {
 pub struct Full;
 
 impl Channels {
-    /// Creates an empty table that may take this much memory.
-    pub fn new(bytes_max: usize) -> Channels {
+    /// Creates an empty table that may take `bytes_max`, and counts them in `memory`.
+    pub fn new(bytes_max: usize, memory: Arc<ClientMemory>) -> Channels {
         let (table, count_log, counts_are_due) = Default::default();
-        Channels { table, bytes_max, count_log, counts_are_due }
+        Channels { table, bytes_max, memory, count_log, counts_are_due }
     }
 
     /// Most memory for subscriptions.
@@ -172,13 +176,9 @@ impl Channels {
             count += send(to, inboxes, &Message::with_value(&[word, channel], value));
         }
         if kind == Kind::Channel {
-            let matching = table.of(Kind::Pattern).iter();
-            for (pattern, inboxes) in matching.filter(|(pattern, _)| glob_match(pattern, channel)) {
-                count += send(
-                    to,
-                    inboxes,
-                    &Message::with_value(&[b"pmessage", pattern, channel], value),
-                );
+            for pattern in table.patterns.matching(channel) {
+                let message = Message::with_value(&[b"pmessage", pattern, channel], value);
+                count += send(to, &table.of(Kind::Pattern)[pattern], &message);
             }
         }
         count
@@ -273,8 +273,12 @@ impl Subscriber {
             return Err(Full);
         }
         table.bytes = bytes;
+        self.channels.memory.change(ClientTable::Subscriptions, 0, cost(name));
         let known = table.of(kind).get_key_value(name).map(|(name, _)| name.clone());
         let name = known.unwrap_or_else(|| Bytes::copy_from_slice(name));
+        if kind == Kind::Pattern {
+            table.patterns.insert(&name);
+        }
         let inboxes = table.names[kind as usize].entry(name.clone()).or_default();
         inboxes.insert(self.id, self.inbox.clone());
         self.channels.with_count_log(false, |log| log.set(kind, &name, inboxes.len()));
@@ -296,11 +300,19 @@ impl Subscriber {
         let mut table = self.channels.table.write();
         table.clients -= usize::from(has_channels && !self.has_channels());
         table.bytes -= cost(name);
+        self.channels.memory.change(ClientTable::Subscriptions, cost(name), 0);
         if let Some(inboxes) = table.names[kind as usize].get_mut(name) {
             inboxes.remove(&self.id);
             self.channels.with_count_log(false, |log| log.set(kind, name, inboxes.len()));
             if inboxes.is_empty() {
-                table.names[kind as usize].remove(name);
+                let names = &mut table.names[kind as usize];
+                names.remove(name);
+                if names.capacity() > 4 * names.len() + 64 {
+                    names.shrink_to(2 * names.len());
+                }
+                if kind == Kind::Pattern {
+                    table.patterns.remove(name);
+                }
             }
         }
     }
@@ -354,7 +366,7 @@ mod tests {
 
     #[test]
     fn subscribers_receive_what_they_want_while_they_exist() {
-        let channels = Arc::new(Channels::new(1000));
+        let channels = Arc::new(Channels::new(1000, Arc::default()));
         let inboxes = [Arc::new(Box::default()), Arc::new(Box::default())];
         let new = |i: usize| Subscriber::new(channels.clone(), i as u64, inboxes[i].clone());
         let (mut one, mut two) = (new(0), new(1));

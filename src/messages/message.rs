@@ -1,9 +1,11 @@
 //! Encodes messages: pushes in RESP3, and arrays in RESP2, which differ in their first byte.
 
 use crate::command::Value;
-use crate::limits::SHARED_VALUE_BYTES_MIN;
-use crate::resp::Version;
+use crate::limits::{MESSAGE_COPIED_BYTES_MAX, SHARED_VALUE_BYTES_MIN};
+use crate::resp::{Output, Version};
 use bytes::Bytes;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// The channel by which clients with RESP2 receive invalidations.
 const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
@@ -12,14 +14,39 @@ const INVALIDATE: &[u8] = b"2\r\n$10\r\ninvalidate\r\n";
 /// What replaces its list of keys if all may have changed.
 const ALL_KEYS: &[u8] = b"_\r\n";
 
-/// An encoded message, which all of its receivers share.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Message {
+/// Memory of a message beside its bytes.
+const OVERHEAD_BYTES: usize = 2 * size_of::<Encoded>();
+
+/// An encoded message. It is stored once, and its clones refer to that.
+#[derive(Clone, Debug)]
+pub struct Message(Arc<Encoded>);
+
+#[derive(Debug)]
+struct Encoded {
     /// Everything but a large value, without the first byte.
     head: Bytes,
     /// A large value at the end, which is followed by a line break.
     value: Option<Bytes>,
     form: Form,
+    /// Where it is counted until its last receiver has it, and with how many bytes.
+    counted: OnceLock<(Arc<AtomicU64>, u64)>,
+}
+
+impl Drop for Encoded {
+    fn drop(&mut self) {
+        if let Some((account, bytes)) = self.counted.get() {
+            account.fetch_sub(*bytes, Ordering::Relaxed);
+        }
+    }
+}
+
+/// The head of a message in one version of the protocol, which keeps the message counted.
+struct Head(Message, Version);
+
+impl AsRef<[u8]> for Head {
+    fn as_ref(&self) -> &[u8] {
+        self.0.parts(self.1).head
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,17 +73,21 @@ pub struct Parts<'a> {
 }
 
 impl Message {
+    fn new(head: Vec<u8>, value: Option<Bytes>, form: Form) -> Message {
+        Message(Arc::new(Encoded { head: head.into(), value, form, counted: OnceLock::new() }))
+    }
+
     /// A message of these words and a value, which is not copied if it is large.
     pub fn with_value(words: &[&[u8]], value: Value<'_>) -> Message {
         let mut head = encode(words, words.len() + 1);
         match value {
             Value::Shared(bytes) if bytes.len() > SHARED_VALUE_BYTES_MIN => {
                 line(&mut head, b'$', bytes.len());
-                Message { head: head.into(), value: Some(bytes.clone()), form: Form::Push }
+                Message::new(head, Some(bytes.clone()), Form::Push)
             }
             Value::Shared(_) | Value::Slice(_) => {
                 bulk(&mut head, value.bytes());
-                Message { head: head.into(), value: None, form: Form::Push }
+                Message::new(head, None, Form::Push)
             }
         }
     }
@@ -73,31 +104,30 @@ impl Message {
     pub fn invalidation_of(keys: &[u8]) -> Message {
         let mut older = encode(&[b"message", INVALIDATIONS], 3);
         older.extend_from_slice(if keys == ALL_KEYS { b"$-1\r\n" } else { keys });
-        let head = [INVALIDATE, keys].concat().into();
-        Message { head, value: None, form: Form::Invalidation(older.into()) }
+        Message::new([INVALIDATE, keys].concat(), None, Form::Invalidation(older.into()))
     }
 
     /// The keys of an invalidation in RESP3, in which they travel to a client of another node.
     pub fn invalidated_keys(&self) -> Option<&[u8]> {
-        self.head.strip_prefix(INVALIDATE)
+        self.0.head.strip_prefix(INVALIDATE)
     }
 
     /// Tells a client that nobody receives its invalidations, since this client has disconnected.
     pub fn broken_redirection(to: u64) -> Message {
         let mut head = encode(&[b"tracking-redir-broken"], 2);
         head.extend_from_slice(format!(":{to}\r\n").as_bytes());
-        Message { head: head.into(), value: None, form: Form::Newer }
+        Message::new(head, None, Form::Newer)
     }
 
     /// A line of text without line breaks, which is a status reply.
     pub fn line(text: &[u8]) -> Message {
-        Message { head: [text, b"\r\n"].concat().into(), value: None, form: Form::Line }
+        Message::new([text, b"\r\n"].concat(), None, Form::Line)
     }
 
     /// Whether a client with this version of the protocol can receive it. With RESP2 only
     /// subscribers learn that keys have changed.
     pub fn reaches(&self, version: Version, is_subscriber: bool) -> bool {
-        match self.form {
+        match self.0.form {
             Form::Push | Form::Line => true,
             Form::Invalidation(_) => version == Version::Resp3 || is_subscriber,
             Form::Newer => version == Version::Resp3,
@@ -114,7 +144,7 @@ impl Message {
 
     /// The message in this version of the protocol.
     pub fn parts(&self, version: Version) -> Parts<'_> {
-        let Message { head, value, form } = self;
+        let Encoded { head, value, form, .. } = &*self.0;
         let first = Message::first_byte(version);
         let (first, head) = match form {
             Form::Push | Form::Newer => (first, head),
@@ -125,17 +155,42 @@ impl Message {
         };
         Parts { first, head, value: value.as_ref() }
     }
+
+    /// Its length in RESP3, by which limits apply.
+    pub fn bytes(&self) -> usize {
+        self.parts(Version::Resp3).bytes()
+    }
+
+    /// Adds its memory, but at most `bytes_max`, to an account for as long as it exists. Only the
+    /// first call counts.
+    pub fn count_in(&self, account: &Arc<AtomicU64>, bytes_max: u64) {
+        self.0.counted.get_or_init(|| {
+            let older = if let Form::Invalidation(older) = &self.0.form { older.len() } else { 0 };
+            let bytes = bytes_max.min((self.bytes() + older + OVERHEAD_BYTES) as u64);
+            account.fetch_add(bytes, Ordering::Relaxed);
+            (account.clone(), bytes)
+        });
+    }
+
+    /// Appends it to an output, by reference unless it is short.
+    pub fn write(&self, version: Version, out: &mut Output) {
+        let Parts { first, head, value } = self.parts(version);
+        out.raw(&[first]);
+        match head.len() <= MESSAGE_COPIED_BYTES_MAX {
+            true => out.raw(head),
+            false => out.splice(Bytes::from_owner(Head(self.clone(), version))),
+        }
+        if let Some(value) = value {
+            out.splice(value.clone());
+            out.raw(b"\r\n");
+        }
+    }
 }
 
 impl Parts<'_> {
     /// The number of bytes.
     pub fn bytes(self) -> usize {
-        self.copied_bytes() + self.value.map_or(0, Bytes::len)
-    }
-
-    /// The number of bytes without a large value.
-    pub fn copied_bytes(self) -> usize {
-        1 + self.head.len() + self.value.map_or(0, |_| 2)
+        1 + self.head.len() + self.value.map_or(0, |value| value.len() + 2)
     }
 }
 
@@ -164,8 +219,10 @@ fn line(out: &mut Vec<u8>, kind: u8, number: usize) {
 mod tests {
     use super::Message;
     use crate::command::Value;
-    use crate::resp::Version;
+    use crate::resp::{Output, Version};
     use bytes::Bytes;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
 
     fn text(message: &Message, version: Version) -> String {
         let parts = message.parts(version);
@@ -188,6 +245,21 @@ mod tests {
     }
 
     #[test]
+    fn a_message_counts_once_until_its_last_output_has_sent_it() {
+        let (account, mut out) = (Arc::new(AtomicU64::new(0)), Output::new());
+        let message = Message::with_value(&[b"message", b"a"], Value::Slice(&[7; 8000]));
+        for _ in 0..3 {
+            message.count_in(&account, u64::MAX);
+            message.write(Version::Resp2, &mut out);
+        }
+        assert_eq!((out.len(), out.copied_bytes()), (3 * message.bytes(), 3));
+        drop(message);
+        assert!((8000..8500).contains(&account.load(Ordering::Relaxed)));
+        out.clear();
+        assert_eq!(account.load(Ordering::Relaxed), 0);
+    }
+
+    #[test]
     fn invalidations_are_messages_of_a_channel_in_the_older_protocol() {
         let one = Message::invalidation(Some(&[b"k"]));
         let resp3 = ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n";
@@ -198,7 +270,10 @@ mod tests {
         );
         let all = Message::invalidation(None);
         for message in [&one, &all] {
-            assert_eq!(&Message::invalidation_of(message.invalidated_keys().unwrap()), message);
+            let copy = Message::invalidation_of(message.invalidated_keys().unwrap());
+            for version in [Version::Resp2, Version::Resp3] {
+                assert_eq!(text(&copy, version), text(message, version));
+            }
         }
         assert!(text(&all, Version::Resp2).ends_with("invalidate\r\n$-1\r\n"));
         assert!(text(&all, Version::Resp3).ends_with("invalidate\r\n_\r\n"));

@@ -6,10 +6,10 @@ mod channels;
 mod counts;
 mod events;
 mod message;
+mod patterns;
 mod receivers;
 pub mod streams;
 mod survey;
-mod together;
 mod tracking;
 
 pub use cause::{Cause, InForce};
@@ -20,7 +20,8 @@ pub use message::{Message, Parts};
 pub use receivers::Receivers;
 pub use survey::{Selection, Subscribers, Survey, put, take};
 pub use tracking::{
-    Hold, REMOTE_CLIENT, Remote, Target, Tracked, Tracker, Tracking, TrackingOptions, Who,
+    Hold, REMOTE_CLIENT, Remote, Sweep, Target, Tracked, Tracker, Tracking, TrackingLimits,
+    TrackingOptions, Who,
 };
 
 use crate::acl::User;

@@ -5,122 +5,54 @@
 //! Keys are registered before they are read, and messages follow complete replies. So a client that
 //! reads an old value always receives the invalidation after it.
 
+mod broadcast;
 mod elsewhere;
 mod hold;
+mod keys;
+mod sweep;
+mod tracker;
 
+pub(super) use broadcast::send_broadcasts;
 pub use hold::Hold;
+pub use sweep::Sweep;
+pub use tracker::{REMOTE_CLIENT, Remote, Target, Tracker, TrackingOptions, Who};
 
 use super::cause::Cause;
-use super::{Inbox, Message, together};
-use crate::engine::{Change, Engine, Listener};
+use crate::engine::{Change, Charge, ClientMemory, ClientTable, Engine, Listener};
+use crate::limits::{TRACKED_PREFIX_BYTES, TRACKED_PREFIXES_PART};
+use broadcast::Prefixes;
 use bytes::Bytes;
 use cluster::database::Database;
-use cluster::node::NodeId;
 use cluster::slot::Group;
+use keys::{Added, KeyTable, TrackedKey};
 use parking_lot::{Mutex, RwLock};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use tracker::{Writer, report};
 
-/// This bit is set in the IDs that stand for clients of other nodes.
-pub const REMOTE_CLIENT: u64 = 1 << 63;
-
-/// Who keeps copies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Who {
-    /// The client with this ID.
-    Client(u64),
-    /// Another node, for clients whose reads it forwards here.
-    Node(NodeId),
-    /// Another node, for its clients in BCAST mode; each registration has a number of its own.
-    Relay(u64),
-}
-
-/// The options of CLIENT TRACKING.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TrackingOptions {
-    /// BCAST: report all changes of keys with these prefixes, without registering reads. An empty
-    /// prefix stands for all keys.
-    pub broadcast: Option<Vec<Bytes>>,
-    /// OPTIN: register only reads after CLIENT CACHING YES.
-    pub opt_in: bool,
-    /// OPTOUT: register all reads except after CLIENT CACHING NO.
-    pub opt_out: bool,
-    /// NOLOOP: do not report the client's own changes.
-    pub no_loop: bool,
-    /// REDIRECT: the client that receives the messages.
-    pub redirect: Option<u64>,
-}
-
-/// Receives the keys that other nodes have registered.
-pub trait Remote: fmt::Debug + Send + Sync {
-    /// These keys of a database have changed. `writer` is the ID of the client that did it, or 0.
-    fn forget(&self, database: Database, keys: &[&[u8]], writer: u64);
-    /// All keys may have changed.
-    fn forget_all(&self);
-}
-
-/// Where invalidations go.
-#[derive(Clone, Debug)]
-pub enum Target {
-    /// To the client that keeps the copies.
-    Client(Arc<dyn Inbox>),
-    /// To another client, of which the first one learns when it has disconnected.
-    Redirected {
-        /// The other client.
-        to: Arc<dyn Inbox>,
-        /// Its ID.
-        id: u64,
-        /// The client that keeps the copies.
-        from: Arc<dyn Inbox>,
-    },
-    /// To another node.
-    Node(Arc<dyn Remote>),
-}
-
-/// Someone who keeps copies.
-#[derive(Debug)]
-pub struct Tracker {
-    who: Who,
-    /// What the client asked for.
-    pub options: TrackingOptions,
-    target: Target,
-    /// Whether the client has used READONLY while tracking.
-    reads_replicas: AtomicBool,
-    /// Whether the client has forwarded commands while tracking, so that BCAST covers all nodes.
-    reads_other_nodes: AtomicBool,
-    /// Messages that wait for a reply; see [`Hold`].
-    held: Mutex<Option<Vec<Message>>>,
-}
-
-/// What has changed a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Writer {
-    /// The client with this ID; 0 if it is unknown or there is none.
-    Client(u64),
-    /// The primary, whose change a replica has repeated.
-    Primary,
-}
-
-/// A tracker in force: tracking ends when this is dropped. Registered keys are forgotten when they
-/// change.
+/// A tracker in force: tracking ends when this is dropped, unless another one has replaced it.
 #[derive(Debug)]
 pub struct Tracked {
     tracking: Arc<Tracking>,
     tracker: Arc<Tracker>,
+    _prefixes: Charge,
     /// The argument of CLIENT CACHING, for the next command.
     pub caching: Option<bool>,
 }
 
 impl Drop for Tracked {
     fn drop(&mut self) {
-        let who = self.tracker.who;
-        let mut trackers = self.tracking.trackers.write();
-        trackers.all.remove(&who);
-        trackers.broadcast.retain(|tracker| tracker.who != who);
+        let (tracking, tracker) = (&self.tracking, &self.tracker);
+        let mut trackers = tracking.trackers.write();
+        if trackers.all.get(&tracker.who).is_some_and(|current| Arc::ptr_eq(current, tracker)) {
+            trackers.remove(tracker.who);
+            let registered = tracker.registered.load(Ordering::Relaxed);
+            tracking.stale_items.fetch_add(registered, Ordering::Relaxed);
+        }
         drop(trackers);
-        self.tracking.listen();
+        tracking.listen();
     }
 }
 
@@ -137,8 +69,7 @@ impl Tracked {
 
     /// Whether a key is registered for it.
     pub fn has(&self, database: Database, key: &[u8]) -> bool {
-        let keys = self.tracking.keys_of(database.group_of(key)).lock();
-        keys.get(key).is_some_and(|all| all.contains(&self.tracker.who))
+        self.tracking.table.contains(database.group_of(key), key, self.tracker.who)
     }
 
     /// Whether the client may have cached values of a replica.
@@ -176,26 +107,35 @@ impl Tracked {
         let tracker = self.tracker.clone();
         move || {
             let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-            tracker.forget_keys(Database::SPREAD, &keys, 0);
+            tracker.send(&super::Message::invalidation(Some(&keys)));
         }
     }
 
     /// Registers a key that is about to be read.
     pub fn remember(&self, database: Database, key: &[u8]) {
-        self.tracking.remember(self.tracker.who, database, key);
+        self.tracking.remember(&self.tracker, database, key);
     }
+}
+
+/// How much the table may hold. Beyond that, keys are invalidated before they change.
+#[derive(Clone, Copy, Debug)]
+pub struct TrackingLimits {
+    /// Most registered keys; 0: no limit.
+    pub keys: usize,
+    /// Most memory of keys and prefixes.
+    pub bytes: u64,
 }
 
 /// All tracked keys of a node.
 pub struct Tracking {
     engine: Arc<Engine>,
+    /// It is locked before a group of `table`.
     trackers: RwLock<Trackers>,
-    /// Registered keys by group; allocated by the first tracker.
-    groups: OnceLock<Box<[Mutex<Keys>]>>,
-    keys: AtomicUsize,
-    /// Registrations of these keys.
-    items: AtomicUsize,
+    table: KeyTable,
+    /// At most so many registrations are of trackers that have ended since the last sweep began.
+    stale_items: AtomicUsize,
     keys_max: AtomicUsize,
+    bytes_max: AtomicU64,
     /// Whether changes are reported.
     is_listening: Mutex<bool>,
     /// Whether the node has a lease, in a cluster.
@@ -205,76 +145,108 @@ pub struct Tracking {
 #[derive(Debug, Default)]
 struct Trackers {
     all: BTreeMap<Who, Arc<Tracker>>,
-    broadcast: Vec<Arc<Tracker>>,
+    /// How many of them are clients of this node.
+    clients: usize,
+    /// Those in BCAST mode.
+    broadcast: BTreeMap<Who, Arc<Tracker>>,
+    prefixes: Prefixes,
+    prefix_bytes: usize,
 }
 
-type Keys = HashMap<Box<[u8]>, Vec<Who>>;
+impl Trackers {
+    fn add(&mut self, tracker: &Arc<Tracker>) {
+        self.all.insert(tracker.who, tracker.clone());
+        self.clients += usize::from(matches!(tracker.who, Who::Client(_)));
+        if tracker.options.broadcast.is_some() {
+            self.broadcast.insert(tracker.who, tracker.clone());
+            self.prefixes.add(tracker);
+            self.prefix_bytes += prefix_bytes(&tracker.options);
+        }
+    }
+
+    fn remove(&mut self, who: Who) -> Option<Arc<Tracker>> {
+        let tracker = self.all.remove(&who)?;
+        self.clients -= usize::from(matches!(who, Who::Client(_)));
+        self.broadcast.remove(&who);
+        self.prefixes.remove(&tracker);
+        self.prefix_bytes -= prefix_bytes(&tracker.options);
+        Some(tracker)
+    }
+}
+
+/// The memory that a tracker's prefixes are counted with.
+fn prefix_bytes(options: &TrackingOptions) -> usize {
+    options.broadcast.iter().flatten().map(|prefix| prefix.len() + TRACKED_PREFIX_BYTES).sum()
+}
 
 impl Tracking {
     /// Creates an empty table for the keys of an engine.
-    pub fn new(engine: Arc<Engine>, keys_max: usize) -> Tracking {
+    pub fn new(engine: Arc<Engine>, limits: TrackingLimits) -> Tracking {
         Tracking {
+            table: KeyTable::new(engine.client_memory().clone()),
             engine,
             trackers: RwLock::default(),
-            groups: OnceLock::new(),
-            keys: AtomicUsize::new(0),
-            items: AtomicUsize::new(0),
-            keys_max: AtomicUsize::new(keys_max),
+            stale_items: AtomicUsize::new(0),
+            keys_max: AtomicUsize::new(limits.keys),
+            bytes_max: AtomicU64::new(limits.bytes),
             is_listening: Mutex::new(false),
             is_served: AtomicBool::new(false),
         }
     }
 
-    /// Sets the largest number of registered keys; 0: no limit. Those above it are forgotten.
-    pub fn set_keys_max(&self, keys_max: usize) {
-        self.keys_max.store(keys_max, Ordering::Relaxed);
-        for group in Group::with_pinned() {
-            while keys_max > 0 && self.keys() > keys_max && self.evict_from(group) {}
-        }
+    /// Changes the limits, and invalidates the keys that exceed them.
+    pub fn set_limits(&self, limits: TrackingLimits) {
+        self.keys_max.store(limits.keys, Ordering::Relaxed);
+        self.bytes_max.store(limits.bytes, Ordering::Relaxed);
+        let mut groups = Group::with_pinned().cycle();
+        while self.is_over_limit() && groups.next().is_some_and(|group| self.evict(group, b"")) {}
     }
 
     /// Number of registered keys.
     pub fn keys(&self) -> usize {
-        self.keys.load(Ordering::Relaxed)
+        self.table.keys()
     }
 
     /// Number of registrations of keys, one for each client.
     pub fn items(&self) -> usize {
-        self.items.load(Ordering::Relaxed)
+        self.table.items()
     }
 
     /// Number of different prefixes whose keys are broadcast.
     pub fn prefixes(&self) -> usize {
-        let trackers = self.trackers.read();
-        let prefixes = trackers.broadcast.iter().filter_map(|t| t.options.broadcast.as_ref());
-        prefixes.flatten().collect::<BTreeSet<_>>().len()
+        self.trackers.read().prefixes.iter().len()
     }
 
-    /// Notes that this many keys and registrations were taken out of the table.
-    fn count_taken(&self, keys: usize, items: usize) {
-        self.keys.fetch_sub(keys, Ordering::Relaxed);
-        self.items.fetch_sub(items, Ordering::Relaxed);
+    /// Whether the prefixes of these options fit, in place of those that the client has now.
+    pub fn admits(&self, who: Who, options: &TrackingOptions) -> bool {
+        let (trackers, own) = (self.trackers.read(), prefix_bytes(options));
+        let replaced = trackers.all.get(&who).map_or(0, |old| prefix_bytes(&old.options));
+        let bytes_max = self.bytes_max.load(Ordering::Relaxed) / TRACKED_PREFIXES_PART;
+        ClientMemory::admits(own, (trackers.prefix_bytes - replaced + own) as u64, bytes_max)
     }
 
-    /// Begins to track for someone who does not track yet, until the returned value is dropped.
+    /// Begins to track until the returned value is dropped. If the client tracks already, the new
+    /// options replace the old ones without a gap, and its keys stay registered.
     pub fn begin(
         self: &Arc<Tracking>,
         who: Who,
         options: TrackingOptions,
         target: Target,
     ) -> Tracked {
-        let (reads_replicas, reads_other_nodes, held) = Default::default();
-        let tracker =
-            Arc::new(Tracker { who, options, target, reads_replicas, reads_other_nodes, held });
-        let tracked = Tracked { tracking: self.clone(), tracker: tracker.clone(), caching: None };
+        let mut charge = self.engine.client_memory().charge(ClientTable::Tracking);
+        charge.set(prefix_bytes(&options));
+        let mut tracker = Tracker::new(who, options, target);
         let mut trackers = self.trackers.write();
-        if tracker.options.broadcast.is_some() {
-            trackers.broadcast.push(tracker.clone());
+        if let Some(old) = trackers.remove(who) {
+            tracker.registered = old.registered.load(Ordering::Relaxed).into();
+            tracker.reads_replicas = old.reads_replicas.load(Ordering::Relaxed).into();
+            tracker.reads_other_nodes = old.reads_other_nodes().into();
         }
-        trackers.all.insert(who, tracker);
+        let tracker = Arc::new(tracker);
+        trackers.add(&tracker);
         drop(trackers);
         self.listen();
-        tracked
+        Tracked { tracking: self.clone(), tracker, _prefixes: charge, caching: None }
     }
 
     /// Listens to changes while there are trackers.
@@ -298,99 +270,82 @@ impl Tracking {
 
     /// Number of clients of this node that track.
     pub fn clients(&self) -> usize {
-        self.trackers.read().all.keys().filter(|who| matches!(who, Who::Client(_))).count()
+        self.trackers.read().clients
     }
 
-    /// Registers a key that someone is about to read.
-    fn remember(&self, who: Who, database: Database, key: &[u8]) {
-        let mut keys = self.keys_of(database.group_of(key)).lock();
-        match keys.get_mut(key) {
-            Some(all) if all.contains(&who) => return,
-            Some(all) => {
-                self.items.fetch_add(1, Ordering::Relaxed);
-                return all.push(who);
-            }
-            None => keys.insert(key.into(), vec![who]),
-        };
-        drop(keys);
-        self.items.fetch_add(1, Ordering::Relaxed);
-        let count = self.keys.fetch_add(1, Ordering::Relaxed) + 1;
-        let most = self.keys_max.load(Ordering::Relaxed);
-        if most > 0 && count > most {
-            self.evict(database.group_of(key));
+    /// Registers a key that is about to be read.
+    fn remember(&self, tracker: &Tracker, database: Database, key: &[u8]) {
+        let group = database.group_of(key);
+        match self.table.add(group, key, tracker.who) {
+            Added::Nothing => return,
+            Added::Reader => {}
+            Added::InsteadOf(displaced) => self.report_removed(group, &displaced),
         }
+        tracker.registered.fetch_add(1, Ordering::Relaxed);
+        while self.is_over_limit() && self.evict(group, key) {}
     }
 
-    /// Forgets any key, and tells those who have registered it.
-    fn evict(&self, from: Group) {
-        let behind = (from.number()..).map_while(Group::from_number);
-        behind.chain(Group::with_pinned()).any(|group| self.evict_from(group));
+    /// Prefixes beyond their part of the limit displace no keys.
+    fn is_over_limit(&self) -> bool {
+        let (keys_max, bytes_max) =
+            (self.keys_max.load(Ordering::Relaxed), self.bytes_max.load(Ordering::Relaxed));
+        let bytes = self.engine.client_memory().bytes(ClientTable::Tracking);
+        let excess = || {
+            let prefix_bytes = self.trackers.read().prefix_bytes as u64;
+            prefix_bytes.saturating_sub(bytes_max / TRACKED_PREFIXES_PART)
+        };
+        keys_max > 0 && self.keys() > keys_max || bytes > bytes_max && bytes > bytes_max + excess()
     }
 
-    /// Forgets a key of a group, and returns whether there was one.
-    fn evict_from(&self, group: Group) -> bool {
-        let key = self.keys_of(group).lock().keys().next().cloned();
-        key.inspect(|key| self.invalidate(group.database(), key, Writer::Client(0))).is_some()
+    /// Invalidates a key other than `spared` for its readers, and returns whether there was one.
+    fn evict(&self, group: Group, spared: &[u8]) -> bool {
+        let taken = (self.keys() > 0).then(|| self.table.take_any(group, spared)).flatten();
+        taken.inspect(|(group, key)| self.report_removed(*group, key)).is_some()
     }
 
-    fn keys_of(&self, group: Group) -> &Mutex<Keys> {
-        &self.table()[usize::from(group.number())]
-    }
-
-    fn table(&self) -> &[Mutex<Keys>] {
-        self.groups.get_or_init(|| Group::with_pinned().map(|_| Mutex::default()).collect())
+    /// Invalidates a key that has left the table without a change.
+    fn report_removed(&self, group: Group, key: &TrackedKey) {
+        let trackers = self.trackers.read();
+        let readers = key.readers().filter_map(|who| trackers.all.get(&who)).map(|it| &**it);
+        let readers = readers.filter(|tracker| tracker.options.broadcast.is_none());
+        report(readers, &[(&key.name, Some(group.database()))], 0);
     }
 
     /// Reports a change to those who have registered the key, and to those in BCAST mode.
     fn invalidate(&self, database: Database, key: &[u8], writer: Writer) {
         let trackers = self.trackers.read();
-        let registered = self.unregister(&trackers, database, key, writer);
-        if registered.is_empty() && trackers.broadcast.is_empty() {
-            return;
-        }
-        let (message, id) = (Message::invalidation(Some(&[key])), writer.id());
-        registered.iter().for_each(|tracker| tracker.forget(database, &[key], id, &message));
-        for tracker in trackers.broadcast.iter().filter(|tracker| tracker.hears(writer)) {
-            // Only other nodes are told the database.
-            let named = if let Who::Relay(_) = tracker.who { database } else { Database::SPREAD };
-            match tracker.prefix_of(key).filter(|_| tracker.may_know(Some(database), key)) {
-                Some(prefix) if Cause::is_known() => {
-                    together::add(tracker, (prefix, named, id), key)
-                }
-                Some(_) => tracker.forget(database, &[key], id, &message),
-                None => {}
+        self.invalidate_registered(&trackers, database, key, writer);
+        for prefix in trackers.prefixes.of(key) {
+            match Cause::is_known() {
+                true => broadcast::collect(prefix, (database, key), writer),
+                false => broadcast::send(prefix.1, &[(key, Some(database))], writer),
             }
         }
     }
 
-    /// Removes the registrations that a change uses up, and returns the trackers to be told.
+    /// Reports a change to those who have registered the key, and removes their registrations.
     ///
     /// A writer with NOLOOP may have sent a read of the key behind its change, so it stays
     /// registered. If it is a client of another node, nodes stay registered for the same reason.
-    fn unregister<'t>(
+    fn invalidate_registered(
         &self,
-        trackers: &'t Trackers,
+        trackers: &Trackers,
         database: Database,
         key: &[u8],
         writer: Writer,
-    ) -> Vec<&'t Tracker> {
-        let (mut keys, mut told) = (self.keys_of(database.group_of(key)).lock(), Vec::new());
-        let Some(all) = keys.get_mut(key) else { return told };
-        let before = all.len();
-        all.retain(|who| match trackers.all.get(who) {
+    ) {
+        if self.keys() == 0 {
+            return;
+        }
+        let mut told = Vec::new();
+        self.table.retain_of(database.group_of(key), key, |who| match trackers.all.get(&who) {
             Some(tracker) if tracker.hears(writer) => {
-                if tracker.options.broadcast.is_none() && tracker.may_know(Some(database), key) {
-                    told.push(&**tracker);
-                }
+                told.extend(tracker.options.broadcast.is_none().then_some(&**tracker));
                 writer.id() & REMOTE_CLIENT != 0 && matches!(who, Who::Node(_))
             }
             tracker => tracker.is_some(),
         });
-        self.count_taken(usize::from(all.is_empty()), before - all.len());
-        if all.is_empty() {
-            keys.remove(key);
-        }
-        told
+        report(told.into_iter(), &[(key, Some(database))], writer.id());
     }
 
     /// Reports that all keys of these groups may have changed.
@@ -405,35 +360,19 @@ impl Tracking {
         }
         let mut by_who: BTreeMap<(Who, Database), Vec<Box<[u8]>>> = BTreeMap::new();
         for group in groups {
-            self.retain(self.keys_of(group), |key, who| {
+            self.table.retain(group, |key, who| {
                 let Some(tracker) = trackers.all.get(&who) else { return false };
-                if tracker.hears(writer) && tracker.may_know(Some(group.database()), key) {
+                if tracker.hears(writer) {
                     by_who.entry((who, group.database())).or_default().push(key.into());
                 }
                 !tracker.hears(writer)
             });
         }
         for ((who, database), keys) in by_who {
-            let keys: Vec<&[u8]> = keys.iter().map(|key| &**key).collect();
-            if let Some(tracker) = trackers.all.get(&who) {
-                tracker.forget_keys(database, &keys, 0);
-            }
+            let keys: Vec<_> = keys.iter().map(|key| (&**key, Some(database))).collect();
+            report(trackers.all.get(&who).map(|it| &**it).into_iter(), &keys, 0);
         }
-        trackers.broadcast.iter().filter(|one| one.hears(writer)).for_each(|one| one.forget_all());
-    }
-
-    /// Removes the registrations of a group that `keeps` rejects.
-    fn retain(&self, group: &Mutex<Keys>, mut keeps: impl FnMut(&[u8], Who) -> bool) {
-        let (mut keys, mut items) = (group.lock(), 0);
-        let before = keys.len();
-        keys.retain(|key, all| {
-            items += all.len();
-            all.retain(|who| keeps(key, *who));
-            items -= all.len();
-            !all.is_empty()
-        });
-        keys.shrink_to_fit();
-        self.count_taken(before - keys.len(), items);
+        trackers.broadcast.values().filter(|it| it.hears(writer)).for_each(|it| it.forget_all());
     }
 
     /// Notes whether the node has a lease. Once it has none, others may change what its clients
@@ -446,10 +385,7 @@ impl Tracking {
 
     /// Reports that all keys may have changed.
     pub fn forget_all(&self) {
-        for group in self.groups.get().into_iter().flat_map(|table| table.iter()) {
-            let keys = std::mem::take(&mut *group.lock());
-            self.count_taken(keys.len(), keys.values().map(Vec::len).sum());
-        }
+        Group::with_pinned().for_each(|group| self.table.retain(group, |_, _| false));
         self.trackers.read().all.values().for_each(|tracker| tracker.forget_all());
     }
 }
@@ -488,101 +424,6 @@ impl Listener for Tracking {
         // After FLUSHALL a single message covers all groups.
         if !matches!(Cause::current().command, "flushall" | "flushdb") {
             self.forget_groups([group]);
-        }
-    }
-}
-
-impl Writer {
-    fn id(self) -> u64 {
-        match self {
-            Writer::Client(id) => id,
-            Writer::Primary => 0,
-        }
-    }
-}
-
-impl Tracker {
-    fn reads_other_nodes(&self) -> bool {
-        self.reads_other_nodes.load(Ordering::Relaxed)
-    }
-
-    /// Whether it is told of this writer's changes. A replica repeats them late, so it tells only
-    /// those who read from it or do not hear from the primary.
-    fn hears(&self, writer: Writer) -> bool {
-        match (writer, self.who) {
-            (Writer::Client(id), who) => !self.options.no_loop || who != Who::Client(id),
-            (Writer::Primary, Who::Client(_)) => {
-                self.reads_replicas.load(Ordering::Relaxed)
-                    || self.options.broadcast.is_some() && !self.reads_other_nodes()
-            }
-            (Writer::Primary, Who::Node(_)) => true,
-            (Writer::Primary, Who::Relay(_)) => false,
-        }
-    }
-
-    fn registers(&self, caching: Option<bool>) -> bool {
-        let TrackingOptions { broadcast, opt_in, opt_out, .. } = &self.options;
-        broadcast.is_none()
-            && (!opt_in || caching == Some(true))
-            && (!opt_out || caching != Some(false))
-    }
-
-    /// Whether the client that receives its messages has disconnected.
-    pub fn is_broken(&self) -> bool {
-        match &self.target {
-            Target::Redirected { to, .. } => !to.is_open(),
-            Target::Client(_) | Target::Node(_) => false,
-        }
-    }
-
-    /// Tells the client that none of its copies is valid.
-    pub fn forget_all(&self) {
-        match &self.target {
-            Target::Client(_) | Target::Redirected { .. } => {
-                self.send(&Message::invalidation(None));
-            }
-            Target::Node(node) => node.forget_all(),
-        }
-    }
-
-    /// Which of its prefixes a key has, if any.
-    fn prefix_of(&self, key: &[u8]) -> Option<usize> {
-        self.options.broadcast.as_deref()?.iter().position(|prefix| key.starts_with(prefix))
-    }
-
-    /// Whether both the tracking client and the recipient may read a key. Without a database, they
-    /// must be allowed to in all of them.
-    fn may_know(&self, database: Option<Database>, key: &[u8]) -> bool {
-        let may_read = |inbox: &Arc<dyn Inbox>| {
-            inbox.restricted_user().is_none_or(|user| user.may_read(database, key))
-        };
-        match &self.target {
-            Target::Client(inbox) => may_read(inbox),
-            Target::Redirected { to, from, .. } => may_read(to) && may_read(from),
-            Target::Node(_) => true,
-        }
-    }
-
-    /// Reports that these keys have changed. Only other nodes are told the database and writer.
-    pub(super) fn forget_keys(&self, database: Database, keys: &[&[u8]], writer: u64) {
-        self.forget(database, keys, writer, &Message::invalidation(Some(keys)));
-    }
-
-    fn forget(&self, database: Database, keys: &[&[u8]], writer: u64, message: &Message) {
-        match &self.target {
-            Target::Client(_) | Target::Redirected { .. } => self.send(message),
-            Target::Node(node) => node.forget(database, keys, writer),
-        }
-    }
-
-    /// Sends a message to a client.
-    fn send(&self, message: &Message) {
-        match &self.target {
-            Target::Client(_) if self.hold_back(message) => {}
-            Target::Client(inbox) => inbox.push(message),
-            Target::Redirected { to, .. } if to.is_open() => to.push(message),
-            Target::Redirected { id, from, .. } => from.push(&Message::broken_redirection(*id)),
-            Target::Node(_) => {}
         }
     }
 }

@@ -1,13 +1,16 @@
 //! The thread for periodic work on the whole node that may wait for shards: applying memory
-//! limits, measuring memory overhead, collecting for `insight`, and dropping abandoned backups.
+//! limits, measuring memory overhead, collecting for `insight`, and dropping abandoned backups and
+//! the registrations of clients that have gone.
 
+use super::compaction::CompactionThread;
+use super::resident::Resident;
 use crate::clock;
 use crate::insight::Collector;
 use crate::limits::{OVERHEAD_SAMPLE_MS, REBALANCE_MS};
-use crate::metrics::Process;
+use crate::messages::Sweep;
 use crate::server::Server;
 use crate::vitals::{MemorySample, Overhead};
-use crate::worker::Shared;
+use crate::worker::{Shared, allocator};
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -18,23 +21,30 @@ use std::time::Duration;
 pub(super) struct Maintenance {
     stop: mpsc::Sender<()>,
     thread: Option<JoinHandle<()>>,
+    /// Compaction relies on how the node's own allocator lays out its pages.
+    _compaction: Option<CompactionThread>,
 }
 
 impl Maintenance {
     pub(super) fn start(shared: Arc<Shared>, server: Arc<Server>) -> io::Result<Maintenance> {
         let (stop, stopped) = mpsc::channel();
-        let meter = OverheadMeter::new(&shared);
+        let (resident, owns_process) = (Resident::new(&shared.engine), allocator::is_in_use());
+        let compaction = owns_process.then(|| CompactionThread::start(&shared, resident));
+        let (last_resident, overhead) = Default::default();
+        let meter = OverheadMeter { resident, owns_process, last_resident, overhead };
         shared.insight.start_sampling(&shared.engine);
+        let _compaction = compaction.transpose()?;
         let thread = thread::Builder::new()
             .name("maintenance".into())
             .spawn(move || run(&shared, &server, meter, &stopped))?;
-        Ok(Maintenance { stop, thread: Some(thread) })
+        Ok(Maintenance { stop, thread: Some(thread), _compaction })
     }
 }
 
 fn run(shared: &Shared, server: &Server, mut meter: OverheadMeter, stopped: &mpsc::Receiver<()>) {
     let mut collector = Collector::new(&shared.insight, &shared.engine, clock::boot_millis());
     let (mut rebalance_due_ms, mut measure_due_ms) = (0, 0);
+    let mut tracking_sweep = Sweep::default();
     loop {
         let now_ms = clock::boot_millis();
         if now_ms >= rebalance_due_ms {
@@ -44,6 +54,8 @@ fn run(shared: &Shared, server: &Server, mut meter: OverheadMeter, stopped: &mps
                 collector.tick(clock::boot_millis());
             }
             server.sweep();
+            shared.tracking.sweep(&mut tracking_sweep);
+            shared.waiters.rest(&shared.engine);
             rebalance_due_ms = clock::boot_millis() + REBALANCE_MS;
         }
         if now_ms >= measure_due_ms {
@@ -61,17 +73,13 @@ fn run(shared: &Shared, server: &Server, mut meter: OverheadMeter, stopped: &mps
 
 /// Tells the engine how much memory the process holds beside the data.
 struct OverheadMeter {
-    idle_bytes: u64,
+    resident: Resident,
+    owns_process: bool,
     last_resident: u64,
     overhead: Overhead,
 }
 
 impl OverheadMeter {
-    fn new(shared: &Shared) -> OverheadMeter {
-        let idle_bytes = Process::anonymous_bytes().saturating_sub(shared.engine.data_bytes());
-        OverheadMeter { idle_bytes, last_resident: 0, overhead: Overhead::default() }
-    }
-
     /// Takes a sample, and returns whether resident memory has changed since the last one.
     /// `simulation_bytes` is known exactly, so it counts in full, like data.
     fn measure(&mut self, shared: &Shared, simulation_bytes: u64) -> bool {
@@ -84,10 +92,13 @@ impl OverheadMeter {
         };
         let sample = MemorySample {
             limit,
-            resident: Process::anonymous_bytes().saturating_sub(self.idle_bytes),
-            data: engine.data_bytes() + simulation_bytes,
+            resident: self.resident.bytes(),
+            data: engine.accounted_bytes() + simulation_bytes,
             large_collections: engine.large_collection_bytes(),
-            known: shared.scripting.runtime_bytes() + shared.buffers.used(),
+            known: shared.scripting.runtime_bytes()
+                + shared.buffers.used()
+                + shared.mailboxes.bytes(),
+            owns_process: self.owns_process,
             evicts: engine.can_evict_for_overhead(),
         };
         engine.set_overhead_bytes(self.overhead.update(&sample) + simulation_bytes);

@@ -18,7 +18,7 @@ use crate::script::Scripting;
 use crate::trace::Tracer;
 use crate::wal::log::Log;
 use crate::worker::{
-    Clients, Handshakes, HotKeys, Inboxes, Latency, Load, Others, Shared, Slowlog,
+    Clients, Handshakes, HotKeys, Inboxes, Latency, Load, Mailboxes, Others, Shared, Slowlog,
 };
 use cluster::node::NodeId;
 use std::sync::Arc;
@@ -44,8 +44,9 @@ pub(super) fn share(
     if !config.data.dir.as_os_str().is_empty() || config.cluster.enabled {
         engine.open_log();
     }
-    let tracking = Tracking::new(engine.clone(), config.server.tracking_keys);
-    let channels = Arc::new(Channels::new(subscriptions_bytes_max(config)));
+    let tracking = Tracking::new(engine.clone(), Buffers::tracking_limits(config));
+    let channels =
+        Arc::new(Channels::new(subscriptions_bytes_max(config), engine.client_memory().clone()));
     let events = Arc::new(Events::new(engine.clone(), channels.clone()));
     events.enable(&config.server.keyspace_events);
     let log = (config.wal.policy != WalPolicy::None).then(|| {
@@ -79,6 +80,7 @@ pub(super) fn share(
         node,
         clients: Arc::new(Clients::new(workers, id)),
         receivers: Receivers::default(),
+        mailboxes: Mailboxes::default(),
         insight: Insight::new(config.insight.enabled, &config.insight.prefixes),
         slowlog: Slowlog::new(config.slowlog.max_len),
         latency: Latency::new(config.slowlog.latency),

@@ -57,8 +57,10 @@ impl Server {
 
     /// These sections of INFO, without asking other nodes.
     pub(super) fn own_info(&self, deployment: &Deployment, sections: Args<'_>) -> String {
-        let (reading, progress) =
-            (self.info_reading(deployment), self.info_progress(deployment, sections));
+        let (reading, progress) = (
+            self.info_reading(deployment, sections.iter()),
+            self.info_progress(deployment, sections),
+        );
         info::render(
             &Report { reading: &reading, deployment, progress: &progress },
             sections.iter(),
@@ -73,16 +75,18 @@ impl Server {
         }
     }
 
-    /// The numbers for INFO.
-    pub(super) fn info_reading(&self, deployment: &Deployment) -> Reading {
-        let mut reading = self.statistics.reading(self.facts());
+    /// The numbers for these sections of INFO.
+    pub(super) fn info_reading<'n>(
+        &self,
+        deployment: &Deployment,
+        sections: impl Iterator<Item = &'n [u8]> + Clone,
+    ) -> Reading {
+        let mut reading =
+            self.statistics.reading_with(self.facts(), info::detail(sections.clone()));
         reading.facts.policy = self.config.lock().policy_of(deployment.database).name();
         reading.facts.cluster_enabled = deployment.is_cluster();
         reading.facts.blocking_keys = self.shared.waiters.keys_anywhere(false) as u64;
-        reading.facts.group_blocking_keys = self.shared.waiters.keys_anywhere(true) as u64;
-        reading.facts.watching_clients = self.shared.clients.watching() as u64;
-        reading.facts.watched_keys = self.shared.engine.watched_keys() as u64;
-        if let Some(thread) = self.first_worker.get() {
+        if let Some(thread) = self.first_worker.get().filter(|_| info::has_cpu(sections)) {
             reading.facts.first_worker_cpu_seconds = thread_cpu_seconds(*thread);
         }
         reading
@@ -101,7 +105,7 @@ impl Server {
             return Some(Pause::Reply);
         }
         let deployment = self.deployment(session);
-        let mut reading = self.info_reading(&deployment);
+        let mut reading = self.info_reading(&deployment, sections.iter());
         let mut progress = self.info_progress(&deployment, sections);
         reading.facts.numbering = session.numbering;
         if session.database.is_pinned() {

@@ -315,7 +315,7 @@ pub(super) fn line(client: &Client, tracking: &Tracking, now: u64) -> String {
     let tracker = tracker.as_deref();
     let redirect =
         tracker.map_or(-1, |t| i64::try_from(t.options.redirect.unwrap_or(0)).unwrap_or(i64::MAX));
-    let (query, output) = (client.query_bytes.get(), client.output_bytes.get());
+    let (query, output) = (client.query_bytes.get(), client.unsent_bytes());
     let (multi, watch) = (client.queued_commands(), client.watched_keys());
     let user = client.user();
     let user = user.as_ref().map_or(DEFAULT_USER, |user| user.name());

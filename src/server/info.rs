@@ -9,7 +9,7 @@ pub(super) use merge::merge;
 
 use super::deployment::{Deployment, Progress};
 use super::stats::hit_ratio;
-use crate::metrics::{KeyspaceFacts, METRICS, Metric, Number, Reading};
+use crate::metrics::{Detail, KeyspaceFacts, METRICS, Metric, Number, Reading};
 use persistence::persistence;
 use replication::replication;
 use std::fmt::{Display, Write};
@@ -117,6 +117,17 @@ pub(super) fn render<'n>(report: &Report<'_>, names: impl Iterator<Item = &'n [u
 /// Whether these names select the keyspace section.
 pub(super) fn has_keyspace<'n>(names: impl Iterator<Item = &'n [u8]>) -> bool {
     SECTIONS.iter().zip(wanted(names)).any(|(section, wanted)| wanted && section.name == "keyspace")
+}
+
+/// Whether these names select the section about CPU time.
+pub(super) fn has_cpu<'n>(names: impl Iterator<Item = &'n [u8]>) -> bool {
+    SECTIONS.iter().zip(wanted(names)).any(|(section, wanted)| wanted && section.name == "cpu")
+}
+
+/// The numbers that the sections of these names need.
+pub(super) fn detail<'n>(names: impl Iterator<Item = &'n [u8]>) -> Detail {
+    let mut wanted = SECTIONS.iter().zip(wanted(names)).filter(|(_, wanted)| *wanted);
+    if wanted.all(|(section, _)| section.is_default) { Detail::Brief } else { Detail::Full }
 }
 
 /// Whether these names select the replication section.
@@ -280,8 +291,9 @@ fn memory(text: &mut Text, reading: &Reading) {
         reading,
         "mem_not_counted_for_evict:0 mem_replication_backlog:0 mem_total_replication_buffers:0 \
          mem_clients_slaves:0 mem_clients_normal mem_cluster_links:0 mem_aof_buffer:0 \
-         mem_allocator:mimalloc active_defrag_running:0 lazyfree_pending_objects:0 \
-         lazyfreed_objects:0",
+         mem_allocator:mimalloc active_defrag_running lazyfree_pending_objects:0 \
+         lazyfreed_objects:0 mem_subscriptions mem_tracking mem_watches mem_blocked mem_messages \
+         mem_counted_overhead mem_fragmented mem_compacted",
     );
 }
 

@@ -8,14 +8,15 @@ use crate::command::session::MessageOp;
 use crate::command::{Args, parse};
 use crate::dispatch::{Answer, encoded};
 use crate::messages::{Events, Kind, Selection, Subscriber, Subscribers, Survey};
-use crate::worker::{Call, Pause, Session};
+use crate::worker::{Call, Mail, Pause, Session};
 use bytes::Bytes;
 use cluster::database::Database;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::{MappedMutexGuard, MutexGuard};
 
-const FULL: &str = "ERR Too many subscriptions: not enough memory for another one";
+const FULL: &str = "ERR Too many subscriptions: not enough memory for another one (those of all \
+                    clients are limited to a 32nd of memory.max_memory)";
 
 impl Server {
     /// Executes a command about channels. Returns why the connection pauses, if it does.
@@ -55,8 +56,8 @@ impl Server {
                     Err(_) => out.error(FULL),
                 }
             }
-            MessageOp::Publish => self.publish(Kind::Channel, args, session, out),
-            MessageOp::SPublish => self.publish(Kind::Shard, args, session, out),
+            MessageOp::Publish => return self.publish(Kind::Channel, call, session, out),
+            MessageOp::SPublish => return self.publish(Kind::Shard, call, session, out),
             MessageOp::Channels => return self.list(Kind::Channel, call, session, out),
             MessageOp::ShardChannels => return self.list(Kind::Shard, call, session, out),
             MessageOp::NumPat => {
@@ -74,9 +75,25 @@ impl Server {
 
     /// Publishes a message. As in Redis Cluster, the reply counts the subscribers of this node. For
     /// a forwarding connection, and a script that it has sent here, it counts those of all nodes.
-    fn publish(&self, kind: Kind, args: Args<'_>, session: &Session, out: &mut Answer<'_>) {
-        let counts_all = session.forwards || session.client.is_of_other_node();
-        out.integer(int(self.shared.publish(kind, args.get(1), args.value(2), counts_all)));
+    /// The reply waits for a worker that cannot keep up with the publisher.
+    fn publish(
+        &self,
+        kind: Kind,
+        call: &Call<'_>,
+        session: &mut Session,
+        out: &mut Answer<'_>,
+    ) -> Option<Pause> {
+        let (args, is_remote) = (call.args, session.client.is_of_other_node());
+        let counts_all = session.forwards || is_remote;
+        let (count, offered) =
+            Mail::pace(|| int(self.shared.publish(kind, args.get(1), args.value(2), counts_all)));
+        let Some(offered) = offered.filter(|_| call.may_wait && !is_remote) else {
+            out.integer(count);
+            return None;
+        };
+        let reply = out.capture(|out| out.integer(count));
+        session.answer_later(offered.map(|()| reply));
+        Some(Pause::Reply)
     }
 
     fn list(

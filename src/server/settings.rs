@@ -6,7 +6,7 @@ use crate::command::Args;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::ConfigOp;
 use crate::config::{self, Config, redis, shared};
-use crate::dispatch::{Answer, Settings};
+use crate::dispatch::{Answer, Buffers, Settings};
 use crate::limits::MAX_MEMORY_BYTES_MIN;
 use cluster::database::Database;
 
@@ -214,7 +214,7 @@ impl Server {
         shared.engine.set_value_bytes_max(config.server.validation.value_bytes_max());
         shared.events.enable(&config.server.keyspace_events);
         shared.observe();
-        shared.tracking.set_keys_max(config.server.tracking_keys);
+        shared.tracking.set_limits(Buffers::tracking_limits(config));
         shared.scripting.set_time_max(config.server.script_time);
         shared.scripting.set_stops_writers(config.server.stop_writing_scripts);
         shared.acl.log.set_len_max(config.server.acl_log_len);

@@ -4,7 +4,7 @@
 mod document;
 
 use crate::engine::{StatsReader, StoreStats};
-use crate::metrics::{Metrics, NodeFacts, Reading, Snapshot};
+use crate::metrics::{Detail, Metrics, NodeFacts, Reading, Snapshot};
 use document::Document;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -32,7 +32,12 @@ impl Statistics {
 
     /// Collects the current numbers, with totals since the last reset. Never blocks on a shard.
     pub fn reading(&self, facts: NodeFacts) -> Reading {
-        let mut reading = Reading::now(&self.engine, &self.metrics, facts);
+        self.reading_with(facts, Detail::Full)
+    }
+
+    /// Like [`Statistics::reading`], perhaps with fewer numbers.
+    pub fn reading_with(&self, facts: NodeFacts, detail: Detail) -> Reading {
+        let mut reading = Reading::now(&self.engine, &self.metrics, facts, detail);
         if let Some(baseline) = &*self.baseline.lock() {
             reading.counted = reading.counted.since(&baseline.counted);
             reading.expired_fields = reading.expired_fields.saturating_sub(baseline.expired_fields);

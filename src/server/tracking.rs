@@ -14,6 +14,8 @@ use futures_util::FutureExt;
 
 const NOT_CACHING: &str = "ERR CLIENT CACHING can be called only when the client is in tracking \
                            mode with OPTIN or OPTOUT mode enabled";
+const TOO_MANY_PREFIXES: &str = "ERR too many prefixes are tracked: those of all clients are \
+                                 limited to a 32nd of memory.max_memory";
 const OTHER_MODE: &str = "before disabling tracking for this client, and then re-enabling it with \
                           a different mode.";
 
@@ -74,6 +76,9 @@ impl Server {
         }
         let options = changed(session.tracked.as_deref(), options)?;
         let (who, from) = (Who::Client(session.client.id), session.client.mail(&self.shared));
+        if !self.shared.tracking.admits(who, &options) {
+            return Err(TOO_MANY_PREFIXES.into());
+        }
         let target = match options.redirect.map(|id| (id, self.find_receiver(id, session))) {
             None => Target::Client(from),
             Some((_, Lookup::Missing)) => return Err(NO_RECEIVER.into()),
@@ -87,14 +92,9 @@ impl Server {
                 Target::Redirected { to, id, from }
             }
         };
-        let has_read_others = session.tracked.as_deref().is_some_and(Tracked::reads_other_nodes);
-        let has_read_replicas = session.tracked.take().is_some_and(|old| old.reads_replicas());
         let tracked = self.shared.tracking.begin(who, options, target);
-        if has_read_replicas || session.readonly {
+        if session.readonly {
             tracked.follow_replicas();
-        }
-        if has_read_others {
-            tracked.follow_other_nodes();
         }
         session.tracked = Some(Box::new(tracked));
         Ok(None)
@@ -247,8 +247,11 @@ fn or_all(prefixes: Vec<Bytes>) -> Vec<Bytes> {
 
 /// Prefixes of one client must not overlap, because it would receive messages twice.
 fn check_prefixes(old: &[Bytes], new: &[Bytes]) -> Result<(), String> {
+    let (sorted_old, sorted_new) = (SortedPrefixes::new(old), SortedPrefixes::new(new));
     let overlap = |a: &Bytes, b: &Bytes| a.starts_with(b) || b.starts_with(a);
-    for (i, prefix) in new.iter().enumerate() {
+    let is_suspect =
+        |prefix: &Bytes| sorted_old.overlap(prefix, 0) || sorted_new.overlap(prefix, 1);
+    for (i, prefix) in new.iter().enumerate().filter(|(_, prefix)| is_suspect(prefix)) {
         let known = old.iter().find(|other| overlap(other, prefix)).map(|one| (one, "an existing"));
         let given = || new[i + 1..].iter().find(|other| overlap(other, prefix));
         let found = known.or_else(|| given().map(|one| (one, "another provided")));
@@ -261,4 +264,29 @@ fn check_prefixes(old: &[Bytes], new: &[Bytes]) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Prefixes in order, so that overlaps are found without comparing all pairs.
+struct SortedPrefixes<'a> {
+    all: Vec<&'a Bytes>,
+    /// Those that begin with no other one.
+    shortest: Vec<&'a Bytes>,
+}
+
+impl<'a> SortedPrefixes<'a> {
+    fn new(prefixes: &'a [Bytes]) -> SortedPrefixes<'a> {
+        let mut all: Vec<&Bytes> = prefixes.iter().collect();
+        all.sort_unstable();
+        let mut shortest = all.clone();
+        shortest.dedup_by(|next, kept| next.starts_with(kept));
+        SortedPrefixes { all, shortest }
+    }
+
+    /// Whether a prefix overlaps with any of these. `own` of them are the prefix itself.
+    fn overlap(&self, prefix: &Bytes, own: usize) -> bool {
+        let longer = self.all.get(self.all.partition_point(|other| *other < prefix) + own);
+        let shorter = self.shortest[..self.shortest.partition_point(|it| *it < prefix)].last();
+        longer.is_some_and(|other| other.starts_with(prefix))
+            || shorter.is_some_and(|other| prefix.starts_with(other))
+    }
 }

@@ -3,6 +3,7 @@
 //! [`Sessions`].
 
 mod admin;
+pub(crate) mod allocator;
 mod audited;
 mod client_ids;
 mod clients;
@@ -33,6 +34,7 @@ pub use connection::handshakes::Handshakes;
 pub use connection::listener::ListeningSocket;
 pub use connection::local::RemoteClient;
 pub use connection::mail::Mail;
+pub use connection::mailboxes::Mailboxes;
 pub use hot::HotKeys;
 pub(crate) use hot::recording;
 pub use latency::{Latency, Source, Spikes};
@@ -54,8 +56,9 @@ pub use survivors::Survivors;
 use crate::clock;
 use crate::command::Value;
 use crate::dispatch::{Entrance, NodeContext, WorkerParts};
+use crate::engine::ClientTable;
 use crate::guard::{Guard, LogLimiter};
-use crate::insight::Insight;
+use crate::insight::{Insight, OtherMemory};
 use crate::limits;
 use crate::messages::streams::Streams;
 use crate::messages::{Kind, Receivers};
@@ -93,6 +96,8 @@ pub struct Shared {
     pub clients: Arc<Clients>,
     /// Those to which clients of other nodes redirect their invalidations.
     pub receivers: Receivers,
+    /// The messages that clients have not been sent yet.
+    pub mailboxes: Mailboxes,
     /// Slow commands.
     pub slowlog: Slowlog,
     /// Statistics by key prefix, and the miss-ratio curves.
@@ -149,6 +154,21 @@ impl Shared {
             self.streams.record(channel, value.bytes());
         }
         self.channels.publish(kind, channel, value)
+    }
+
+    /// The memory that holds no keys.
+    pub fn other_memory(&self) -> OtherMemory {
+        let clients = self.engine.client_memory();
+        OtherMemory {
+            subscriptions_bytes: clients.bytes(ClientTable::Subscriptions),
+            tracking_bytes: clients.bytes(ClientTable::Tracking),
+            watches_bytes: clients.bytes(ClientTable::Watches),
+            blocked_bytes: clients.bytes(ClientTable::Blocked),
+            messages_bytes: self.mailboxes.bytes(),
+            buffers_bytes: self.buffers.used(),
+            fragmented_bytes: self.metrics.compaction.fragmented_bytes.get(),
+            counted_overhead_bytes: self.engine.overhead_bytes(),
+        }
     }
 
     /// Connections of a worker, with those on their way to it: many may move before it wakes up.
@@ -249,7 +269,7 @@ impl Worker {
 /// # Errors
 /// The system's, at the start.
 pub fn run(options: WorkerOptions) -> io::Result<()> {
-    upkeep::return_memory_soon();
+    allocator::configure();
     let runtime = Builder::new_current_thread()
         .enable_io()
         .enable_time()

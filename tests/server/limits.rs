@@ -236,7 +236,7 @@ fn too_many_clients() {
 #[test]
 fn ten_thousand_idle_connections() {
     let wanted = 10_000;
-    let allowed = raise_descriptor_limit(wanted as u64 + 500) as usize;
+    let allowed = testkit::raise_descriptor_limit(wanted as u64 + 500) as usize;
     let count = wanted.min(allowed.saturating_sub(500));
     require("a limit of 10,500 open files", count == wanted);
     let node = Node::start(&["server.max_clients=20000", "server.tcp_backlog=4096"]);
@@ -258,18 +258,6 @@ fn ten_thousand_idle_connections() {
         client.check(&["PING"], "+PONG\r\n");
     }
     node.until("all are gone", |client| client.text(&["CLIENT", "LIST"]).lines().count() == 1);
-}
-
-fn raise_descriptor_limit(wanted: u64) -> u64 {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: the calls read and write only the struct they are given.
-    unsafe {
-        libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit);
-        limit.rlim_cur = limit.rlim_cur.max(wanted.min(limit.rlim_max));
-        libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit);
-        libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit);
-    }
-    limit.rlim_cur
 }
 
 #[test]

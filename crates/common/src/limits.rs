@@ -112,6 +112,14 @@ pub const OVERHEAD_ALLOWANCE_PART: u64 = 16;
 pub const OVERHEAD_ALLOWANCE_BYTES_MIN: u64 = 8 * 1024 * 1024;
 /// Number of consecutive measurements in which it must appear.
 pub const OVERHEAD_SAMPLES: usize = 4;
+/// From this memory limit on, it counts even if the node does not know what it is used for.
+pub const OVERHEAD_UNKNOWN_LIMIT_MIN: u64 = 128 * 1024 * 1024;
+/// Collections are compacted while this part of the node's memory is fragmented, …
+pub const FRAGMENTED_STEP_PART: u64 = 64;
+/// … and at least this much.
+pub const FRAGMENTED_STEP_BYTES_MIN: u64 = 2 * 1024 * 1024;
+/// Within the limit, compaction pauses this many times as long as it has worked.
+pub const COMPACTION_PAUSE_TIMES: u64 = 4;
 
 // Limits of scripts and functions, beside those of the crate `scripts`.
 

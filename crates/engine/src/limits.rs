@@ -33,6 +33,12 @@ pub const ARENA_TRIM_BLOCKS_MAX: usize = 8;
 pub const UPKEEP_ITEMS_MAX: usize = 256;
 /// Parts of a removed large collection that are freed in one step.
 pub const LARGE_PARTS_PER_STEP: usize = 256;
+/// A pass of compaction moves at most this part of the large collections, …
+pub const COMPACT_MOVED_PART: u64 = 4;
+/// … or this many bytes if that is more.
+pub const COMPACT_MOVED_BYTES_MIN: u64 = 8 * 1024 * 1024;
+/// A shard reports the growth and shrinking of its large collections in steps of this size.
+pub const TURNOVER_STEP_BYTES: u64 = 64 * 1024;
 /// Elements of a large collection that one step writes to a reply.
 pub const LONG_STEP_ELEMENTS_MAX: usize = 2048;
 /// Bytes of elements that RESTORE reads before it adds them to the new collection.
@@ -80,6 +86,13 @@ const _: () = assert!(
     2 * UPKEEP_ITEMS_MAX + ROLE_ITEMS_MAX + 3 * SECOND_CHANCES_MAX as usize <= STEP_ITEMS_MAX
 );
 const _: () = assert!(KEY_BYTES_MAX + SHARED_VALUE_BYTES_MIN <= STEP_BYTES_MAX / 8);
+
+/// A client may take this many times the bytes that it leaves free in a table of clients, …
+pub const CLIENT_TABLE_TIMES: u64 = 2;
+/// … and this many in any case.
+pub const CLIENT_TABLE_BYTES_MIN: usize = 32 * 1024;
+/// Memory that a watched key is counted with, besides its name.
+pub const WATCHED_KEY_BYTES: usize = 144;
 
 // Workers and sessions.
 
@@ -166,8 +179,14 @@ pub const SPREAD_MIN_PART: u64 = 64;
 pub const SPREAD_MIN_PART_MAX: u64 = 4;
 /// A database evicts while the largest one exceeds it by at most this part.
 pub const SHARE_TOLERANCE_PART: u64 = 64;
-/// Memory outside the engine displaces at most this part of the limit.
+/// The measured memory outside the engine displaces at most this part of the limit.
 pub const OVERHEAD_PART: u64 = 4;
+/// Together with fragmented memory and the tables of clients, it leaves this part to data.
+pub const DATA_PART_MIN: u64 = 4;
+/// Most bytes of a shard's keys and small values, since its index has offsets of 36 bits.
+pub const SHARD_SEGMENT_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
+/// A shard evicts once less than this part of them is free.
+pub const ADDRESSES_FREE_PART: usize = 64;
 /// While a log is loaded, this many times its largest value may exceed the limit before anything is
 /// evicted or refused. A value counts as at most a third of the limit.
 pub const LOADING_LARGE_VALUES: u64 = 2;

@@ -1,8 +1,9 @@
 //! The subscriber counts that other nodes have reported.
 
 use super::{Count, Report, cost};
-use crate::engine::glob_match;
+use crate::messages::patterns::Patterns;
 use crate::messages::{Full, Kind};
+use bytes::Bytes;
 use cluster::node::{Member, NodeId};
 use std::collections::{BTreeMap, HashMap};
 
@@ -19,7 +20,9 @@ struct NodeCounts {
     round: u64,
     sequence: u64,
     /// For each [`Kind`], the number of subscribers by name.
-    names: [HashMap<Box<[u8]>, u32>; Kind::ALL.len()],
+    names: [HashMap<Bytes, u32>; Kind::ALL.len()],
+    /// The names of [`Kind::Pattern`].
+    patterns: Patterns,
     bytes: usize,
 }
 
@@ -65,12 +68,21 @@ impl NodeCounts {
     fn set(&mut self, count: &Count, bytes_max: usize) -> Result<(), Full> {
         let (names, name) = (&mut self.names[count.kind as usize], &count.name[..]);
         if count.subscribers == 0 {
-            self.bytes -= names.remove(name).map_or(0, |_| cost(name));
+            if let Some((name, _)) = names.remove_entry(name) {
+                self.bytes -= cost(&name);
+                if count.kind == Kind::Pattern {
+                    self.patterns.remove(&name);
+                }
+            }
         } else if let Some(known) = names.get_mut(name) {
             *known = count.subscribers;
         } else if self.bytes + cost(name) <= bytes_max {
             self.bytes += cost(name);
-            names.insert(name.into(), count.subscribers);
+            let name = Bytes::copy_from_slice(name);
+            if count.kind == Kind::Pattern {
+                self.patterns.insert(&name);
+            }
+            names.insert(name, count.subscribers);
         } else {
             return Err(Full);
         }
@@ -78,9 +90,10 @@ impl NodeCounts {
     }
 
     fn count(&self, kind: Kind, channel: &[u8]) -> usize {
-        let patterns = (kind == Kind::Channel).then(|| &self.names[Kind::Pattern as usize]);
-        let matching = patterns.into_iter().flatten().filter(|(it, _)| glob_match(it, channel));
+        let patterns = (kind == Kind::Channel).then(|| self.patterns.matching(channel));
+        let matching =
+            patterns.into_iter().flatten().map(|it| &self.names[Kind::Pattern as usize][it]);
         let by_name = self.names[kind as usize].get(channel);
-        matching.map(|(_, count)| count).chain(by_name).map(|count| *count as usize).sum()
+        matching.chain(by_name).map(|count| *count as usize).sum()
     }
 }

@@ -82,7 +82,7 @@ fn row(client: &Client, node: u64, now: u64, before: &Counts) -> Row {
         library: brief(&names.library),
         command: client.last_command().map_or("", |id| spec::by_id(id).name).to_owned(),
         ops: (commands * 1000).checked_div(passed_ms).unwrap_or(0),
-        unread: client.output_bytes.get(),
+        unread: client.unsent_bytes(),
         unfinished: client.query_bytes.get(),
         age_s: seconds(client.opened_nanos),
         idle_s: seconds(client.heard_nanos.get()),

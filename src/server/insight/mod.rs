@@ -41,7 +41,8 @@ impl Request {
         if self.refresh {
             shared.insight.refresh();
         }
-        shared.insight.report(self.database.and_then(Database::new))
+        let report = shared.insight.report(self.database.and_then(Database::new));
+        Report { other_memory: shared.other_memory(), ..report }
     }
 
     fn parse(args: Args<'_>) -> Result<Request, String> {

@@ -41,6 +41,7 @@ fn document(mut reports: Vec<NodeReport>, user: Option<&User>) -> Document {
         document.overhead_bytes += report.overhead_bytes;
         document.databases.push(section(&report, hidden.unwrap_or_default()));
     }
+    document.other_memory = sum.other_memory;
     let age_ms = sum.walk_age_ms.filter(|_| is_complete);
     Document { enabled: sum.is_enabled, scanning: sum.is_walking, age_ms, ..document }
 }

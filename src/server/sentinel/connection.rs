@@ -86,7 +86,8 @@ impl Server {
         }
         let of_node: Vec<_> = NODE_SECTIONS.into_iter().filter(|name| is_wanted(name)).collect();
         if !of_node.is_empty() && sees_node(session) {
-            let reading = self.info_reading(&deployment);
+            let reading =
+                self.info_reading(&deployment, of_node.iter().map(|name| name.as_bytes()));
             let report = info::Report {
                 reading: &reading,
                 deployment: &deployment,

@@ -39,7 +39,7 @@ pub(super) struct Sentinels {
 impl Sentinels {
     pub(super) fn new(config: &Config, entrances: &[Entrance]) -> Sentinels {
         let listeners = (0..).zip(entrances).filter(|(_, entrance)| entrance.is_sentinel);
-        let new = || Arc::new(Channels::new(SENTINEL_SUBSCRIPTIONS_BYTES_MAX));
+        let new = || Arc::new(Channels::new(SENTINEL_SUBSCRIPTIONS_BYTES_MAX, Arc::default()));
         let channels = listeners.map(|(index, _)| (index, new())).collect();
         Sentinels { masters: config.sentinel.masters.clone(), channels }
     }

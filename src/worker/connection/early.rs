@@ -15,7 +15,7 @@ impl Connection {
     }
 
     /// Unsent reply bytes at which no more commands are executed.
-    fn output_max(&self) -> usize {
+    pub(super) fn output_max(&self) -> usize {
         self.state.output_max.min(self.worker.shared.buffers_left().for_answers())
     }
 

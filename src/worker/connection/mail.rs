@@ -1,25 +1,32 @@
-//! Messages that other threads send to a connection. They wait here until its next turn, and are
-//! sent behind complete replies. Knows no channel.
+//! A client's mailbox: the messages that other threads have sent to it and that its socket has not
+//! taken yet. It holds references, so a message takes memory once for all its receivers.
+//!
+//! A client is disconnected for its backlog only while it is stalled, which means that its socket
+//! is full. Until the socket has been offered the messages, the delay is the server's.
 
-use super::Connection;
-use super::state::ConnectionState;
+use super::mailboxes::Overflow;
 use crate::acl::User;
-use crate::limits::MESSAGES_PIECE_BYTES;
-use crate::messages::{Inbox, Message, Parts};
-use crate::resp::{Output, Version};
-use crate::worker::pipeline::pause::Pause;
+use crate::clock;
+use crate::limits::{
+    MAIL_SLOTS_KEPT, UNOFFERED_BYTES_MAX, UNOFFERED_MS_MAX, UNREAD_BYTES_MIN, UNREAD_MESSAGE_PART,
+};
+use crate::messages::{Inbox, Message};
+use crate::resp::Version;
 use crate::worker::session::Session;
-use crate::worker::{Client, Desk, Shared, Worker};
-use bytes::Bytes;
+use crate::worker::{Client, Shared};
 use cluster::database::{Database, Numbering};
+use futures_util::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
+use std::cell::Cell;
+use std::collections::VecDeque;
 use std::fmt;
-use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 /// The messages for one client. Exists from its first subscription until it disconnects.
 pub struct Mail {
+    itself: Weak<Mail>,
     client: Arc<Client>,
     shared: Arc<Shared>,
     waiting: Mutex<Waiting>,
@@ -34,24 +41,39 @@ pub struct Mail {
 /// Messages that the connection has not taken yet.
 #[derive(Default)]
 struct Waiting {
-    pieces: Vec<Piece>,
+    queue: VecDeque<Message>,
     bytes: usize,
-    /// Those that are copies, which count in the node's [`Buffers`](crate::dispatch::Buffers).
-    copied_bytes: usize,
-    /// Whether there were too many, so that the connection must end.
-    is_over: bool,
+    /// The memory of the queue itself that is counted with the node's messages.
+    counted_bytes: usize,
+    flow: Flow,
+    /// Whether it is among the node's stalled mailboxes.
+    is_listed: bool,
 }
 
-enum Piece {
-    Small(Vec<u8>),
-    Large(Bytes),
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Flow {
+    /// The socket has taken all that it was offered.
+    #[default]
+    Open,
+    /// Many messages have waited for the connection's turn since this monotonic time.
+    Unoffered(u64),
+    /// The socket is full.
+    Stalled,
+    /// The connection ends, and receives nothing more.
+    Ended(Overflow),
+}
+
+thread_local! {
+    /// A mailbox for which this thread has added messages faster than its worker takes them.
+    static UNOFFERED: Cell<Weak<Mail>> = const { Cell::new(Weak::new()) };
 }
 
 impl Client {
     /// What receives messages for this client.
     pub fn mail(self: &Arc<Client>, shared: &Arc<Shared>) -> Arc<Mail> {
         let (waiting, forwards, own_slots, numbering) = Default::default();
-        let new = || Mail {
+        let new = |itself: &Weak<Mail>| Mail {
+            itself: itself.clone(),
             client: self.clone(),
             shared: shared.clone(),
             waiting,
@@ -59,37 +81,51 @@ impl Client {
             own_slots,
             numbering,
         };
-        self.mail.lock().get_or_insert_with(|| Arc::new(new())).clone()
+        self.mail.lock().get_or_insert_with(|| Arc::new_cyclic(new)).clone()
+    }
+
+    /// Bytes of the replies and messages that it has not been sent yet.
+    pub fn unsent_bytes(&self) -> u64 {
+        let mail = self.mail.lock().clone();
+        mail.map_or_else(|| self.output_bytes.get(), |mail| mail.backlog_bytes() as u64)
     }
 }
 
 impl Inbox for Mail {
     fn push(&self, message: &Message) {
         let Mail { client, shared, .. } = self;
-        let limit = shared.status.subscriber_bytes_max().min(shared.buffers_left().for_answers());
-        let unsent = usize::try_from(client.output_bytes.get()).unwrap_or(usize::MAX);
         let version = if client.protocol.get() == 3 { Version::Resp3 } else { Version::Resp2 };
         if !message.reaches(version, client.is_subscriber()) {
             return;
         }
-        let message = message.parts(version);
+        let limits = shared.unread_limits();
+        message.count_in(shared.mailboxes.account(), limits.stalled / UNREAD_MESSAGE_PART);
         let mut waiting = self.waiting.lock();
-        if waiting.is_over {
+        if waiting.overflow().is_some() {
             return;
         }
-        let before = unsent.saturating_add(waiting.bytes);
-        if before > 0 && before.saturating_add(message.bytes()) > limit {
-            self.clear(&mut waiting);
-            waiting.is_over = true;
-        } else {
-            waiting.add(message);
-            shared.buffers.change(0, message.copied_bytes() as u64);
+        let before = self.backlog(&waiting);
+        if waiting.bytes > UNOFFERED_BYTES_MAX {
+            self.note_unoffered(&mut waiting);
         }
+        waiting.bytes += message.bytes();
+        waiting.queue.push_back(message.clone());
+        self.count_queue(&mut waiting);
         client.set_mail(true);
+        let all = shared.mailboxes.bytes();
+        if before > UNREAD_BYTES_MIN && all > limits.any {
+            self.end(&mut waiting, Overflow::Node);
+        } else if before > 0 && waiting.flow == Flow::Stalled {
+            self.judge(&mut waiting);
+        }
+        drop(waiting);
+        if all > limits.stalled {
+            shared.mailboxes.disconnect_stalled(limits.stalled);
+        }
     }
 
     fn is_open(&self) -> bool {
-        !self.waiting.lock().is_over
+        self.overflow().is_none()
     }
 
     fn numbering(&self) -> Numbering {
@@ -122,122 +158,169 @@ impl Mail {
         self.numbering.get_or_init(|| session.numbering);
     }
 
+    /// Calls `publish`. If a worker cannot keep up with the messages that this sends, also returns
+    /// a wait for that worker.
+    pub(crate) fn pace<T>(publish: impl FnOnce() -> T) -> (T, Option<BoxFuture<'static, ()>>) {
+        drop(UNOFFERED.take());
+        (publish(), UNOFFERED.take().upgrade().map(|mail| mail.offered().boxed()))
+    }
+
+    /// Waits for a limited time until the connection has had its turn.
+    async fn offered(self: Arc<Mail>) {
+        // That is enough if it is on the same worker.
+        tokio::task::yield_now().await;
+        while matches!(self.waiting.lock().flow, Flow::Unoffered(since) if !is_overdue(since)) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    #[cold]
+    fn note_unoffered(&self, waiting: &mut Waiting) {
+        match waiting.flow {
+            Flow::Open => waiting.flow = Flow::Unoffered(clock::monotonic_nanos()),
+            Flow::Unoffered(since) if is_overdue(since) => waiting.flow = Flow::Stalled,
+            Flow::Unoffered(_) | Flow::Stalled | Flow::Ended(_) => {}
+        }
+        if matches!(waiting.flow, Flow::Unoffered(_)) {
+            UNOFFERED.set(self.itself.clone());
+        }
+    }
+
+    /// Notes that the socket is full.
+    pub(super) fn stall(&self) {
+        let mut waiting = self.waiting.lock();
+        if waiting.overflow().is_none() {
+            waiting.flow = Flow::Stalled;
+            // A single message is sent whatever its size.
+            if !waiting.queue.is_empty() {
+                self.judge(&mut waiting);
+            }
+        }
+    }
+
+    /// Ends a stalled client above its own limit, or lists it for when the node reaches its limit.
+    fn judge(&self, waiting: &mut Waiting) {
+        let backlog = self.backlog(waiting);
+        if backlog > self.shared.status.subscriber_bytes_max() {
+            self.end(waiting, Overflow::Subscriber);
+        } else if backlog > UNREAD_BYTES_MIN && !std::mem::replace(&mut waiting.is_listed, true) {
+            self.shared.mailboxes.add_stalled(self.client.id, self.itself.clone());
+        }
+    }
+
+    /// Ends the connection for the node's limit, unless its socket has taken data meanwhile.
+    pub(super) fn end_if_stalled(&self) {
+        let mut waiting = self.waiting.lock();
+        if waiting.flow == Flow::Stalled {
+            self.end(&mut waiting, Overflow::Node);
+        }
+    }
+
     /// Drops all messages, later ones too.
     pub(crate) fn close(&self) {
-        let mut waiting = self.waiting.lock();
-        self.clear(&mut waiting);
-        waiting.is_over = true;
+        self.clear(&mut self.waiting.lock(), Overflow::Subscriber);
     }
 
-    /// Takes all messages.
-    fn take(&self) -> Waiting {
-        let mut waiting = self.waiting.lock();
-        let is_over = waiting.is_over;
-        let taken = self.clear(&mut waiting);
-        waiting.is_over = is_over;
-        self.client.set_mail(false);
-        Waiting { is_over, ..taken }
+    /// Drops all messages, and has the connection report which limit it has reached.
+    fn end(&self, waiting: &mut Waiting, overflow: Overflow) {
+        self.clear(waiting, overflow);
+        self.client.set_mail(true);
+        self.client.ring();
     }
 
-    fn clear(&self, waiting: &mut Waiting) -> Waiting {
-        self.shared.buffers.change(waiting.copied_bytes as u64, 0);
-        std::mem::take(waiting)
+    fn clear(&self, waiting: &mut Waiting, overflow: Overflow) {
+        let overflow = waiting.overflow().unwrap_or(overflow);
+        self.set_flow(waiting, Flow::Ended(overflow));
+        (waiting.queue, waiting.bytes) = (VecDeque::new(), 0);
+        self.count_queue(waiting);
+    }
+
+    fn set_flow(&self, waiting: &mut Waiting, flow: Flow) {
+        waiting.flow = flow;
+        if std::mem::take(&mut waiting.is_listed) {
+            self.shared.mailboxes.remove_stalled(self.client.id);
+        }
+    }
+
+    /// The limit for which the connection must end, if any.
+    pub(super) fn overflow(&self) -> Option<Overflow> {
+        self.waiting.lock().overflow()
+    }
+
+    /// Takes messages from the front while `take` asks for more. The socket is about to be offered
+    /// them. Returns whether any are left.
+    pub(super) fn take_while(&self, mut take: impl FnMut(Message) -> bool) -> bool {
+        let mut waiting = self.waiting.lock();
+        if waiting.overflow().is_some() {
+            return true;
+        }
+        self.set_flow(&mut waiting, Flow::Open);
+        while let Some(message) = waiting.queue.pop_front() {
+            waiting.bytes -= message.bytes();
+            if !take(message) {
+                break;
+            }
+        }
+        if waiting.queue.is_empty() {
+            waiting.queue.shrink_to(MAIL_SLOTS_KEPT);
+            self.count_queue(&mut waiting);
+            self.client.set_mail(false);
+        }
+        !waiting.queue.is_empty()
+    }
+
+    /// Returns messages to the front that the socket has not taken.
+    pub(super) fn put_back(&self, messages: impl DoubleEndedIterator<Item = Message>) {
+        let mut waiting = self.waiting.lock();
+        if waiting.overflow().is_none() {
+            for message in messages.rev() {
+                waiting.bytes += message.bytes();
+                waiting.queue.push_front(message);
+                self.client.set_mail(true);
+            }
+            self.count_queue(&mut waiting);
+        }
+    }
+
+    /// Bytes of its messages and of the connection's unsent output.
+    pub(super) fn backlog_bytes(&self) -> usize {
+        self.backlog(&self.waiting.lock())
+    }
+
+    fn backlog(&self, waiting: &Waiting) -> usize {
+        let unsent = usize::try_from(self.client.output_bytes.get()).unwrap_or(usize::MAX);
+        unsent.saturating_add(waiting.bytes)
+    }
+
+    fn count_queue(&self, waiting: &mut Waiting) {
+        let bytes = waiting.queue.capacity().saturating_sub(MAIL_SLOTS_KEPT) * size_of::<Message>();
+        let before = std::mem::replace(&mut waiting.counted_bytes, bytes);
+        if before != bytes {
+            let difference = (bytes as u64).wrapping_sub(before as u64);
+            self.shared.mailboxes.account().fetch_add(difference, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Whether messages have waited so long for a turn that their client counts as stalled.
+fn is_overdue(since_nanos: u64) -> bool {
+    clock::monotonic_nanos().saturating_sub(since_nanos) > UNOFFERED_MS_MAX * 1_000_000
+}
+
+impl Waiting {
+    fn overflow(&self) -> Option<Overflow> {
+        if let Flow::Ended(overflow) = self.flow { Some(overflow) } else { None }
     }
 }
 
 impl Drop for Mail {
     fn drop(&mut self) {
-        self.take();
+        self.close();
     }
 }
 
 impl fmt::Debug for Mail {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Mail").field("client", &self.client.id).finish_non_exhaustive()
-    }
-}
-
-impl Waiting {
-    fn add(&mut self, message: Parts<'_>) {
-        let Parts { first, head, value } = message;
-        let small = self.small(1 + head.len());
-        small.push(first);
-        small.extend_from_slice(head);
-        if let Some(value) = value {
-            self.pieces.push(Piece::Large(value.clone()));
-            self.small(2).extend_from_slice(b"\r\n");
-        }
-        self.bytes += message.bytes();
-        self.copied_bytes += message.copied_bytes();
-    }
-
-    /// A buffer with space for so many bytes.
-    fn small(&mut self, more: usize) -> &mut Vec<u8> {
-        let fits = match self.pieces.last() {
-            Some(Piece::Small(last)) => last.len() + more <= MESSAGES_PIECE_BYTES,
-            Some(Piece::Large(_)) | None => false,
-        };
-        if !fits {
-            self.pieces.push(Piece::Small(Vec::with_capacity(more)));
-        }
-        match self.pieces.last_mut() {
-            Some(Piece::Small(last)) => last,
-            Some(Piece::Large(_)) | None => unreachable!("it was just added"),
-        }
-    }
-
-    fn move_to(self, out: &mut Output) {
-        for piece in self.pieces {
-            match piece {
-                Piece::Small(bytes) => out.raw(&bytes),
-                Piece::Large(bytes) => out.splice(bytes),
-            }
-        }
-    }
-}
-
-impl Connection {
-    /// Sends the messages that have arrived. They wait while a reply is incomplete.
-    #[cold]
-    pub(crate) fn take_mail(&mut self, desk: &mut Desk, worker: &Worker) -> ControlFlow<Pause> {
-        if self.is_within_reply() {
-            return Continue(());
-        }
-        let Some(mail) = self.client().mail.lock().clone() else { return Continue(()) };
-        let waiting = mail.take();
-        if waiting.is_over {
-            return Break(Pause::Behind);
-        }
-        waiting.move_to(self.sender.target(&mut desk.out));
-        if self.sender.send(&mut self.socket, &mut desk.out, &self.state, worker).is_err() {
-            return Break(Pause::Gone);
-        }
-        if self.sender.is_behind() {
-            self.note_buffers();
-        }
-        Continue(())
-    }
-
-    /// Whether a command was executed and its reply is not complete: a long one, or that of a
-    /// transaction on another node.
-    pub(crate) fn is_within_reply(&self) -> bool {
-        let ConnectionState { postponed, session, .. } = &self.state;
-        postponed.as_ref().is_some_and(|postponed| postponed.rest.is_some())
-            || session.transaction.as_ref().is_some_and(|transaction| transaction.has_asked())
-    }
-
-    /// The client has gone as far as others can tell, although it may still read its last replies.
-    pub(crate) fn receive_no_more(&mut self) {
-        self.state.session.tracked = None;
-        self.leave_channels();
-        if let Some(mail) = &*self.client().mail.lock() {
-            mail.close();
-        }
-    }
-
-    /// Ends all subscriptions.
-    pub(crate) fn leave_channels(&self) {
-        drop(self.client().subscriber.lock().take());
-        self.client().set_subscriber(false);
     }
 }

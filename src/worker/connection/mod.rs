@@ -4,6 +4,7 @@
 pub(crate) mod accept;
 pub(crate) mod arrival;
 pub(crate) mod backlog;
+mod deliver;
 pub(crate) mod direct;
 mod early;
 pub(crate) mod gate;
@@ -13,8 +14,10 @@ mod large;
 pub(crate) mod listener;
 pub(crate) mod local;
 pub(crate) mod mail;
+pub(crate) mod mailboxes;
 mod memcached;
 pub(crate) mod outage;
+mod parked;
 mod reply_space;
 pub(crate) mod send;
 pub(crate) mod socket;
@@ -53,7 +56,7 @@ pub(crate) struct Connection {
     pub(crate) sender: Sender,
     /// Received bytes that were not executed; empty while idle.
     rest: Vec<u8>,
-    /// Whether `rest` may contain complete commands.
+    /// Whether `rest` may contain complete commands, or the connection is parked.
     ready: bool,
     /// A large value being received.
     big: Option<Box<Big>>,
@@ -261,6 +264,9 @@ impl Connection {
             return Break(Pause::Gone);
         }
         let mut desk = worker.desk.borrow_mut();
+        if self.ready && self.state.rare.parked.is_some() {
+            self.unpark(&mut desk, &worker)?;
+        }
         if self.state.direct.is_some() {
             self.receive_direct(&mut desk, &worker)?;
         }

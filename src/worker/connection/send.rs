@@ -74,6 +74,33 @@ impl Sender {
         Ok(())
     }
 
+    /// Writes an output once and empties it. Returns how many bytes the socket has accepted.
+    ///
+    /// # Errors
+    /// The socket's.
+    pub(crate) fn offer(
+        &self,
+        socket: &mut Socket,
+        out: &mut Output,
+        worker: &Worker,
+    ) -> io::Result<usize> {
+        debug_assert!(!self.is_behind(), "waiting replies come first");
+        let written = if out.is_empty() { Ok(0) } else { write(socket, out) };
+        out.clear();
+        written.inspect(|sent| {
+            worker.metrics().bytes_out.add(*sent as u64);
+            worker.metrics().writes.add(1);
+        })
+    }
+
+    /// The output that waits for the client, which begins now if there was none.
+    pub(crate) fn pending_mut(&mut self, state: &ConnectionState) -> &mut Output {
+        self.pending.get_or_insert_with(|| {
+            state.session.client.sent_nanos.set(clock::monotonic_nanos());
+            Box::default()
+        })
+    }
+
     /// Keeps the worker's output, which must not be sent yet. Until [`Sender::release`], the client
     /// is not blamed for the delay.
     #[cold]

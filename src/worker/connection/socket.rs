@@ -122,6 +122,12 @@ impl Socket {
         tls.map_or(0, |tls| tls.partial_bytes())
     }
 
+    /// Bytes that TLS has encrypted beyond those that the last write has accepted.
+    pub(crate) fn encrypted_bytes(&self) -> usize {
+        let tls = self.layers.as_ref().and_then(|layers| layers.tls.as_ref());
+        tls.map_or(0, |tls| tls.unreported_bytes())
+    }
+
     /// Discards the bytes that were read early.
     pub(crate) fn drop_early(&mut self) {
         match &mut self.layers {

@@ -63,6 +63,8 @@ pub(crate) struct RareState {
     /// `Arc` causes no traffic between cores.
     #[expect(clippy::redundant_allocation, reason = "the count of the `Rc` is not shared")]
     user: Option<Rc<Arc<User>>>,
+    /// What it waits for while it is parked.
+    pub(super) parked: Option<Box<super::parked::Parked>>,
     /// Set by the first command that has a rate limit.
     pub(crate) rate_limits: Option<Box<RateLimits>>,
     /// Whether the current requests of a rate-limited memcached client include one with `noreply`.
@@ -87,6 +89,7 @@ impl ConnectionState {
                 gate_round: 0,
                 primary_wait_nanos: 0,
                 user: None,
+                parked: None,
                 rate_limits: None,
                 has_silent_request: true,
             }),

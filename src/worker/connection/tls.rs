@@ -245,6 +245,11 @@ impl TlsSession {
         })
     }
 
+    /// Bytes of plaintext that are encrypted, and that no write has reported yet.
+    pub(super) fn unreported_bytes(&self) -> usize {
+        self.unreported
+    }
+
     /// Lets `seal` encrypt into `out`, behind any pending protocol messages. Returns the length.
     fn encrypt(
         &mut self,

@@ -26,9 +26,6 @@ use std::time::Duration;
 /// The error for a client that hangs up while it waits: it may still read.
 const HUNG_UP: &str = "UNBLOCKED The client closed the connection";
 
-/// The error for a client that has not read its messages.
-const BEHIND: &str = "ERR Too many unread messages for this connection (server.subscriber_limit)";
-
 /// The error for a command that does not fit beside those of other clients.
 const NO_ROOM: &str = "ERR command is too long for the free buffer memory: the buffers of all \
     clients are limited to an eighth of memory.max_memory";
@@ -64,18 +61,7 @@ impl Connection {
                 }
             }
             Pause::Replicas => self.wait_for_replicas().await,
-            Pause::Keys => {
-                if !self.wait_for_keys().await {
-                    return false;
-                }
-            }
-            Pause::Woken => {
-                let wakeup = self.client().wakeup.lock().take();
-                if let Some(wakeup) = wakeup {
-                    wakeup.served().await;
-                }
-            }
-            Pause::Event | Pause::Yield => {}
+            Pause::Event | Pause::Yield | Pause::Keys | Pause::Woken => {}
             Pause::Reply | Pause::Answer => return self.wait_for_reply(pause).await,
             Pause::Gone => {
                 self.end_pending().await;
@@ -101,7 +87,7 @@ impl Connection {
             Pause::Behind => {
                 self.metrics().output_overflows.add(1);
                 self.leave_channels();
-                self.refuse("subscriber output buffer limit reached", BEHIND).await;
+                self.refuse(self.overflow().reason(), self.overflow().error()).await;
                 return false;
             }
             Pause::TooLong => {
@@ -241,7 +227,8 @@ impl Connection {
                     return false;
                 }
                 // The commands behind it are not executed, as if it had waited on this node.
-                self.part_with(if self.socket.has_ended_by_now() { HUNG_UP } else { BEHIND }).await;
+                let has_hung_up = self.socket.has_ended_by_now();
+                self.part_with(if has_hung_up { HUNG_UP } else { self.overflow().error() }).await;
                 return false;
             }
             is_first = false;
@@ -329,7 +316,7 @@ impl Connection {
 
     /// Like [`Connection::until_gone`], for a client that must take nothing once it has hung up.
     /// Its further commands are read up to their limit, since the hang-up arrives behind them.
-    pub(crate) async fn until_taker_gone(&mut self, sends_mail: bool) -> Gone {
+    async fn until_taker_gone(&mut self, sends_mail: bool) -> Gone {
         let is_ended = |connection: &mut Connection, cx: &Context<'_>| {
             connection.poll_early(cx).is_err() || connection.socket.has_ended_by_now()
         };
@@ -353,15 +340,12 @@ impl Connection {
             if has_hung_up.await {
                 return Gone::HungUp;
             }
-            let sent = self.take_mail(&mut worker.desk.borrow_mut(), &worker);
+            let sent = self.send_mail(&mut worker.desk.borrow_mut(), &worker);
             match sent {
                 // More may have arrived already.
-                Continue(()) => tokio::task::yield_now().await,
-                Break(Pause::Behind) => {
-                    // The next turn finds this too, and tells the client.
-                    self.client().set_mail(true);
-                    return Gone::Behind;
-                }
+                Continue(_) => tokio::task::yield_now().await,
+                // The next turn finds this too, and tells the client.
+                Break(Pause::Behind) => return Gone::Behind,
                 Break(_) => return Gone::Failed,
             }
         }

@@ -3,22 +3,22 @@
 
 use super::batch::Commands;
 use super::postponed::Postponed;
+use super::wait_keys::Wait;
 use crate::clock;
-use crate::command::parse::{self, Action};
+use crate::command::Arg;
 use crate::command::reply::ReplyWriter;
-use crate::command::types::{SeveralOp, Take, WaitOp};
-use crate::command::{Arg, Command, KeysOp, Time};
-use crate::dispatch::{Answer, Serving, Ticket, Unblocked, WaitKeys, Wants, encoded};
+use crate::dispatch::{Answer, Serving, Ticket, Unblocked, WaitKeys, Waiter, Wants, encoded};
 use crate::engine::Waits;
 use crate::resp::{Output, Version};
 use crate::worker::Worker;
-use crate::worker::connection::Connection;
 use crate::worker::connection::state::ConnectionState;
-use crate::worker::connection::wait::Gone;
 use bytes::Bytes;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
+const NO_MEMORY: &str = "ERR too many keys to wait for: those of all blocked clients are limited \
+                         to an eighth of memory.max_memory";
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 const DEMOTED: &str =
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
@@ -27,7 +27,6 @@ const DEMOTED: &str =
 pub(crate) struct Blocked {
     ticket: Arc<Ticket>,
     shared: Arc<crate::worker::Shared>,
-    /// Monotonic nanoseconds of its end; `None`: it waits for ever.
     until: Option<u64>,
 }
 
@@ -35,7 +34,7 @@ impl Blocked {
     /// A client begins to wait for these keys, for so long at most; 0: for ever.
     pub(crate) fn begin(
         shared: &Arc<crate::worker::Shared>,
-        client: u64,
+        client: Waiter,
         keys: WaitKeys,
         timeout_ms: u64,
     ) -> Blocked {
@@ -46,6 +45,21 @@ impl Blocked {
         Blocked { ticket, shared: shared.clone(), until }
     }
 
+    /// Monotonic nanoseconds of its end; `None`: it waits for ever.
+    pub(crate) fn until(&self) -> Option<u64> {
+        self.until
+    }
+
+    /// See [`Ticket::is_woken`].
+    pub(crate) fn is_woken(&self, waker: &Waker) -> bool {
+        self.ticket.is_woken(waker)
+    }
+
+    /// Whether its command takes something that other clients then do not get.
+    pub(crate) fn takes(&self) -> bool {
+        self.ticket.keys().wants != Wants::Entries
+    }
+
     /// Waits for so long at most, and not beyond the end of the wait.
     pub(crate) async fn pause(&self, longest: Duration) {
         let left = self.until.map(|until| until.saturating_sub(clock::monotonic_nanos()));
@@ -53,7 +67,7 @@ impl Blocked {
         let _ = tokio::time::timeout(longest, self.ticket.woken()).await;
     }
 
-    /// The reply if CLIENT UNBLOCK has ended the wait.
+    /// The reply if the wait has ended before its time.
     pub(crate) fn unblocked(&self, version: Version) -> Option<Bytes> {
         let unblocked = self.ticket.unblocked()?;
         Some(encoded(version, |out| write_end(Some(unblocked), out)))
@@ -75,6 +89,7 @@ fn write_end(unblocked: Option<Unblocked>, out: &mut impl ReplyWriter) {
     match unblocked {
         Some(Unblocked::WithError) => out.error(UNBLOCKED),
         Some(Unblocked::Demoted) => out.error(DEMOTED),
+        Some(Unblocked::NoMemory) => out.error(NO_MEMORY),
         Some(Unblocked::AsTimeout) | None => out.null_array(),
     }
 }
@@ -102,38 +117,13 @@ pub(crate) fn keep(
     let blocked = match before {
         Some(blocked) => blocked,
         None => {
-            let client = state.session.client.id;
-            let (names, wants) = keys(&postponed);
-            let by_group = postponed.args().get(0).eq_ignore_ascii_case(b"xreadgroup");
-            let keys = WaitKeys { database: state.session.database, names, wants, by_group };
+            let client = Waiter::Local(state.session.client.id);
+            let keys = Wait::of(postponed.args()).unwrap_or_default().keys(state.session.database);
             Blocked::begin(&worker.shared, client, keys, waits.timeout_ms)
         }
     };
     postponed.blocked = Some(blocked);
     state.postponed = Some(Box::new(postponed));
-}
-
-/// The keys that the command waits for, and what it wants of them.
-fn keys(postponed: &Postponed) -> (Vec<Box<[u8]>>, Wants) {
-    let parsed = parse::parse(postponed.args(), Time(0), 0).map(|request| request.action);
-    let Ok(Action::Data(Command::Keys(KeysOp::Typed(names, op)))) = parsed else {
-        return (Vec::new(), Wants::Entries);
-    };
-    let keys = KeysOp::Typed(names, op).keys().map(Box::from);
-    match op {
-        SeveralOp::Wait(WaitOp { take, .. }) => {
-            (keys.take(take.sources_max()).collect(), wants_of(take))
-        }
-        _ => (keys.collect(), Wants::Entries),
-    }
-}
-
-/// What a command that takes elements waits for.
-pub(super) fn wants_of(take: Take) -> Wants {
-    match take {
-        Take::Value(_) | Take::Values(..) | Take::Move(..) => Wants::Values,
-        Take::Member(_) | Take::Members(..) => Wants::Members,
-    }
 }
 
 impl Blocked {
@@ -150,39 +140,5 @@ impl Blocked {
         }
         write_end(unblocked, &mut Answer::new(out, state.session.version, worker.metrics()));
         None
-    }
-}
-
-impl Connection {
-    /// Waits until a command that found nothing may find something. Returns whether the connection
-    /// continues: a client that has hung up takes nothing.
-    pub(crate) async fn wait_for_keys(&mut self) -> bool {
-        let blocked = self.state.postponed.as_ref().and_then(|one| one.blocked.as_ref());
-        let Some(Blocked { ticket, until, .. }) = blocked else { return true };
-        let (ticket, until) = (ticket.clone(), *until);
-        let waiting = self.waiting();
-        let over = async {
-            match until {
-                Some(until) => {
-                    let left = until.saturating_sub(clock::monotonic_nanos());
-                    let _ = tokio::time::timeout(Duration::from_nanos(left), ticket.woken()).await;
-                }
-                None => ticket.woken().await,
-            }
-        };
-        let (shared, client) = (self.worker.shared.clone(), self.client().clone());
-        let is_shed = shared.status.until(|flags| client.is_shed(flags));
-        let is_there = tokio::select! {
-            biased;
-            // What a client that has hung up takes would be lost.
-            gone = self.until_taker_gone(true) => gone == Gone::Behind,
-            () = over => true,
-            () = is_shed, if client.closes_in_outage() => {
-                self.close().await;
-                false
-            }
-        };
-        drop(waiting);
-        is_there
     }
 }

@@ -4,15 +4,12 @@
 //! Where registering is not possible, the node is polled. A request cannot be called back, and what
 //! it takes for a client that has hung up is lost. So polling uses EXISTS until it finds a key.
 
-use super::blocked::{Blocked, wants_of};
+use super::blocked::Blocked;
+use super::wait_keys::Wait;
 use crate::acl::UserId;
-use crate::command::parse::{self, Action};
 use crate::command::reply::ReplyWriter;
-use crate::command::types::{SeveralOp, streams::ReadOp};
-use crate::command::{Args, Command, KeysOp, Time, spec};
-use crate::dispatch::{
-    Caller, Notice, Registration, RemoteWait, Shedding, WaitKeys, Wants, encoded,
-};
+use crate::command::{Args, spec};
+use crate::dispatch::{Caller, Notice, Registration, RemoteWait, Shedding, Waiter, Wants, encoded};
 use crate::limits::{HELD_MS_MAX, SHED_STEP_MS, WAIT_AGAIN_MS_MAX, WAIT_AGAIN_MS_MIN, WAIT_MS_MAX};
 use crate::resp::{Forwarding, Scope};
 use crate::worker::Later;
@@ -21,7 +18,6 @@ use bytes::Bytes;
 use cluster::slot::{Group, Slot};
 use futures_util::stream::{self, StreamExt};
 use std::future::poll_fn;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::task::Poll;
@@ -33,7 +29,7 @@ struct Waiting {
     spec: &'static spec::Spec,
     /// What is sent in turn until something is found: the command, or its parts for several groups.
     requests: Vec<Request>,
-    /// Positions of the IDs that stand for the end of a stream, and of their keys.
+    /// See [`Wait::ends`].
     ends: Vec<(usize, usize)>,
     /// Its wait as CLIENT UNBLOCK finds it. The keys are at another node.
     blocked: Blocked,
@@ -115,17 +111,15 @@ pub(crate) fn answer(
     scope: Scope,
     blank: Forwarding,
 ) -> Option<Later> {
-    let Wait { timeout_ms, ends, names, wants } = wait_of(args)?;
+    let wait = Wait::of(args)?;
     let requests = match scope {
-        Scope::Keys => Request::of_keys(args, &names, wants),
-        Scope::Group(group) => vec![Request::new(args.iter(), (group, &names), wants)],
+        Scope::Keys => Request::of_keys(args, &wait.names, wait.wants),
+        Scope::Group(group) => vec![Request::new(args.iter(), (group, &wait.names), wait.wants)],
         Scope::Everywhere => return None,
     };
-    let blocked = Blocked::begin(shared, caller.id, WaitKeys::none(), timeout_ms);
-    let (names, database) = (names.into_iter().map(Box::from).collect(), caller.database);
-    let by_group = matches!(wants, Wants::Deliveries(_));
-    shared.waiters.note_elsewhere(caller.id, WaitKeys { database, names, wants, by_group });
-    let waiting = Waiting { spec, requests, ends, blocked };
+    let (client, keys) = (Waiter::Forwarding(caller.id), wait.keys(caller.database));
+    let blocked = Blocked::begin(shared, client, keys, wait.timeout_ms);
+    let waiting = Waiting { spec, requests, ends: wait.ends, blocked };
     let sender = Sender { shared: shared.clone(), caller };
     let all = stream::once(waiting.found(sender, blank))
         .flat_map(|(first, rest)| stream::iter(first).chain(rest));
@@ -135,49 +129,6 @@ pub(crate) fn answer(
 /// Whether a blocking command with this reply has found nothing.
 pub(super) fn is_nothing(reply: &[u8]) -> bool {
     matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
-}
-
-/// What the words of a command say about its wait.
-struct Wait<'a> {
-    timeout_ms: u64,
-    /// See [`Waiting::ends`].
-    ends: Vec<(usize, usize)>,
-    /// The keys that it waits for.
-    names: Vec<&'a [u8]>,
-    wants: Wants,
-}
-
-fn wait_of(args: Args<'_>) -> Option<Wait<'_>> {
-    let Ok(Action::Data(Command::Keys(keys @ KeysOp::Typed(_, op)))) =
-        parse::parse(args, Time(0), 0).map(|request| request.action)
-    else {
-        return None;
-    };
-    match op {
-        SeveralOp::Wait(op) => {
-            let (names, wants) = (keys.keys().take(op.take.sources_max()), wants_of(op.take));
-            Some(Wait {
-                timeout_ms: op.timeout_ms,
-                ends: Vec::new(),
-                names: names.collect(),
-                wants,
-            })
-        }
-        SeveralOp::Streams(op) => {
-            let (read, claim) = ReadOp::parse_with_claim(op.args, op.by_group).ok()?;
-            let len = read.keys.len();
-            let is_end = |i: &usize| read.ids.get(*i) == b"$";
-            let ends = (0..len).filter(is_end).map(|i| (read.ids_at + i, read.ids_at - len + i));
-            // Unseeded, so that all nodes give the consumers of a group the same number.
-            let hasher = BuildHasherDefault::<DefaultHasher>::default();
-            let wants = read.group.map_or(Wants::Entries, |(group, _)| {
-                Wants::Deliveries(hasher.hash_one((group, claim)))
-            });
-            let names = read.keys.iter().collect();
-            Some(Wait { timeout_ms: read.block?, ends: ends.collect(), names, wants })
-        }
-        _ => None,
-    }
 }
 
 impl Waiting {

@@ -21,3 +21,4 @@ pub(crate) mod slow;
 pub(crate) mod throttled;
 pub(crate) mod tracked;
 pub(crate) mod transaction;
+mod wait_keys;

@@ -1,8 +1,9 @@
 //! The connections of a worker and what each one waits for. The event loop takes a connection out
-//! for its turn and puts it back. One that waits for anything but an event is moved to a task and
-//! returns later. Knows only the readiness of sockets.
+//! for its turn and puts it back. One that waits for anything but an event or a call is moved to a
+//! task and returns later. Knows only the readiness of sockets.
 
 use super::handover;
+use super::timers::Timers;
 use super::waiting_tasks::WaitingTasks;
 use crate::worker::Worker;
 use crate::worker::clients::Client;
@@ -33,6 +34,7 @@ pub(crate) struct Connections {
     called: Arc<Called>,
     /// Waits of connections that are away.
     waiting_tasks: WaitingTasks,
+    pub(super) timers: Timers,
 }
 
 #[derive(Debug, Default)]
@@ -41,11 +43,13 @@ struct Table {
     free: Vec<usize>,
     /// Connections that get a turn without an event. May contain duplicates and free indexes.
     again: Vec<usize>,
+    /// Likewise, those that were called. They need not wait for the next round.
+    called: Vec<usize>,
 }
 
 enum State {
     Free,
-    /// Waiting for its socket or the log.
+    /// Waiting for its socket, the log or a call.
     Here(Box<Connection>),
     /// Having its turn.
     Busy,
@@ -146,6 +150,7 @@ impl Connections {
             waker: RefCell::default(),
             called: Arc::default(),
             waiting_tasks: WaitingTasks::default(),
+            timers: Timers::default(),
         })
     }
 
@@ -198,9 +203,9 @@ impl Connections {
         *self.waker.borrow_mut() = Some(waker);
     }
 
-    /// Whether any connection is away.
+    /// Whether any connection may depend on a timer of the runtime.
     pub(crate) fn has_waits(&self) -> bool {
-        !self.waiting_tasks.is_empty()
+        !self.waiting_tasks.is_empty() || !self.timers.is_empty()
     }
 
     pub(crate) fn movable_bell(&self) -> Arc<MovableBell> {
@@ -210,13 +215,25 @@ impl Connections {
     /// Whether connections get a turn without an event.
     #[inline]
     pub(crate) fn has_woken(&self) -> bool {
-        !self.table.borrow().again.is_empty()
+        let table = self.table.borrow();
+        !table.again.is_empty() || !table.called.is_empty()
     }
 
     /// Exchanges the list of connections that get a turn without an event for an empty one.
     #[inline]
     pub(crate) fn swap_woken(&self, woken: &mut Vec<usize>) {
         std::mem::swap(woken, &mut self.table.borrow_mut().again);
+    }
+
+    /// Like [`Connections::swap_woken`], for the connections that were called.
+    #[inline]
+    pub(crate) fn swap_called(&self, called: &mut Vec<usize>) {
+        std::mem::swap(called, &mut self.table.borrow_mut().called);
+    }
+
+    /// Gives a connection a turn in the current round of the event loop, or in the next.
+    pub(super) fn call(&self, index: usize) {
+        self.table.borrow_mut().called.push(index);
     }
 
     /// Gives a connection a turn without an event.
@@ -308,8 +325,21 @@ impl Connections {
 
     /// Lets a connection wait for something else, or end.
     #[cold]
-    fn pause(&self, worker: &Rc<Worker>, index: usize, connection: Box<Connection>, pause: Pause) {
+    fn pause(
+        &self,
+        worker: &Rc<Worker>,
+        index: usize,
+        mut connection: Box<Connection>,
+        pause: Pause,
+    ) {
         match pause {
+            Pause::Keys | Pause::Woken => {
+                let is_due = connection.park(pause);
+                self.table.borrow_mut().states[index] = State::Here(connection);
+                if is_due {
+                    self.call(index);
+                }
+            }
             Pause::Gone => {
                 drop(connection);
                 self.leave(index);
@@ -326,8 +356,6 @@ impl Connections {
             | Pause::Primary
             | Pause::Throttled
             | Pause::Replicas
-            | Pause::Keys
-            | Pause::Woken
             | Pause::Shed
             | Pause::Close
             | Pause::Broken(_)
@@ -381,7 +409,7 @@ impl Connections {
                 connection.wake_if_shed();
                 drop(table);
                 // A turn checks this first.
-                self.wake(index);
+                self.call(index);
             }
             Some(State::Away(Away { client, wait: Some(wait), .. })) if client.is_ended() => {
                 wait.abort();

@@ -9,7 +9,7 @@
 use super::lanes::{self, WatchedLanes};
 use super::read_ahead::ReadAhead;
 use super::signals::{Activity, Signals};
-use super::{connections, handover};
+use super::{connections, handover, timers};
 use crate::clock;
 use crate::limits;
 use crate::peer::Driver;
@@ -38,7 +38,8 @@ const INBOX: u8 = 1;
 const CALLS: u8 = 2;
 const WAITS: u8 = 4;
 const GATE: u8 = 8;
-const ROUND: u8 = 16;
+const TIMERS: u8 = 16;
+const ROUND: u8 = 32;
 
 /// A future that the loop polls when its signal is raised.
 struct Task {
@@ -52,7 +53,7 @@ pub(crate) struct EventLoop {
     events: Events,
     signals: Arc<Signals>,
     round_waker: Waker,
-    tasks: [Task; 4],
+    tasks: [Task; 5],
     woken: Vec<usize>,
     ahead: ReadAhead,
     lanes: WatchedLanes,
@@ -98,6 +99,7 @@ impl EventLoop {
             (INBOX, handover::receive(worker.clone()).fuse().boxed_local()),
             (CALLS, connections::answer_calls(worker.clone()).boxed_local()),
             (WAITS, connections::run_waits(worker.clone()).boxed_local()),
+            (TIMERS, timers::run(worker.clone()).boxed_local()),
             (GATE, gate::keep(worker.clone()).boxed_local()),
         ];
         let tasks =
@@ -208,6 +210,21 @@ impl EventLoop {
         }
         self.poll_tasks();
         worker.connections.swap_woken(&mut self.woken);
+        self.serve_woken(worker);
+        for _ in 0..limits::CALL_PASSES_MAX {
+            worker.connections.swap_called(&mut self.woken);
+            if self.woken.is_empty() {
+                break;
+            }
+            self.serve_woken(worker);
+        }
+        lanes.inspect(|lanes| lanes.end_round(worker.index));
+        self.lanes.update(worker, self.poll.get_ref().registry(), &self.round_waker);
+    }
+
+    /// Gives a turn to each connection in `woken`, and then polls the tasks that they have woken.
+    #[inline]
+    fn serve_woken(&mut self, worker: &Rc<Worker>) {
         for index in self.woken.drain(..) {
             if let Some(mut connection) = worker.connections.take_out(index, Ready::default()) {
                 let pause = connection.turn();
@@ -215,15 +232,13 @@ impl EventLoop {
             }
         }
         self.poll_tasks();
-        lanes.inspect(|lanes| lanes.end_round(worker.index));
-        self.lanes.update(worker, self.poll.get_ref().registry(), &self.round_waker);
     }
 
     #[inline]
     fn poll_tasks(&mut self) {
         let raised = self.signals.take(!ROUND);
         // These may set timers, spawn tasks or yield.
-        self.needs_runtime |= raised & (INBOX | WAITS) != 0;
+        self.needs_runtime |= raised & (INBOX | WAITS | TIMERS) != 0;
         for task in self.tasks.iter_mut().filter(|task| raised & task.signal != 0) {
             let _ = task.future.poll_unpin(&mut Context::from_waker(&task.waker));
         }

@@ -11,5 +11,6 @@ mod read_ahead;
 pub(crate) mod relief;
 mod signals;
 pub(crate) mod sweep;
+pub(crate) mod timers;
 pub(crate) mod upkeep;
 pub(crate) mod waiting_tasks;

@@ -2,8 +2,8 @@
 
 use crate::clock;
 use crate::limits;
-use crate::worker::Worker;
 use crate::worker::latency::Source;
+use crate::worker::{Worker, allocator};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ pub(crate) async fn upkeep(worker: Rc<Worker>) {
         rest_ms = if rests { rest_ms + pace_ms } else { 0 };
         was_busy |= !rests;
         if was_busy && rest_ms >= limits::UPKEEP_REST_MS {
-            give_back();
+            allocator::return_free_memory();
             was_busy = false;
         }
         pace_ms = match (more, idle) {
@@ -77,21 +77,4 @@ fn step(worker: &Worker, shards: &[usize]) -> bool {
         worker.metrics().upkeep_steps.add(1);
     }
     more
-}
-
-/// Has the allocator return unused memory after a millisecond instead of ten, unless its own
-/// environment variable says otherwise: buffers of answers come and go so fast that they would
-/// otherwise take far more than their bound.
-pub(crate) fn return_memory_soon() {
-    /// Number of this option in mimalloc.
-    const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
-    // SAFETY: this changes a number that the allocator reads.
-    unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, 1) };
-}
-
-/// Makes the allocator return this thread's unused memory to the system. By itself it does so only
-/// during allocations, which an idle thread does not make.
-fn give_back() {
-    // SAFETY: this accesses free memory only.
-    unsafe { libmimalloc_sys::mi_collect(true) };
 }

@@ -1,6 +1,7 @@
 //! The JSON of CRABCACHE INSIGHT and `/v1/insight`. Its names are escaped, and limited to those
 //! that the user may see. Ratios are from 0 to 1.
 
+use super::OtherMemory;
 use serde::{Deserialize, Serialize};
 
 /// What fills a node or cluster, and what more memory would gain.
@@ -23,6 +24,8 @@ pub struct Document {
     pub replica_bytes: u64,
     /// Memory that holds no key.
     pub overhead_bytes: u64,
+    /// The memory that belongs to no database.
+    pub other_memory: OtherMemory,
     /// The databases, in ascending order.
     pub databases: Vec<DatabaseSection>,
 }

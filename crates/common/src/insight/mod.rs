@@ -7,6 +7,7 @@ mod collector;
 mod curve;
 pub mod document;
 mod estimator;
+mod other_memory;
 mod prefixes;
 mod report;
 mod traffic;
@@ -18,6 +19,7 @@ mod tests;
 pub use crate::limits::insight::SCALES;
 pub use collector::Collector;
 pub use curve::{Advice, Curve, Tally};
+pub use other_memory::OtherMemory;
 pub use report::{Counts, DatabaseReport, LargeKey, PrefixRow, Report};
 
 use crate::clock;
@@ -123,6 +125,7 @@ impl Insight {
                 .as_ref()
                 .map(|it| clock::boot_millis().saturating_sub(it.began_ms)),
             databases: wanted.filter_map(|(db, own)| state.database_report(*db, own)).collect(),
+            other_memory: OtherMemory::default(),
         };
         // In a sum, the age of a pinned database's figures is that of its primary's walk.
         let leads = |db| state.databases.get(&db).is_some_and(|it| it.usage.primary_groups > 0);

@@ -1,5 +1,6 @@
 //! What a node reports about its databases, and how the reports of several nodes add up.
 
+use super::OtherMemory;
 use super::curve::Curve;
 use super::prefixes::PrefixTable;
 use crate::limits::insight::{LARGEST_KEYS_MAX, PREFIX_ROWS_MAX, RATIO_SAMPLES_MIN};
@@ -19,6 +20,8 @@ pub struct Report {
     pub walk_age_ms: Option<u64>,
     /// Database 0 and the others that are in use, in ascending order.
     pub databases: Vec<DatabaseReport>,
+    /// The memory that belongs to no database.
+    pub other_memory: OtherMemory,
 }
 
 /// The part of a report about one database.
@@ -105,6 +108,7 @@ impl Report {
         self.is_enabled |= other.is_enabled;
         self.is_walking |= other.is_walking;
         self.walk_age_ms = self.walk_age_ms.max(other.walk_age_ms);
+        self.other_memory.add(&other.other_memory);
         for part in other.databases {
             match self.databases.binary_search_by_key(&part.database, |own| own.database) {
                 Ok(at) => self.databases[at].merge(part),

@@ -233,6 +233,12 @@ pub struct NodeFacts {
     pub watched_keys: u64,
     /// Clients that receive messages.
     pub messages: MessageFacts,
+    /// The memory that holds no keys.
+    pub memory: insight::OtherMemory,
+    /// Bytes of collections that compaction has moved.
+    pub compacted_bytes: u64,
+    /// Whether collections are being compacted.
+    pub is_compacting: bool,
     /// Scripts and functions.
     pub scripts: ScriptFacts,
     /// Refused connections and certificates.

@@ -3,7 +3,9 @@
 use super::{METRICS, Reading};
 use crate::engine::StoreStats;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
+use std::sync::LazyLock;
 
 /// A row of the table.
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +103,10 @@ impl Metric {
 
     /// The row of a field of INFO.
     pub fn of_info(field: &str) -> Option<&'static Metric> {
-        METRICS.iter().find(|metric| metric.info == Some(field))
+        static BY_FIELD: LazyLock<BTreeMap<&str, &Metric>> = LazyLock::new(|| {
+            METRICS.iter().rev().filter_map(|metric| Some((metric.info?, metric))).collect()
+        });
+        BY_FIELD.get(field).copied()
     }
 
     /// The rows that a part of STATS shows, with their names there.

@@ -8,6 +8,7 @@ mod errors;
 mod facts;
 mod failure;
 mod histogram;
+mod memory;
 mod metric;
 mod outcomes;
 mod process;
@@ -29,12 +30,13 @@ pub use facts::{
 };
 pub use failure::Failure;
 pub use histogram::{Distribution, Recorder};
+pub use memory::CompactionMeter;
 pub use metric::{Metric, Number, Part, Source};
 pub use outcomes::{OutcomeCounters, Outcomes, WriteAges};
 pub use process::{Process, system_memory_bytes, system_name, thread_cpu_seconds};
 pub use pulse::PulseTotals;
 pub use rates::{Rates, Sample};
-pub use reading::Reading;
+pub use reading::{Detail, Reading};
 pub use requests::RequestCounts;
 pub use script_calls::ScriptCalls;
 pub use snapshot::{CommandTotals, LatencyRow, ShardTotals, Snapshot};
@@ -48,9 +50,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// All metrics.
 pub static METRICS: &[Metric] = &{
-    let mut all = [table::METRICS[0]; table::METRICS.len() + standby::METRICS.len()];
-    let (of_node, of_standby) = all.split_at_mut(table::METRICS.len());
+    const LEN: usize = table::METRICS.len() + memory::METRICS.len() + standby::METRICS.len();
+    let mut all = [table::METRICS[0]; LEN];
+    let (of_node, rest) = all.split_at_mut(table::METRICS.len());
+    let (of_memory, of_standby) = rest.split_at_mut(memory::METRICS.len());
     of_node.copy_from_slice(table::METRICS);
+    of_memory.copy_from_slice(memory::METRICS);
     of_standby.copy_from_slice(standby::METRICS);
     all
 };
@@ -83,6 +88,8 @@ pub struct Metrics {
     paused_nanos: [AtomicU64; DATABASES],
     /// Progress of loading.
     pub load: LoadMeter,
+    /// Progress of compaction.
+    pub compaction: CompactionMeter,
     /// Requests of the REST API.
     pub requests: RequestCounts,
     /// What scripts of other nodes have called here.
@@ -100,6 +107,7 @@ impl Metrics {
             memory_peak_bytes: AtomicU64::new(0),
             paused_nanos: Default::default(),
             load: LoadMeter::default(),
+            compaction: CompactionMeter::default(),
             requests: RequestCounts::default(),
             script_calls: Mutex::default(),
         }
@@ -139,8 +147,12 @@ impl Metrics {
 
     /// Sums of all counters since the start.
     pub fn snapshot(&self) -> Snapshot {
-        let mut sums = Snapshot::of(&self.workers, self.commands);
-        sums.add(&self.for_others.lock());
+        self.snapshot_with(Detail::Full)
+    }
+
+    fn snapshot_with(&self, detail: Detail) -> Snapshot {
+        let mut sums = Snapshot::of(&self.workers, self.commands, detail);
+        sums.add(&self.for_others.lock(), detail);
         sums
     }
 

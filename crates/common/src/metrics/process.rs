@@ -1,7 +1,8 @@
 //! Reads this process's memory, CPU time and open files from the kernel. Returns zero where a
-//! number is unavailable. The only file of this room that makes system calls.
+//! number is unavailable. The only file of this module that makes system calls.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::Read;
 
 /// Resources used by the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -25,6 +26,16 @@ pub struct Process {
 impl Process {
     /// Reads the current numbers.
     pub fn now() -> Process {
+        Process {
+            threads: count_dir("/proc/self/task"),
+            open_files: open_files(),
+            open_files_max: open_files_max(),
+            ..Process::usage()
+        }
+    }
+
+    /// Reads only memory and CPU time, which takes less time.
+    pub fn usage() -> Process {
         let [virtual_bytes, resident_bytes, _] = memory_bytes();
         let (cpu_user_seconds, cpu_system_seconds) = cpu_seconds();
         Process {
@@ -32,9 +43,7 @@ impl Process {
             virtual_bytes,
             cpu_user_seconds,
             cpu_system_seconds,
-            threads: count_dir("/proc/self/task"),
-            open_files: count_dir("/proc/self/fd"),
-            open_files_max: open_files_max(),
+            ..Process::default()
         }
     }
 
@@ -53,7 +62,7 @@ impl Process {
 
 /// The virtual, the resident, and the resident file-backed bytes of this process.
 fn memory_bytes() -> [u64; 3] {
-    let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let statm = read_line("/proc/self/statm");
     let mut pages = statm.split_ascii_whitespace().map(|n| n.parse::<u64>().unwrap_or(0));
     std::array::from_fn(|_| pages.next().unwrap_or(0) * page_bytes())
 }
@@ -64,7 +73,7 @@ pub fn thread_cpu_seconds(thread: libc::pid_t) -> (f64, f64) {
     const TICKS_PER_SECOND: f64 = 100.0;
     /// Fields between the thread's name and its user time.
     const FIELDS_BEFORE: usize = 11;
-    let stat = fs::read_to_string(format!("/proc/self/task/{thread}/stat")).unwrap_or_default();
+    let stat = read_line(&format!("/proc/self/task/{thread}/stat"));
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_ascii_whitespace();
     let mut ticks = fields.skip(FIELDS_BEFORE).map(|ticks| ticks.parse::<f64>().unwrap_or(0.0));
     let mut seconds = || ticks.next().unwrap_or(0.0) / TICKS_PER_SECOND;
@@ -85,6 +94,19 @@ pub fn system_name() -> String {
     let kind = read("/proc/sys/kernel/ostype");
     let release = read("/proc/sys/kernel/osrelease");
     format!("{kind} {release} {}", std::env::consts::ARCH)
+}
+
+/// A file of one short line, with a single read.
+fn read_line(path: &str) -> String {
+    let mut line = [0; 1024];
+    let len = File::open(path).and_then(|mut file| file.read(&mut line)).unwrap_or(0);
+    String::from_utf8_lossy(&line[..len]).into_owned()
+}
+
+/// Since Linux 6.2 the size of the directory is the number, so its entries need not be listed.
+fn open_files() -> u64 {
+    let size = fs::metadata("/proc/self/fd").map_or(0, |directory| directory.len());
+    if size > 0 { size } else { count_dir("/proc/self/fd") }
 }
 
 fn count_dir(path: &str) -> u64 {

@@ -32,15 +32,30 @@ pub struct Reading {
     pub workers: u64,
 }
 
+/// Which numbers a reading has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    /// Those that the default sections of INFO show, which are quick to collect. The numbers of
+    /// each command, latencies, open files and threads are missing.
+    Brief,
+    /// All.
+    Full,
+}
+
 impl Reading {
     /// Collects the current numbers. Never blocks on a shard.
-    pub fn now(engine: &StatsReader, metrics: &Metrics, facts: NodeFacts) -> Reading {
+    pub fn now(
+        engine: &StatsReader,
+        metrics: &Metrics,
+        facts: NodeFacts,
+        detail: Detail,
+    ) -> Reading {
         let mut shards = engine.all_shards();
         let used_bytes = shards.iter().map(|shard| shard.used_bytes).sum();
         let pinned = shards.split_off(shards.len() - usize::from(PINNED_DATABASES));
         Reading {
             facts,
-            counted: metrics.snapshot(),
+            counted: metrics.snapshot_with(detail),
             shards,
             pinned,
             rates: metrics.rates(),
@@ -48,7 +63,7 @@ impl Reading {
             loose_bytes: engine.loose_bytes(),
             incoming_bytes: engine.incoming_bytes(),
             expired_fields: engine.expired_fields(),
-            process: Process::now(),
+            process: if detail == Detail::Full { Process::now() } else { Process::usage() },
             workers: metrics.worker_count() as u64,
         }
     }
@@ -89,9 +104,10 @@ impl Reading {
         self.sum(|shard| shard.live_bytes).min(self.sum(|shard| shard.used_bytes))
     }
 
-    /// Memory of the data and of the buffers of connections.
+    /// Memory of the data, of the buffers of connections, and of unread messages.
     pub fn allocated_bytes(&self) -> u64 {
-        self.sum(|shard| shard.used_bytes) + self.counted.buffer_bytes
+        let buffers = self.counted.buffer_bytes + self.facts.memory.messages_bytes;
+        self.sum(|shard| shard.used_bytes) + buffers
     }
 
     /// Resident memory relative to the memory of the data; 0 without data.

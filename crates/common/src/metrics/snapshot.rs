@@ -4,7 +4,7 @@
 use super::errors::common_codes;
 use super::histogram::Distribution;
 use super::worker::{Totals, WorkerMetrics};
-use super::{CommandIndex, Commands, Outcomes};
+use super::{CommandIndex, Commands, Detail, Outcomes};
 use crate::limits::{COMMAND_LATENCY_GROUPING, SHARD_LATENCY_GROUPING};
 use cluster::database::DATABASES;
 use std::collections::BTreeMap;
@@ -102,7 +102,7 @@ impl Default for ShardTotals {
 
 impl Snapshot {
     /// Computes the sums.
-    pub(super) fn of(workers: &[WorkerMetrics], table: Commands) -> Snapshot {
+    pub(super) fn of(workers: &[WorkerMetrics], table: Commands, detail: Detail) -> Snapshot {
         let mut sums = Snapshot {
             table,
             totals: Totals::default(),
@@ -113,17 +113,20 @@ impl Snapshot {
             input_bytes_max: 0,
             output_bytes_max: 0,
             commands_processed: 0,
-            commands: vec![CommandTotals::new(); table.count],
+            commands: vec![
+                CommandTotals::new();
+                if detail == Detail::Full { table.count } else { 0 }
+            ],
             shards: Vec::new(),
             databases: vec![Outcomes::default(); DATABASES],
             errors: BTreeMap::new(),
         };
-        workers.iter().for_each(|worker| sums.add(worker));
+        workers.iter().for_each(|worker| sums.add(worker, detail));
         sums
     }
 
     /// Adds the counters of one thread, or of several threads under a lock.
-    pub(super) fn add(&mut self, worker: &WorkerMetrics) {
+    pub(super) fn add(&mut self, worker: &WorkerMetrics, detail: Detail) {
         self.totals.add(&worker.counters);
         self.connections_open += worker.connections_open.get();
         self.connections_blocked += worker.connections_blocked.get();
@@ -132,6 +135,13 @@ impl Snapshot {
         self.input_bytes_max = self.input_bytes_max.max(worker.input_bytes_max.get());
         self.output_bytes_max = self.output_bytes_max.max(worker.output_bytes_max.get());
         self.commands_processed += worker.commands.get();
+        worker.errors.add_to(&mut self.errors);
+        if detail == Detail::Full {
+            self.add_details(worker);
+        }
+    }
+
+    fn add_details(&mut self, worker: &WorkerMetrics) {
         for (to, from) in self.commands.iter_mut().zip(&worker.by_command) {
             to.calls += from.calls.get();
             to.nanos += from.nanos.get();
@@ -152,7 +162,6 @@ impl Snapshot {
             }
         }
         self.databases.iter_mut().zip(&worker.by_database).for_each(|(to, from)| to.add(from));
-        worker.errors.add_to(&mut self.errors);
     }
 
     /// The difference to an earlier snapshot. Gauges keep their current values.

@@ -1,8 +1,9 @@
-//! Estimates the memory beside the data that must count against the memory limit: allocator slack
-//! of large collections, script runtimes and connection buffers. Pure.
+//! Estimates the lasting memory beside the data that must count against the memory limit, such as
+//! allocator slack, script runtimes, connections and their buffers. Pure.
 
 use crate::limits::{
     OVERHEAD_ALLOWANCE_BYTES_MIN, OVERHEAD_ALLOWANCE_PART, OVERHEAD_EARLY_PART, OVERHEAD_SAMPLES,
+    OVERHEAD_UNKNOWN_LIMIT_MIN,
 };
 
 /// Slack counts up to this part of the large collections. Other data has almost none.
@@ -23,8 +24,10 @@ pub struct MemorySample {
     pub data: u64,
     /// The part of it in large collections, which live in the general allocator.
     pub large_collections: u64,
-    /// Script runtimes and connection buffers.
+    /// Script runtimes, connection buffers and unread messages.
     pub known: u64,
+    /// Whether all memory of the process is the node's, so that the rest counts too.
+    pub owns_process: bool,
     /// Whether the policy may evict any key.
     pub evicts: bool,
 }
@@ -41,9 +44,8 @@ pub struct Overhead {
 impl Overhead {
     /// Adds a sample and returns the overhead.
     pub fn update(&mut self, sample: &MemorySample) -> u64 {
-        let MemorySample { limit, resident, data, large_collections, known, evicts } = *sample;
-        let allowance = (limit / OVERHEAD_ALLOWANCE_PART).max(OVERHEAD_ALLOWANCE_BYTES_MIN);
-        let excess = resident.saturating_sub(data).saturating_sub(allowance);
+        let MemorySample { limit, resident, data, large_collections, known, evicts, .. } = *sample;
+        let excess = resident.saturating_sub(data).saturating_sub(allowance(limit));
         // Evicted collections leave holes that later ones fill. Counting those would evict more and
         // more, so the measurement rises only while the process grows.
         let is_growing = resident > self.peak_resident;
@@ -56,9 +58,17 @@ impl Overhead {
         // A node that has evicted nothing yet, or cannot, keeps most of its limit for data.
         let is_full = evicts && data + self.bytes >= limit - limit / FULL_FREE_PART;
         let most = if is_full { limit } else { self.bytes.max(limit / OVERHEAD_EARLY_PART) };
-        self.bytes = sustained.min(known + large_collections / SLACK_PART).min(most);
+        // Below this limit, the fixed costs of a busy node would take much of its memory.
+        let counts_all = sample.owns_process && limit >= OVERHEAD_UNKNOWN_LIMIT_MIN;
+        let explained = if counts_all { limit } else { known + large_collections / SLACK_PART };
+        self.bytes = sustained.min(explained).min(most);
         self.bytes
     }
+}
+
+/// The memory beside the data that does not count against this limit.
+pub(super) fn allowance(limit: u64) -> u64 {
+    (limit / OVERHEAD_ALLOWANCE_PART).max(OVERHEAD_ALLOWANCE_BYTES_MIN)
 }
 
 #[cfg(test)]
@@ -70,7 +80,14 @@ mod tests {
     /// A node of 1,200 MiB, of which 75 are not counted, with only large collections.
     fn sample(resident_mib: u64, data_mib: u64) -> MemorySample {
         let (limit, resident, data) = (1200 * MIB, resident_mib * MIB, data_mib * MIB);
-        MemorySample { limit, resident, data, large_collections: data, known: 0, evicts: true }
+        MemorySample {
+            limit,
+            resident,
+            data,
+            large_collections: data,
+            evicts: true,
+            ..Default::default()
+        }
     }
 
     fn settle(overhead: &mut Overhead, sample: MemorySample) -> u64 {
@@ -108,5 +125,11 @@ mod tests {
         assert_eq!(settle(&mut Overhead::default(), strings), 0);
         let scripts = MemorySample { known: 64 * MIB, ..strings };
         assert_eq!(settle(&mut Overhead::default(), scripts), 64);
+    }
+
+    #[test]
+    fn memory_of_any_kind_counts_in_a_process_of_its_own() {
+        let own = MemorySample { large_collections: 0, owns_process: true, ..sample(1400, 1200) };
+        assert_eq!(settle(&mut Overhead::default(), own), 125);
     }
 }

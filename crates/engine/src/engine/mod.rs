@@ -5,6 +5,8 @@ mod apply;
 mod budget;
 mod capacity;
 mod ceiling;
+mod client_memory;
+mod compaction;
 mod databases;
 mod deprecated;
 mod division;
@@ -49,6 +51,10 @@ mod walks;
 mod watch;
 
 pub use apply::{ApplyError, Payload, Refused};
+#[doc(hidden)]
+pub use client_memory::{Charge, ClientMemory, ClientTable};
+#[doc(hidden)]
+pub use compaction::Compaction;
 #[allow(deprecated, reason = "exported for programs that still use it")]
 pub use deprecated::Landing;
 pub use execute::Access;
@@ -341,6 +347,12 @@ impl Engine {
     /// Reports memory outside the engine that counts against the limit, up to a quarter of it.
     pub fn set_overhead_bytes(&self, bytes: u64) {
         self.pool.set_overhead(bytes);
+    }
+
+    /// The memory of the tables that the node keeps for its clients.
+    #[doc(hidden)]
+    pub fn client_memory(&self) -> &Arc<ClientMemory> {
+        &self.pool.clients
     }
 
     #[inline]

@@ -3,13 +3,16 @@
 //! database. See decision 0017.
 
 use super::BLOCKS_PER_SHARD_LEAST;
+use super::client_memory::ClientMemory;
+use super::compaction::Turnover;
 use super::extents::Extents;
 use super::headroom::headroom_bytes;
 use super::huge_replicas::Loan;
 use super::layout::Layout;
 use super::share::Ledger;
 use crate::limits::{
-    LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_PART, SPREAD_MIN_PART, SPREAD_MIN_PART_MAX,
+    DATA_PART_MIN, LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_PART, SPREAD_MIN_PART,
+    SPREAD_MIN_PART_MAX,
 };
 use cluster::database::{DATABASES, Database};
 use parking_lot::Mutex;
@@ -32,6 +35,10 @@ pub(super) struct Pool {
     pinned_in_use: AtomicU32,
     /// Memory outside the engine that counts against the limit.
     overhead: AtomicU64,
+    /// The part of it that compaction is about to return. It is measured more often.
+    fragmented: AtomicU64,
+    pub(super) clients: Arc<ClientMemory>,
+    pub(super) turnover: Arc<Turnover>,
     /// Size of the values of one command that is being received, if they exceed the share of the
     /// limit that all values outside of shards may use together.
     largest_request: AtomicU64,
@@ -88,6 +95,9 @@ impl Pool {
             pinned_charged: AtomicU64::new(0),
             pinned_in_use: AtomicU32::new(0),
             overhead: AtomicU64::new(0),
+            fragmented: AtomicU64::new(0),
+            clients: Arc::default(),
+            turnover: Arc::default(),
             largest_request: AtomicU64::new(0),
             loading_extra: AtomicU64::new(0),
             tolerated_debt: AtomicU64::new(0),
@@ -171,7 +181,14 @@ impl Pool {
 
     /// The memory outside the engine that counts against the limit.
     pub(super) fn overhead(&self) -> u64 {
-        self.overhead.load(Relaxed).min(self.limit() / OVERHEAD_PART)
+        let limit = self.limit();
+        let measured = self.overhead.load(Relaxed).min(limit / OVERHEAD_PART);
+        let all = measured.max(self.fragmented.load(Relaxed)) + self.clients.total();
+        all.min(limit - limit / DATA_PART_MIN)
+    }
+
+    pub(super) fn set_fragmented(&self, bytes: u64) {
+        self.fragmented.store(bytes, Relaxed);
     }
 
     /// Reports the memory outside the engine.

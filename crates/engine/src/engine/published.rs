@@ -141,6 +141,23 @@ impl Engine {
         Some((epoch, seq))
     }
 
+    /// Memory of the data and of the tables of clients. Without a memory limit, that of the data is
+    /// as of the last maintenance. Locks no shard.
+    #[doc(hidden)]
+    pub fn accounted_bytes(&self) -> u64 {
+        if self.max_memory().is_some() {
+            return self.data_bytes() + self.pool.clients.total();
+        }
+        let shards = self.published.iter().map(|shard| shard.stats.lock().used_bytes);
+        shards.sum::<u64>() + self.extents.loose_bytes()
+    }
+
+    /// Memory outside the engine that counts against the limit, without the tables of clients.
+    #[doc(hidden)]
+    pub fn overhead_bytes(&self) -> u64 {
+        self.pool.overhead().saturating_sub(self.pool.clients.total())
+    }
+
     /// Memory that counts against the limit, without the overhead. Takes no lock.
     pub fn data_bytes(&self) -> u64 {
         self.pool.charged() + self.extents.loose_bytes()

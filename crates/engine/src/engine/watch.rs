@@ -1,29 +1,41 @@
-//! Watched keys: whoever watches some learns whether one of them may have changed since. Writes
-//! notice nothing of it while no key is watched. Knows no client.
+//! Watched keys: a watch reports whether one of its keys may have changed since it was added.
+//!
+//! A change only stamps its key, and a watch compares the stamps with its own. So neither a write
+//! nor the end of a watch depends on how many clients watch the key. Writes pay nothing while no
+//! key is watched.
 
-use super::{Change, Duty, Engine, HashSeed, Key, Listener, Reach, Transaction, Unserved, When};
+use super::{
+    Change, Charge, ClientTable, Duty, Engine, HashSeed, Key, Listener, Reach, Transaction,
+    Unserved, When,
+};
+use crate::limits::WATCHED_KEY_BYTES;
 use cluster::database::Database;
 use cluster::slot::Group;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Keys that are watched until this is dropped.
 #[derive(Debug)]
 pub struct Watch {
     watches: Arc<Watches>,
     database: Database,
-    is_touched: Arc<AtomicBool>,
-    keys: Vec<Watched>,
+    keys: BTreeMap<Arc<[u8]>, Watched>,
+    charge: Charge,
 }
 
 /// A key of a watch.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Watched {
-    name: Box<[u8]>,
-    /// Whether it existed when the watch began.
+    /// The latest stamp when it was added.
+    since: u64,
+    group: Group,
+    /// Whether it existed then.
     lived: bool,
+    /// Whether emptying its group counts as a change. In a cluster that may mean that the group is
+    /// now served by another node, so that later changes are unknown.
+    ends_with_group: bool,
 }
 
 /// All watches of an engine.
@@ -32,24 +44,35 @@ pub(super) struct Watches {
     seed: HashSeed,
     /// Number of watched keys by their hash, so that most changes need no lock.
     counts: Box<[AtomicU32]>,
-    groups: Mutex<BTreeMap<Group, Marks>>,
+    table: Mutex<Table>,
     /// Number of watches.
     watches: AtomicU32,
     /// This as the engine's listener, while it is one.
     listener: Mutex<Option<Arc<dyn Listener>>>,
 }
 
-/// The watched keys of a group, with their watches.
-type Marks = HashMap<Box<[u8]>, Vec<Mark>>;
+#[derive(Debug, Default)]
+struct Table {
+    groups: BTreeMap<Group, WatchedGroup>,
+    /// Number of distinct keys.
+    keys: usize,
+    /// Grows with each change that is stamped.
+    last_stamp: u64,
+}
 
-/// A watch of a key.
-#[derive(Debug)]
-struct Mark {
-    is_touched: Arc<AtomicBool>,
-    lived: bool,
-    /// Whether it ends when the group is emptied. In a cluster that may mean that the group is now
-    /// served by another node, so that later changes are unknown.
-    ends_with_group: bool,
+#[derive(Debug, Default)]
+struct WatchedGroup {
+    keys: BTreeMap<Arc<[u8]>, Stamps>,
+    emptied: u64,
+}
+
+/// When a key has last changed.
+#[derive(Debug, Default)]
+struct Stamps {
+    watches: u32,
+    changed: u64,
+    /// This is no change for a watch that began after the key's deadline.
+    expired: u64,
 }
 
 const COUNTS: usize = 1024;
@@ -65,19 +88,36 @@ impl Engine {
         when: When,
     ) -> Result<Watch, Unserved> {
         let mut watch = self.begin_watch();
+        self.extend_watch(&mut watch, names, when)?;
+        Ok(watch)
+    }
+
+    /// Adds keys to a watch of this handle's database. Those that it has already do not change.
+    ///
+    /// # Errors
+    /// When the node does not have the required role for the group of a key.
+    #[doc(hidden)]
+    pub fn extend_watch<'n>(
+        &self,
+        watch: &mut Watch,
+        names: impl Iterator<Item = &'n [u8]> + Clone,
+        when: When,
+    ) -> Result<(), Unserved> {
+        debug_assert_eq!(watch.database, self.database);
         let groups = names.clone().map(|name| self.database.group_of(name)).collect();
         self.transact(Reach::Groups(&groups), when, |transaction| {
             for name in names {
-                let lived = transaction.has(self.database, name);
-                watch.add(name, lived, lived || when.duty != Duty::Any);
+                if !watch.contains(name) {
+                    let lived = transaction.has(self.database, name);
+                    watch.add(name, lived, lived || when.duty != Duty::Any);
+                }
             }
-        })?;
-        Ok(watch)
+        })
     }
 
     /// Number of distinct watched keys in all databases. Locks no shard.
     pub fn watched_keys(&self) -> usize {
-        self.watches.groups.lock().values().map(Marks::len).sum()
+        self.watches.table.lock().keys
     }
 
     /// Creates a watch without keys, and makes sure that changes are reported.
@@ -91,7 +131,8 @@ impl Engine {
             *listener = Some(new);
         }
         drop(listener);
-        Watch { watches, database: self.database, is_touched: Arc::default(), keys: Vec::new() }
+        let charge = self.client_memory().charge(ClientTable::Watches);
+        Watch { watches, database: self.database, keys: BTreeMap::new(), charge }
     }
 
     /// Ends the reports of changes if nobody watches. Not done with the last watch, since the next
@@ -119,40 +160,84 @@ impl Watch {
 
     /// The groups of its keys, repeated ones too.
     pub fn groups(&self) -> impl Iterator<Item = Group> {
-        self.keys.iter().map(|key| self.database.group_of(&key.name))
+        self.keys.values().map(|key| key.group)
     }
 
-    /// Adds a key whose shard is locked.
+    /// The database of its keys.
+    #[doc(hidden)]
+    pub fn database(&self) -> Database {
+        self.database
+    }
+
+    /// Whether it has this key.
+    #[doc(hidden)]
+    pub fn contains(&self, name: &[u8]) -> bool {
+        self.keys.contains_key(name)
+    }
+
+    /// The memory that it is counted with.
+    #[doc(hidden)]
+    pub fn bytes(&self) -> usize {
+        self.charge.bytes()
+    }
+
+    /// The memory that a watched key is counted with.
+    #[doc(hidden)]
+    pub fn bytes_of(name: &[u8]) -> usize {
+        // The allocator rounds a size up by an eighth on average.
+        name.len() + name.len() / 8 + WATCHED_KEY_BYTES
+    }
+
+    /// Adds a new key whose shard is locked.
     fn add(&mut self, name: &[u8], lived: bool, ends_with_group: bool) {
-        let watches = &self.watches;
-        watches.count_of(name).fetch_add(1, Ordering::Relaxed);
-        let mark = Mark { is_touched: self.is_touched.clone(), lived, ends_with_group };
-        let mut groups = watches.groups.lock();
-        let group = groups.entry(self.database.group_of(name)).or_default();
-        group.entry(name.into()).or_default().push(mark);
-        self.keys.push(Watched { name: name.into(), lived });
+        self.charge.add(Watch::bytes_of(name));
+        self.watches.count_of(name).fetch_add(1, Ordering::Relaxed);
+        let (group, table) = (self.database.group_of(name), &mut *self.watches.table.lock());
+        let keys = &mut table.groups.entry(group).or_default().keys;
+        let name = keys.get_key_value(name).map_or_else(|| name.into(), |(known, _)| known.clone());
+        let stamps = keys.entry(name.clone()).or_default();
+        stamps.watches += 1;
+        table.keys += usize::from(stamps.watches == 1);
+        self.keys.insert(name, Watched { since: table.last_stamp, group, lived, ends_with_group });
+    }
+
+    /// Whether a change of one of its keys was reported.
+    fn is_touched(&self) -> bool {
+        let table = self.watches.table.lock();
+        self.keys.iter().any(|(name, key)| {
+            let Some(group) = table.groups.get(&key.group) else { return true };
+            let Some(stamps) = group.keys.get(name) else { return true };
+            stamps.changed > key.since
+                || key.lived && stamps.expired > key.since
+                || key.ends_with_group && group.emptied > key.since
+        })
     }
 }
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        let mut groups = self.watches.groups.lock();
-        for Watched { name, .. } in &self.keys {
+        // The lock is taken for each key, so that a large watch delays no write.
+        for (name, key) in &self.keys {
             self.watches.count_of(name).fetch_sub(1, Ordering::Relaxed);
-            let group = self.database.group_of(name);
-            let Some(keys) = groups.get_mut(&group) else { continue };
-            if let Some(marks) = keys.get_mut(name) {
-                marks.retain(|mark| !Arc::ptr_eq(&mark.is_touched, &self.is_touched));
-                if marks.is_empty() {
-                    keys.remove(name);
-                }
-            }
-            if keys.is_empty() {
-                groups.remove(&group);
-            }
+            self.watches.table.lock().release(key.group, name);
         }
-        drop(groups);
         self.watches.watches.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Table {
+    /// Removes one watch of a key.
+    fn release(&mut self, group: Group, name: &[u8]) {
+        let Some(WatchedGroup { keys, .. }) = self.groups.get_mut(&group) else { return };
+        let Some(stamps) = keys.get_mut(name) else { return };
+        stamps.watches -= 1;
+        if stamps.watches == 0 {
+            keys.remove(name);
+            self.keys -= 1;
+        }
+        if keys.is_empty() {
+            self.groups.remove(&group);
+        }
     }
 }
 
@@ -161,8 +246,8 @@ impl Transaction<'_> {
     /// must be within reach.
     pub fn has_changed(&mut self, watch: &Watch) -> bool {
         // An item past its deadline is removed later.
-        watch.is_touched.load(Ordering::Relaxed)
-            || watch.keys.iter().any(|key| key.lived && !self.has(watch.database, &key.name))
+        watch.is_touched()
+            || watch.keys.iter().any(|(name, key)| key.lived && !self.has(watch.database, name))
     }
 }
 
@@ -171,7 +256,7 @@ impl Watches {
         Watches {
             seed,
             counts: (0..COUNTS).map(|_| AtomicU32::new(0)).collect(),
-            groups: Mutex::default(),
+            table: Mutex::default(),
             watches: AtomicU32::new(0),
             listener: Mutex::new(None),
         }
@@ -192,22 +277,21 @@ impl Listener for Watches {
         if self.count_of(key).load(Ordering::Relaxed) == 0 || !change.is_of_value() {
             return;
         }
-        let groups = self.groups.lock();
-        let marks = groups.get(&database.group_of(key)).and_then(|keys| keys.get(key));
-        for mark in marks.into_iter().flatten() {
-            // What was dead when the watch began is only removed now.
-            if mark.lived || change != Change::Expired {
-                mark.is_touched.store(true, Ordering::Relaxed);
+        let (group, table) = (database.group_of(key), &mut *self.table.lock());
+        if let Some(stamps) = table.groups.get_mut(&group).and_then(|it| it.keys.get_mut(key)) {
+            table.last_stamp += 1;
+            match change {
+                Change::Expired => stamps.expired = table.last_stamp,
+                _ => stamps.changed = table.last_stamp,
             }
         }
     }
 
     fn emptied(&self, group: Group) {
-        let groups = self.groups.lock();
-        for mark in groups.get(&group).into_iter().flat_map(|keys| keys.values().flatten()) {
-            if mark.ends_with_group {
-                mark.is_touched.store(true, Ordering::Relaxed);
-            }
+        let table = &mut *self.table.lock();
+        if let Some(group) = table.groups.get_mut(&group) {
+            table.last_stamp += 1;
+            group.emptied = table.last_stamp;
         }
     }
 }
@@ -278,6 +362,23 @@ mod tests {
         let watch = engine.watch([&b"a"[..]].into_iter(), when).expect("no role is required");
         engine.execute(&Command::Key(b"a", KeyOp::Get), when.now, &mut out);
         assert_eq!(engine.transact(Reach::All, when, |t| t.has_changed(&watch)), Ok(false));
+    }
+
+    #[test]
+    fn watching_a_key_again_costs_nothing_and_keeps_its_first_start() {
+        let engine = Engine::new(&EngineOptions::default());
+        let names = || [&b"a"[..], b"b", b"a"].into_iter();
+        let mut early = engine.watch(names(), START).expect("no role is required");
+        let bytes = engine.client_memory().total();
+        engine.execute(&set(b"a"), START.now, &mut ReplyBuilder::default());
+        engine.extend_watch(&mut early, names(), START).expect("no role is required");
+        assert_eq!((early.len(), engine.client_memory().total()), (2, bytes));
+        let late = engine.watch(names(), START).expect("no role is required");
+        let has_changed = |watch| engine.transact(Reach::All, START, |t| t.has_changed(watch));
+        assert_eq!([&early, &late].map(has_changed), [Ok(true), Ok(false)]);
+        assert_eq!(engine.watched_keys(), 2);
+        drop((early, late));
+        assert_eq!((engine.watched_keys(), engine.client_memory().total()), (0, 0));
     }
 
     #[test]

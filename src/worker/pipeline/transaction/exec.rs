@@ -95,8 +95,8 @@ impl Batch<'_> {
         let transaction = session.transaction.as_ref()?;
         // A watch on another node than the one that executes the commands is out of date.
         let has_moved = match &elsewhere {
-            None => !transaction.tickets.is_empty(),
-            Some(Elsewhere::Forward(_)) => !transaction.watches.is_empty(),
+            None => !transaction.keys.tickets.is_empty(),
+            Some(Elsewhere::Forward(_)) => !transaction.keys.watches.is_empty(),
             Some(Elsewhere::Refused(_) | Elsewhere::NoPrimary(_) | Elsewhere::Paused) => false,
         };
         if has_moved {
@@ -115,9 +115,9 @@ impl Batch<'_> {
             }
         }
         let transaction = session.transaction.take()?;
-        let Transaction { queue: Some(queue), watches, .. } = &*transaction else { return None };
+        let Transaction { queue: Some(queue), keys, .. } = &*transaction else { return None };
         self.last.may_be_whole = transaction.may_be_whole();
-        match self.exec_here(session, queue, watches) {
+        match self.exec_here(session, queue, &keys.watches) {
             Ok(pause) => {
                 session.forget_caching();
                 pause

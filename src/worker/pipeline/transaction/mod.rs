@@ -6,6 +6,7 @@ mod apart;
 mod delayed;
 mod exec;
 mod remote;
+mod watched;
 mod whole;
 
 pub(crate) use whole::Piece;
@@ -22,23 +23,21 @@ use crate::command::{Args, Command};
 use crate::dispatch::{
     DATABASE_IS_FIXED, EXEC, Elsewhere, NOT_IN_CLUSTER, Plan, Queue, Refusal, encoded, exec_aborted,
 };
-use crate::engine::Watch;
-use crate::limits::{BATCH_COMMANDS_MAX, WATCHED_KEYS_MAX};
+use crate::limits::BATCH_COMMANDS_MAX;
 use crate::resp::Scope;
 use crate::worker::session::{LaterRefusal, Session};
 use bytes::Bytes;
 use cluster::slot::{Group, Slot};
 use futures_util::FutureExt;
 use std::sync::{Arc, OnceLock};
+use watched::WatchedKeys;
 
 /// What a connection has queued and watches.
 #[derive(Debug, Default)]
 pub struct Transaction {
     /// The commands since MULTI; `None` outside of a transaction.
     queue: Option<Queue>,
-    watches: Vec<Watch>,
-    /// Watches that another node keeps.
-    tickets: Vec<i64>,
+    keys: WatchedKeys,
     /// On a connection that forwards, the slot of all watched keys.
     watched: Option<Slot>,
     /// The reply of another node, once it is there.
@@ -51,7 +50,6 @@ const NESTED: &str = "ERR MULTI calls can not be nested";
 const WATCH_INSIDE: &str = "ERR WATCH inside MULTI is not allowed";
 const NO_MULTI: &str = "ERR Command not allowed inside a transaction";
 const TOO_LONG: &str = "ERR transaction is too long: not enough memory to queue its commands";
-const TOO_MANY_KEYS: &str = "ERR too many keys are watched";
 
 impl Transaction {
     /// Whether another node was asked, and its reply has not been passed on.
@@ -71,7 +69,7 @@ impl Transaction {
 
     /// Whether the connection watches keys, here or on another node.
     fn is_watching(&self) -> bool {
-        self.watched.is_some() || !self.watches.is_empty() || !self.tickets.is_empty()
+        self.watched.is_some() || !self.keys.is_empty()
     }
 
     /// Whether one like it needs no queue if it arrives at once.
@@ -80,11 +78,9 @@ impl Transaction {
         !self.is_watching() && self.queue.as_ref().is_some_and(is_plain)
     }
 
-    /// The number of queued commands, after MULTI, and the number of watched keys. A WATCH on
-    /// another node counts as one key.
+    /// The number of queued commands, after MULTI, and the number of watched keys.
     pub(crate) fn sizes(&self) -> (Option<usize>, usize) {
-        let watched = self.watches.iter().map(Watch::len).sum::<usize>() + self.tickets.len();
-        (self.queue.as_ref().map(Queue::len), watched)
+        (self.queue.as_ref().map(Queue::len), self.keys.len())
     }
 
     /// Memory that it takes, without large values.
@@ -303,26 +299,32 @@ impl Batch<'_> {
         spec: &'static Spec,
         args: Args<'_>,
     ) -> Option<Pause> {
-        let transaction = session.transaction.get_or_insert_default();
-        if let Some(reply) = transaction.asked.take() {
-            self.keep_ticket(transaction, reply.get());
+        let (names, database, shared) = (args.from(1), session.database, &*self.worker.shared);
+        let Transaction { keys, asked, .. } = &mut **session.transaction.get_or_insert_default();
+        let new = keys.new_names(database, names);
+        if let Some(reply) = asked.take() {
+            self.keep_ticket(keys, (database, &new), reply.get());
             return None;
         }
-        let (names, watches) = (args.from(1), &transaction.watches);
-        let watched = watches.iter().map(Watch::len).sum::<usize>() + transaction.tickets.len();
-        if watched + names.len() > WATCHED_KEYS_MAX {
-            self.answer.error(TOO_MANY_KEYS);
+        if let Some(text) = keys.refusal(shared, &new) {
+            self.answer.error(text);
             return None;
         }
         let elsewhere = self.watched_elsewhere(session, names);
         match elsewhere.map(|elsewhere| self.destination(spec, elsewhere)) {
-            None => {}
-            Some(Ok(group)) => return self.watch_elsewhere(session, spec, names, group),
             Some(Err(pause)) => return pause,
-        }
-        match self.dispatch.watch(names) {
-            Ok(watch) => session.transaction.get_or_insert_default().watches.push(watch),
-            Err(retry) => return self.retry(spec, retry),
+            None | Some(Ok(_)) if new.is_empty() => {}
+            Some(Ok(group)) => return self.watch_elsewhere(session, spec, &new, group),
+            None => {
+                let keys = &mut session.transaction.get_or_insert_default().keys;
+                let watched = match keys.watch_mut(database) {
+                    Some(watch) => self.dispatch.extend_watch(watch, &new),
+                    None => self.dispatch.watch(&new).map(|watch| keys.add_watch(shared, watch)),
+                };
+                if let Err(retry) = watched {
+                    return self.retry(spec, retry);
+                }
+            }
         }
         self.answer.simple("OK");
         None

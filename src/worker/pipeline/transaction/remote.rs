@@ -3,12 +3,13 @@
 //! command waits for its reply, and is then executed again.
 
 use super::Transaction;
+use super::watched::WatchedKeys;
 use crate::audit::Via;
+use crate::command::Time;
 use crate::command::parse::{self, Action, Request};
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{RunOp, ScriptOp, SessionOp};
 use crate::command::spec::{self, CommandId, Spec};
-use crate::command::{Args, Time};
 use crate::dispatch::{Queue, outcome_of};
 use crate::resp::{Forwarding, Scope, number, outcomes, value_end, write_command};
 use crate::script::Scripting;
@@ -19,6 +20,7 @@ use crate::worker::pipeline::script::write_script;
 use crate::worker::pipeline::{script_hashes, tracked};
 use crate::worker::session::Session;
 use bytes::Bytes;
+use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
 use futures_util::{StreamExt, future, stream};
@@ -31,7 +33,7 @@ impl Transaction {
     /// EXEC for another node, with the commands on data and scripts; `None` if they are too long.
     fn request(&self, scripting: &Scripting) -> Option<Vec<u8>> {
         let queue = self.queue.as_ref()?;
-        let tickets: Vec<String> = self.tickets.iter().map(i64::to_string).collect();
+        let tickets: Vec<String> = self.keys.tickets.iter().map(i64::to_string).collect();
         let name = if queue.has_scripts { "EXECSCRIPTS" } else { "EXEC" };
         let words = words(name, tickets.iter().map(String::as_bytes));
         let mut request = Vec::new();
@@ -64,20 +66,25 @@ impl Batch<'_> {
         &mut self,
         session: &mut Session,
         spec: &'static Spec,
-        names: Args<'_>,
+        names: &[&[u8]],
         group: Group,
     ) -> Option<Pause> {
-        let (words, mut request) = (words("WATCH", names.iter()), Vec::new());
+        let (words, mut request) = (words("WATCH", names.iter().copied()), Vec::new());
         write_command(words.into_iter(), &mut request);
         self.ask(session, spec, (group, Vec::new()), request, false)
     }
 
-    /// Replies to a WATCH that another node has answered.
-    pub(super) fn keep_ticket(&mut self, transaction: &mut Transaction, reply: Option<&Bytes>) {
+    /// Replies to a WATCH of these new keys that another node has answered.
+    pub(super) fn keep_ticket(
+        &mut self,
+        keys: &mut WatchedKeys,
+        new: (Database, &[&[u8]]),
+        reply: Option<&Bytes>,
+    ) {
         let reply = reply.map_or(&[][..], |reply| reply);
         match number(reply, 0, b':') {
             Some((ticket, _)) => {
-                transaction.tickets.push(ticket);
+                keys.add_ticket(&self.worker.shared, ticket, new);
                 self.answer.simple("OK");
             }
             None => self.reply(reply),

@@ -91,6 +91,7 @@ impl Store {
         let is_short = self.share().has_less_than(SHORT_FREE_PART);
         more |= self.clean_step(now, self.cleaning.threshold(is_short, now));
         more |= self.shrink_step(now);
+        more |= self.segments.is_short_of_addresses() && self.free_addresses_step(now);
         self.update_account(now);
         // Shards that only serve reads must know their hot keys before others make them evict.
         if self.has_memory_limit() && self.len() > self.segments.sums(Region::Replica).items {

@@ -171,6 +171,7 @@ impl Store {
 
     pub(super) fn is_near_memory_limit(&self) -> bool {
         self.share().has_less_than(TRACKING_FREE_PART)
+            || self.segments.has_fewer_addresses_than(TRACKING_FREE_PART)
     }
 
     /// Adds to the granted bytes, whether or not the pool has them.

@@ -1,11 +1,13 @@
 //! Large collections by ID. Removed ones are freed in steps, because they may have many parts.
 
-use crate::limits::LARGE_PARTS_PER_STEP;
+use super::Store;
+use crate::engine::compaction::Turnover;
+use crate::limits::{LARGE_PARTS_PER_STEP, TURNOVER_STEP_BYTES};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::ops::Deref;
+use std::ops::{ControlFlow, Deref};
 use std::sync::Arc;
-use values::Large;
+use values::{Compactor, Cursor, Large};
 
 /// The large collections of a shard.
 #[derive(Debug)]
@@ -19,6 +21,9 @@ pub(super) struct Larges {
     /// Memory of those that are not removed.
     live_bytes: u64,
     returned: Returned,
+    turnover: Arc<Turnover>,
+    /// Growth and shrinking that `turnover` does not include yet.
+    unreported_bytes: u64,
     /// Decides the order of sets and hashes; the same on all nodes of a cluster.
     pub(super) seed: u64,
 }
@@ -52,10 +57,66 @@ impl Drop for LentLarge {
     }
 }
 
+/// Where a pass of compaction continues in a shard.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::engine) struct CompactionCursor {
+    id: usize,
+    within: Cursor,
+}
+
+impl Store {
+    /// Performs a step of compaction, and returns whether the pass has reached the end.
+    pub(in crate::engine) fn compact_collections(
+        &mut self,
+        cursor: &mut CompactionCursor,
+        compactor: &mut Compactor,
+    ) -> bool {
+        self.publish_stats();
+        compactor.begin_step();
+        while let Some(slot) = self.larges.list.get_mut(cursor.id) {
+            if compactor.is_step_over() {
+                return false;
+            }
+            let from = std::mem::take(&mut cursor.within);
+            if from == Cursor::default() {
+                compactor.visit_box(slot);
+            }
+            let large = slot.as_mut();
+            if let Some(ControlFlow::Break(next)) = large.map(|it| it.compact(from, compactor)) {
+                cursor.within = next;
+                return false;
+            }
+            cursor.id += 1;
+        }
+        true
+    }
+}
+
 impl Larges {
-    pub(super) fn new(seed: u64) -> Larges {
+    pub(super) fn new(seed: u64, turnover: Arc<Turnover>) -> Larges {
         let (list, free, leaving, returned) = Default::default();
-        Larges { list, free, leaving, bytes: 0, live_bytes: 0, returned, seed }
+        let (bytes, live_bytes, unreported_bytes) = Default::default();
+        Larges {
+            list,
+            free,
+            leaving,
+            bytes,
+            live_bytes,
+            returned,
+            turnover,
+            unreported_bytes,
+            seed,
+        }
+    }
+
+    /// Counts `new` bytes of a collection instead of its `old` ones.
+    #[inline]
+    fn count(&mut self, old: u64, new: u64) {
+        self.bytes = (self.bytes + new).saturating_sub(old);
+        self.unreported_bytes += old.abs_diff(new);
+        if self.unreported_bytes >= TURNOVER_STEP_BYTES {
+            self.turnover.add(std::mem::take(&mut self.unreported_bytes));
+        }
     }
 
     /// Prepares a clone for a reader.
@@ -81,7 +142,7 @@ impl Larges {
 
     /// Stores a collection and returns its ID.
     pub(super) fn insert(&mut self, large: Large) -> u32 {
-        self.bytes += large.bytes() as u64;
+        self.count(0, large.bytes() as u64);
         self.live_bytes += large.bytes() as u64;
         let large = Some(Box::new(large));
         match self.free.pop() {
@@ -117,7 +178,7 @@ impl Larges {
         let before = large.bytes() as u64;
         let done = change(large);
         let after = large.bytes() as u64;
-        self.bytes = (self.bytes + after).saturating_sub(before);
+        self.count(before, after);
         self.live_bytes = self.live_bytes + after - before;
         done
     }
@@ -143,12 +204,11 @@ impl Larges {
         let Some(large) = self.leaving.front_mut() else { return false };
         let before = large.bytes() as u64;
         let more = large.free_some(LARGE_PARTS_PER_STEP);
-        self.bytes = self.bytes.saturating_sub(before);
-        if more {
-            self.bytes += large.bytes() as u64;
-        } else {
+        let after = if more { large.bytes() as u64 } else { 0 };
+        if !more {
             self.leaving.pop_front();
         }
+        self.count(before, after);
         true
     }
 }

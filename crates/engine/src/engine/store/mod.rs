@@ -51,7 +51,7 @@ pub use view::{Item, ItemValue};
 pub(super) use arena::Arena;
 pub(super) use elements::{Origin, added_bytes};
 pub(super) use grant::{Debt, Unit};
-pub(super) use larges::LentLarge;
+pub(super) use larges::{CompactionCursor, LentLarge};
 pub(super) use repay::Source;
 pub(super) use roles::Led;
 pub(super) use several::{Needs, SeveralRoom};
@@ -178,7 +178,7 @@ impl Store {
             index: Index::new(arena.clone(), groups.len()),
             segments: Segments::new(arena.clone()),
             bigs: Bigs::new(extents.clone()),
-            larges: Larges::new(options.hash_seed),
+            larges: Larges::new(options.hash_seed, pool.turnover.clone()),
             arena,
             extents,
             groups,

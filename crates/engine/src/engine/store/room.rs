@@ -82,6 +82,9 @@ impl Store {
             if !(self.unlimited && draft.big) {
                 changed |= self.pay(draft.len() as u64, now);
             }
+            if self.segments.is_short_of_addresses() && self.eviction() != Eviction::Never {
+                changed |= self.free_addresses_step(now);
+            }
             let region = if is_new { self.default_region() } else { Region::Main };
             let blocks = u64::from(self.segments.needs_block(region, draft, now))
                 + u64::from(!self.index.is_ready());
@@ -365,6 +368,23 @@ impl Store {
             }
         }
         true
+    }
+
+    /// Performs some steps of eviction while the segments are about to outgrow the offsets of the
+    /// index, whatever memory the node has left. Returns whether it did anything.
+    #[cold]
+    pub(super) fn free_addresses_step(&mut self, now: Time) -> bool {
+        let mut steps = 0;
+        while steps < STEP_ITEMS_MAX
+            && self.segments.is_short_of_addresses()
+            && !self.segments.work().is_enough()
+            && self.has_memory_limit()
+            && self.evictable_bytes() > 0
+            && self.relieve(Eviction::Forced, now)
+        {
+            steps += 1;
+        }
+        steps > 0
     }
 
     /// Calls `write` without checking the limit, to store a value that is removed elsewhere.

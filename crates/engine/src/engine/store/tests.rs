@@ -39,6 +39,24 @@ fn lfu_policies_count_accesses_far_from_any_limit() {
     }
 }
 
+#[test]
+fn shard_evicts_before_its_segments_outgrow_the_offsets() {
+    let (now, value) = (Time(1), [7; 1000]);
+    let policies = [Policy::AllKeysLru, Policy::TinyLfu, Policy::VolatileLru, Policy::NoEviction];
+    for policy in policies {
+        let mut store = store(policy, Some(192 << 20), None);
+        store.segments.set_addressable_bytes(32 << 20);
+        let set = |i: &u32| {
+            let name = i.to_le_bytes();
+            let key = Key::new(&name, &HashSeed::new(7));
+            store.set(&key, Value::Slice(&value), Some(Time(1 << 40)), now).is_err()
+        };
+        let refused = (0..70_000).filter(set).count();
+        assert_eq!(refused > 0, policy == Policy::NoEviction, "{policy:?}: {refused} refused");
+        assert!(store.len() > 29_000, "{policy:?}: {} items", store.len());
+    }
+}
+
 type Model = BTreeMap<Vec<u8>, (Vec<u8>, Option<Time>)>;
 
 /// Runs random commands. Whatever the store still has must be what was last written; with

@@ -2,6 +2,7 @@
 
 use crate::cli::cluster::show::Side::{Left, Right};
 use crate::cli::cluster::show::table;
+use crate::insight::OtherMemory;
 use crate::insight::document::{
     CurvePoint, DatabaseSection, Document, HitCurve, KeyUsage, MissingNode, MissingReason,
     PrefixUsage,
@@ -10,6 +11,7 @@ use crate::insight::document::{
 /// Rows of each table without `--all`.
 const PREFIXES_SHOWN: usize = 20;
 const KEYS_SHOWN: usize = 5;
+const OTHER_BYTES_SHOWN_MIN: u64 = 1 << 20;
 
 pub(super) fn render(document: &Document, shows_all: bool) -> String {
     let mut text = String::new();
@@ -89,6 +91,23 @@ fn key_row(key: &KeyUsage) -> Vec<String> {
     vec![size(key.bytes), key.kind.clone(), ttl.into(), key.key.clone()]
 }
 
+/// The larger kinds of memory that belong to no database.
+fn other_memory(memory: &OtherMemory) -> Option<String> {
+    let kinds = [
+        ("tracked keys", memory.tracking_bytes),
+        ("watched keys", memory.watches_bytes),
+        ("blocked clients", memory.blocked_bytes),
+        ("subscriptions", memory.subscriptions_bytes),
+        ("unread messages", memory.messages_bytes),
+        ("client buffers", memory.buffers_bytes),
+        ("fragmentation", memory.fragmented_bytes),
+        ("overhead that counts against the limit", memory.counted_overhead_bytes),
+    ];
+    let large = kinds.iter().filter(|(_, bytes)| *bytes >= OTHER_BYTES_SHOWN_MIN);
+    let parts: Vec<_> = large.map(|(name, bytes)| format!("{name} {}", size(*bytes))).collect();
+    (!parts.is_empty()).then(|| format!("Outside the databases: {}.", parts.join(", ")))
+}
+
 /// What the tables leave out, and how old they are.
 fn notes(document: &Document) -> Vec<String> {
     let overhead = size(document.overhead_bytes);
@@ -96,6 +115,7 @@ fn notes(document: &Document) -> Vec<String> {
         0 => format!("Overhead takes another {overhead}."),
         bytes => format!("Replicas take another {}, and overhead {overhead}.", size(bytes)),
     }];
+    notes.extend(other_memory(&document.other_memory));
     let next = if document.scanning { "a new scan is running" } else { "--refresh scans again" };
     notes.push(match document.age_ms.map(|age| age / 1000) {
         None => "Keys are missing until the first scan ends; --refresh waits for it.".into(),

@@ -10,7 +10,8 @@ pub(super) const SLOTS: usize = 7;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::engine::store) struct Word(pub(super) u64);
 
-const OFFSET_BITS: u32 = 36;
+const OFFSET_BITS: u32 = crate::limits::SHARD_SEGMENT_BYTES_MAX.ilog2();
+const _: () = assert!(OFFSET_BITS == 36);
 /// Upper bound of offsets (exclusive).
 pub(in crate::engine::store) const OFFSET_MAX: u64 = 1 << OFFSET_BITS;
 pub(super) const TAG_BITS: u32 = 20;

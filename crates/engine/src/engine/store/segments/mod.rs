@@ -14,6 +14,7 @@ use super::arena::{Arena, Block};
 use super::index::OFFSET_MAX;
 use super::item::{self, Draft, Raw};
 use crate::command::Time;
+use crate::limits::ADDRESSES_FREE_PART;
 use class::{CLASSES, Class, class_from_ms, class_ms, class_of};
 use regions::{List, NONE, REGIONS, Sums};
 use segment::{BINS, Segment, bin_ms};
@@ -39,6 +40,10 @@ pub(super) struct Segments {
     sums: [Sums; REGIONS],
     len_sum: u64,
     blocks: usize,
+    /// Most segments that offsets can address, …
+    blocks_max: usize,
+    /// … and their number from which the shard evicts.
+    blocks_high: usize,
     serial: u64,
     /// Work done by the current step.
     work: Cell<Work>,
@@ -57,7 +62,7 @@ pub(super) struct Segments {
 impl Segments {
     pub(super) fn new(arena: Arc<Arena>) -> Segments {
         let shift = arena.block_bytes().trailing_zeros();
-        Segments {
+        let mut segments = Segments {
             arena,
             shift,
             list: Vec::new(),
@@ -69,6 +74,8 @@ impl Segments {
             sums: [Sums::default(); REGIONS],
             len_sum: 0,
             blocks: 0,
+            blocks_max: 0,
+            blocks_high: 0,
             serial: 0,
             work: Cell::default(),
             deadlines: BTreeSet::new(),
@@ -76,7 +83,27 @@ impl Segments {
             with_deadline: [0; 2],
             volatile_bytes: [0; 2],
             deadline_sum_ms: 0,
-        }
+        };
+        segments.set_addressable_bytes(OFFSET_MAX);
+        segments
+    }
+
+    /// Sets the end of the offsets. Tests lower it.
+    pub(super) fn set_addressable_bytes(&mut self, bytes: u64) {
+        // No segment has offset 0.
+        self.blocks_max = (bytes >> self.shift) as usize - 1;
+        self.blocks_high = self.blocks_max - self.blocks_max / ADDRESSES_FREE_PART;
+    }
+
+    /// Whether items must be evicted because few further segments can be addressed.
+    #[inline]
+    pub(super) fn is_short_of_addresses(&self) -> bool {
+        self.blocks > self.blocks_high
+    }
+
+    /// Whether less than one in `part` of the addressable segments is free.
+    pub(super) fn has_fewer_addresses_than(&self, part: u64) -> bool {
+        self.blocks_max - self.blocks < self.blocks_max / part as usize
     }
 
     /// Limits the number of open segments. Items of other classes join the most similar open one.
@@ -296,8 +323,7 @@ impl Segments {
 
     fn open_new(&mut self, region: Region, class: Class, now: Time) -> Option<u32> {
         // A shard with more segments than offsets can address is full, whatever its limit is.
-        let next = self.free.last().map_or(self.list.len(), |id| *id as usize) as u64;
-        if (next + 2) << self.shift > OFFSET_MAX {
+        if self.free.is_empty() && self.list.len() >= self.blocks_max {
             return None;
         }
         let block = self.arena.take()?;

@@ -1,0 +1,125 @@
+//! Decides when large collections are compacted, how fast, and how much of their fragmented memory
+//! counts against the limit meanwhile. Pure.
+
+use super::overhead::allowance;
+use crate::limits::{COMPACTION_PAUSE_TIMES, FRAGMENTED_STEP_BYTES_MIN, FRAGMENTED_STEP_PART};
+
+/// The memory of a node at one moment, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct HeapSample {
+    /// The memory limit, if there is one.
+    pub limit: Option<u64>,
+    /// Anonymous resident memory beyond that of the idle process.
+    pub resident: u64,
+    /// What the node knows to be in use.
+    pub accounted: u64,
+    /// By how much large collections have grown and shrunk so far.
+    pub turnover: u64,
+}
+
+impl HeapSample {
+    fn slack(&self) -> u64 {
+        self.resident.saturating_sub(self.accounted)
+    }
+
+    /// The smallest amount of memory that is worth a pass.
+    pub fn step(&self) -> u64 {
+        let size = self.limit.map_or(self.resident, |limit| limit.min(self.resident));
+        (size / FRAGMENTED_STEP_PART).max(FRAGMENTED_STEP_BYTES_MIN)
+    }
+}
+
+/// What is known about fragmented memory.
+#[derive(Debug, Default)]
+pub struct Fragmentation {
+    /// What the last pass has found.
+    found: u64,
+    /// The lowest slack since then.
+    slack_min: u64,
+    /// The turnover when that pass ended.
+    turnover: u64,
+}
+
+impl Fragmentation {
+    /// Whether compaction should begin: collections have changed, and the slack has grown.
+    pub fn is_due(&mut self, sample: &HeapSample) -> bool {
+        let (slack, step) = (sample.slack(), sample.step());
+        self.slack_min = self.slack_min.min(slack);
+        self.found = self.found.min(slack);
+        sample.turnover != self.turnover && slack >= (self.slack_min + step).max(2 * step)
+    }
+
+    /// Notes what a pass has found, and returns whether another one should follow. `has_moved` is
+    /// whether it has tried to empty pages.
+    pub fn end_pass(&mut self, sample: &HeapSample, found: u64, has_moved: bool) -> bool {
+        let (slack, step) = (sample.slack(), sample.step());
+        // Other allocations can pin pages, which then look sparse however often they are emptied.
+        let is_futile =
+            has_moved && found + step / 2 > self.found && sample.turnover < self.turnover + step;
+        *self = Fragmentation { found, slack_min: slack, turnover: sample.turnover };
+        found >= step && slack >= 2 * step && !is_futile
+    }
+
+    /// The fragmented memory.
+    pub fn bytes(&self, sample: &HeapSample) -> u64 {
+        self.found.min(sample.slack())
+    }
+
+    /// The part of it that counts against the limit, so that the node evicts or refuses instead of
+    /// growing.
+    pub fn counted_bytes(&self, sample: &HeapSample) -> u64 {
+        let excess = |limit| sample.slack().saturating_sub(allowance(limit));
+        sample.limit.map_or(0, excess).min(self.found)
+    }
+
+    /// How many times as long as it has worked compaction pauses. It must outrun the writers only
+    /// while the node exceeds its limit.
+    pub fn pause_times(&self, sample: &HeapSample) -> u64 {
+        let estimate = self.found + sample.slack().saturating_sub(self.slack_min);
+        match sample.limit.filter(|limit| sample.resident > *limit) {
+            Some(_) if estimate >= 2 * sample.step() => 0,
+            Some(_) | None => COMPACTION_PAUSE_TIMES,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Fragmentation, HeapSample};
+
+    const MIB: u64 = 1 << 20;
+
+    /// A node of 640 MiB, of which 40 are not counted. A step is 10 MiB.
+    fn sample(resident: u64, accounted: u64, turnover: u64) -> HeapSample {
+        let [resident, accounted, turnover] = [resident, accounted, turnover].map(|it| it * MIB);
+        HeapSample { limit: Some(640 * MIB), resident, accounted, turnover }
+    }
+
+    #[test]
+    fn begins_when_collections_have_changed_and_the_slack_has_grown() {
+        let mut state = Fragmentation::default();
+        assert!(!state.is_due(&sample(700, 640, 0)) && !state.is_due(&sample(650, 640, 5)));
+        assert!(state.is_due(&sample(670, 640, 5)));
+        assert!(!state.end_pass(&sample(670, 640, 5), 2 * MIB, false));
+        assert!(!state.is_due(&sample(675, 640, 900)) && state.is_due(&sample(685, 640, 900)));
+    }
+
+    #[test]
+    fn ends_when_a_pass_gains_nothing() {
+        let mut state = Fragmentation::default();
+        let mut pass =
+            |found, turnover| state.end_pass(&sample(700, 500, turnover), found * MIB, true);
+        let passes = [pass(90, 50), pass(70, 50), pass(80, 100), pass(79, 100)];
+        assert_eq!(passes, [true, true, true, false]);
+    }
+
+    #[test]
+    fn only_what_a_pass_has_found_counts_and_only_beyond_the_allowance() {
+        let mut state = Fragmentation::default();
+        assert_eq!(state.counted_bytes(&sample(700, 500, 1)), 0);
+        state.end_pass(&sample(700, 500, 1), 100 * MIB, false);
+        let counted = |resident| state.counted_bytes(&sample(resident, 500, 1)) / MIB;
+        assert_eq!([700, 600, 530].map(counted), [100, 60, 0]);
+        assert!(state.pause_times(&sample(700, 500, 1)) < state.pause_times(&sample(600, 400, 1)));
+    }
+}

@@ -1,0 +1,92 @@
+//! Which blocked clients are woken, and what the queues count.
+
+use super::{Client, Ticket, Unblocked, WaitKeys, Waiters, Wants};
+use crate::engine::{Change, Engine, EngineOptions, Listener};
+use cluster::database::Database;
+use std::sync::Arc;
+use std::task::Waker;
+
+fn keys(names: &[&str], wants: Wants) -> WaitKeys {
+    let names = names.iter().map(|name| name.as_bytes().into()).collect();
+    WaitKeys { database: Database::SPREAD, names, wants }
+}
+
+/// Clients that wait for the key `k`, and have looked at it.
+fn waiting<const N: usize>(wants: [Wants; N]) -> (Engine, Arc<Waiters>, [Arc<Ticket>; N]) {
+    let (engine, waiters) = (Engine::new(&EngineOptions::default()), Arc::<Waiters>::default());
+    let join = |i: usize| waiters.join(&engine, Client::Local(i as u64), keys(&["k"], wants[i]));
+    let tickets = std::array::from_fn(join);
+    assert_eq!(take_woken(&tickets).len(), N);
+    (engine, waiters, tickets)
+}
+
+/// The indexes of the clients that were woken, which then look and find nothing.
+fn take_woken(tickets: &[Arc<Ticket>]) -> Vec<usize> {
+    let woken = (0..tickets.len()).filter(|i| tickets[*i].is_woken(Waker::noop()));
+    woken.inspect(|i| drop(tickets[*i].begin_look())).collect()
+}
+
+#[test]
+fn first_come_first_served() {
+    let (engine, waiters, tickets) =
+        waiting([Wants::Values, Wants::Values, Wants::Values, Wants::Entries]);
+    waiters.changed(b"other", Change::Value);
+    assert!(take_woken(&tickets).is_empty());
+    waiters.changed(b"k", Change::Value);
+    assert_eq!(take_woken(&tickets), [0, 3]);
+    waiters.leave(&engine, &tickets[0]);
+    assert_eq!(take_woken(&tickets), [1]);
+    assert!(waiters.unblock(2, true) && !waiters.unblock(0, true));
+    tickets[1..].iter().for_each(|ticket| waiters.leave(&engine, ticket));
+    drop(tickets);
+    waiters.rest(&engine);
+    assert!(!engine.has_listeners());
+    assert_eq!(engine.client_memory().total(), 0);
+}
+
+#[test]
+fn one_is_woken_for_each_type_and_each_consumer_group() {
+    use Wants::{Deliveries, Members, Values};
+    let (_engine, waiters, tickets) =
+        waiting([Members, Members, Values, Values, Deliveries(7), Deliveries(8), Deliveries(7)]);
+    waiters.changed(b"k", Change::Value);
+    assert_eq!(take_woken(&tickets), [0, 2, 4, 5]);
+    waiters.changed(b"k", Change::Deleted);
+    assert_eq!(take_woken(&tickets), [4, 5]);
+}
+
+#[test]
+fn leaving_wakes_nobody_unless_elements_may_be_left() {
+    use Wants::{Entries, Values};
+    let (engine, waiters, tickets) = waiting([Entries, Entries, Values, Values, Values]);
+    waiters.leave(&engine, &tickets[0]);
+    waiters.leave(&engine, &tickets[3]);
+    assert!(take_woken(&tickets).is_empty());
+    waiters.changed(b"k", Change::Deleted);
+    waiters.leave(&engine, &tickets[2]);
+    assert!(take_woken(&tickets).is_empty());
+}
+
+#[test]
+fn each_key_counts_once_wherever_its_clients_wait() {
+    let (engine, waiters, _tickets) = waiting([Wants::Values]);
+    let counts = || (waiters.keys(), waiters.keys_anywhere(false), waiters.keys_anywhere(true));
+    let elsewhere = keys(&["k", "s", "s"], Wants::Deliveries(1));
+    let ticket = waiters.join(&engine, Client::Forwarding(9), elsewhere);
+    assert_eq!(counts(), (1, 2, 2));
+    waiters.leave(&engine, &ticket);
+    assert_eq!(counts(), (1, 1, 0));
+}
+
+#[test]
+fn a_client_whose_keys_do_not_fit_is_unblocked() {
+    let options = EngineOptions { max_memory: Some(64 << 20), ..EngineOptions::default() };
+    let (engine, waiters) = (Engine::new(&options), Arc::<Waiters>::default());
+    let names: Vec<String> = (0..200).map(|i| format!("{i:030000}")).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let join = |id, names| waiters.join(&engine, Client::Local(id), keys(names, Wants::Values));
+    let tickets =
+        [join(1, &names), join(2, &names[..100]), join(3, &names[100..]), join(4, &["k"])];
+    let no_memory = Some(Unblocked::NoMemory);
+    assert_eq!(tickets.map(|ticket| ticket.unblocked()), [no_memory, None, no_memory, None]);
+}

@@ -1,0 +1,122 @@
+//! Waits of blocked clients, and of those that have woken them. Such a connection needs no future:
+//! it stays in its worker's table, and gets a turn when it is called or its timer is due.
+
+use super::Connection;
+use super::deliver::Delivery;
+use super::wait::Waiting;
+use crate::clock;
+use crate::dispatch::Wakeup;
+use crate::limits::WAKEUP_MS_MAX;
+use crate::worker::pipeline::blocked::Blocked;
+use crate::worker::pipeline::pause::Pause;
+use crate::worker::scheduler::timers::Timer;
+use crate::worker::{Client, Desk, Worker};
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::Arc;
+use std::task::{Wake, Waker};
+
+/// What a parked connection waits for.
+pub(super) struct Parked {
+    wait: Wait,
+    timer: Option<Timer>,
+}
+
+enum Wait {
+    /// A key that its command can take something from.
+    Keys {
+        _counted: Waiting,
+        /// Whether it was woken before it was parked, so that it has only just looked at its keys.
+        is_fresh: bool,
+    },
+    /// The blocked clients that its last command has woken.
+    Woken(Wakeup),
+}
+
+impl Wake for Client {
+    fn wake(self: Arc<Client>) {
+        self.ring();
+    }
+}
+
+impl Connection {
+    /// Begins the wait after [`Pause::Keys`] or [`Pause::Woken`]. Returns whether the connection
+    /// needs a turn without being called.
+    pub(crate) fn park(&mut self, pause: Pause) -> bool {
+        // This keeps it from being read ahead, and from moving to another worker.
+        self.ready = true;
+        let (wait, until, is_due) = if pause == Pause::Woken {
+            let Some(mut wakeup) = self.client().wakeup.lock().take() else { return true };
+            if wakeup.is_served(&self.waker()) {
+                return true;
+            }
+            (Wait::Woken(wakeup), Some(clock::monotonic_nanos() + WAKEUP_MS_MAX * 1_000_000), false)
+        } else {
+            let Some(blocked) = self.blocked() else { return true };
+            let (is_fresh, until) = (blocked.is_woken(&self.waker()), blocked.until());
+            let has_work = self.socket.is_readable() || self.client().has_mail() || self.is_shed();
+            (Wait::Keys { _counted: self.waiting(), is_fresh }, until, is_fresh || has_work)
+        };
+        let timer = until.map(|until| Timer::new(&self.worker, until, self.index()));
+        self.state.rare.parked = Some(Box::new(Parked { wait, timer }));
+        is_due
+    }
+
+    fn waker(&self) -> Waker {
+        self.client().clone().into()
+    }
+
+    fn blocked(&self) -> Option<&Blocked> {
+        self.state.postponed.as_ref()?.blocked.as_ref()
+    }
+
+    /// The turn of a parked connection. It continues if the wait is over.
+    pub(super) fn unpark(&mut self, desk: &mut Desk, worker: &Worker) -> ControlFlow<Pause> {
+        let Some(mut parked) = self.state.rare.parked.take() else { return Continue(()) };
+        let is_late = parked.timer.as_ref().is_some_and(Timer::is_due);
+        let turn = match &mut parked.wait {
+            Wait::Keys { is_fresh, .. } => {
+                self.attend_blocked(desk, worker, std::mem::take(is_fresh), is_late)
+            }
+            Wait::Woken(wakeup) => match is_late || wakeup.is_served(&self.waker()) {
+                true => Continue(()),
+                false => Break(Pause::Event),
+            },
+        };
+        if matches!(turn, Break(Pause::Event | Pause::Yield)) {
+            self.state.rare.parked = Some(parked);
+        }
+        turn
+    }
+
+    /// Sends replies and messages to a blocked client, and reads its further commands up to their
+    /// limit, since a hang-up arrives behind them. Continues if its command is to be repeated.
+    fn attend_blocked(
+        &mut self,
+        desk: &mut Desk,
+        worker: &Worker,
+        is_fresh: bool,
+        is_late: bool,
+    ) -> ControlFlow<Pause> {
+        if self.sender.is_behind() {
+            if self.sender.flush(&mut self.socket, &self.state, worker).is_err() {
+                return Break(Pause::Gone);
+            }
+            self.note_buffers();
+        }
+        let has_mail = self.client().has_mail() && self.send_mail(desk, worker)? == Delivery::More;
+        let Ok(has_input) = self.read_early(&mut desk.read) else { return Break(Pause::Gone) };
+        let Some(blocked) = self.blocked() else { return Continue(()) };
+        let is_woken = blocked.is_woken(&self.waker());
+        // What a client that has hung up takes would be lost, and the event may not be here yet.
+        let must_check = is_woken && !is_fresh && blocked.takes();
+        if self.socket.is_ended() || must_check && self.socket.has_ended_by_now() {
+            Break(Pause::Gone)
+        } else if is_woken || is_late {
+            Continue(())
+        } else if self.client().closes_in_outage() && self.is_shed() {
+            Break(Pause::Close)
+        } else {
+            Break(if has_mail || has_input { Pause::Yield } else { Pause::Event })
+        }
+    }
+}
