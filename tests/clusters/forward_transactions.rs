@@ -150,6 +150,20 @@ fn keys_of_another_node_can_be_watched() {
 }
 
 #[test]
+fn a_key_of_another_node_is_watched_once_however_often_it_is_named() {
+    let (world, _links) = linked(2);
+    let mut client = world.nodes[0].connect(1);
+    let watched_bytes = || world.nodes[1].shared.other_memory().watches_bytes;
+    client.check(&["WATCH", "foo", "{foo}2", "foo"], "+OK\r\n");
+    let bytes = watched_bytes();
+    world.connect(1).check(&["SET", "foo", "1"], "+OK\r\n");
+    (0..50).for_each(|_| client.check(&["WATCH", "{foo}2", "foo"], "+OK\r\n"));
+    assert!(bytes > 0 && watched_bytes() == bytes);
+    assert!(client.text(&["CLIENT", "INFO"]).contains(" watch=2 "));
+    assert_eq!(added(&mut client), None);
+}
+
+#[test]
 fn a_watch_ends_when_the_slot_moves() {
     let (world, _links) = linked(2);
     let mut client = world.nodes[0].connect(1);

@@ -5,6 +5,7 @@ import os
 import re
 import shlex
 import shutil
+import socket
 from pathlib import Path
 
 from support import (
@@ -172,3 +173,30 @@ class SingleNode(Case):
                          "-v", f"{file}:/node.toml:ro", "crabcache", "--config", "/node.toml")
         self.assertNotIn("SERVER__BIND", log)
         self.assertEqual(self.redis("ping"), "")
+
+    def test_default_limit_fits_a_small_container(self):
+        self.start("docker", "run", "-d", "--memory", "256m", "--memory-swap", "256m",
+                   "-e", "CRABCACHE_SERVER__BIND=0.0.0.0", "-e", "CRABCACHE_SERVER__TOKENS=secret",
+                   "-p", "127.0.0.1:7001:7001", "crabcache")
+        client = socket.create_connection(("127.0.0.1", int(self.port)), int(PATIENCE))
+        self.addCleanup(client.close)
+        replies = client.makefile("rb")
+
+        def execute(commands):
+            for start in range(0, len(commands), 100):
+                batch = commands[start:start + 100]
+                client.sendall("".join(f"{command}\r\n" for command in batch).encode())
+                last = [replies.readline() for _ in batch][-1]
+            return last
+
+        execute(["AUTH secret", "CLIENT TRACKING ON"])
+        self.assertEqual(self.redis("-a", "secret", "config", "get", "maxmemory"),
+                         f"maxmemory\n{192 << 20}")
+        # Strings replace all hashes but every eighth, and then a client tracks and watches names.
+        execute([f"HSET h:{i} data {0:03000} user {i}" for i in range(57_000)])
+        for turn in range(8):
+            execute([f"HEXISTS h:{i} user" for i in range(0, 57_000, 8)])
+            execute([f"SET s:{turn}:{i} {0:01000}" for i in range(30_000)])
+        execute([f"EXISTS {i:01000}" for i in range(100_000)])
+        self.assertIn(b"too many keys", execute([f"WATCH {i:030000}" for i in range(3000)]))
+        self.assertEqual(execute(["PING"]), b"+PONG\r\n")

@@ -15,6 +15,7 @@ mod bench_trace;
 mod blocking_options;
 mod cli;
 mod cli_tls;
+mod client_memory;
 mod collections;
 mod compatibility;
 mod dashboard_access;

@@ -18,6 +18,7 @@ mod downgrade;
 mod examples;
 #[cfg(feature = "scripts")]
 mod existing_data;
+mod fan_out;
 mod follow;
 mod follow_cost;
 mod follow_source;
@@ -39,6 +40,7 @@ mod planned_changes;
 mod quiet;
 mod redis_rs;
 mod replica_reads;
+mod resident;
 mod restarts;
 mod rollback;
 mod rust_client;

@@ -67,6 +67,13 @@ impl Client {
         }
     }
 
+    /// A number from INFO.
+    pub fn info(&mut self, field: &str) -> u64 {
+        let text = self.text(&["INFO"]);
+        let value = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+        value.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("no {field} in {text}"))
+    }
+
     /// The socket.
     pub fn stream(&mut self) -> &mut TcpStream {
         &mut self.stream

@@ -1,5 +1,6 @@
 //! A single node in a process of its own.
 
+use crate::resident::status_bytes;
 use crate::wait::Stopwatch;
 use crate::{Client, PATIENCE, binary, eventually};
 use std::io::{BufRead, BufReader, Read};
@@ -98,20 +99,12 @@ impl Node {
 
     /// Bytes of memory it holds.
     pub fn resident_bytes(&self) -> u64 {
-        self.memory("VmRSS:")
+        status_bytes(self.process(), "VmRSS:")
     }
 
     /// The most that it has held.
     pub fn resident_bytes_max(&self) -> u64 {
-        self.memory("VmHWM:")
-    }
-
-    fn memory(&self, name: &str) -> u64 {
-        let path = format!("/proc/{}/status", self.child.id());
-        let text = std::fs::read_to_string(path).expect("a running process");
-        let line = text.lines().find(|line| line.starts_with(name)).expect(name);
-        let kib: u64 = line.split_whitespace().nth(1).and_then(|n| n.parse().ok()).expect("KiB");
-        kib * 1024
+        status_bytes(self.process(), "VmHWM:")
     }
 
     /// Sends a signal: SIGTERM, SIGINT.

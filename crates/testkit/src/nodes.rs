@@ -333,10 +333,14 @@ impl Nodes {
         });
     }
 
+    /// The process ID of a running node.
+    pub fn process(&self, number: u16) -> u32 {
+        self.running[usize::from(number) - 1].as_ref().expect("it runs").id()
+    }
+
     /// Sends a node a signal.
     pub fn signal(&self, number: u16, name: &str) {
-        let child = self.running[usize::from(number) - 1].as_ref().expect("it runs");
-        let pid = child.id().to_string();
+        let pid = self.process(number).to_string();
         let sent = Command::new("kill").args(["-s", name, &pid]).status().expect("kill runs");
         assert!(sent.success());
     }

@@ -1,0 +1,117 @@
+//! Resident memory stays within the idle process plus 1.15 times the limit as the workload shifts.
+//!
+//! `CRABCACHE_SEED` selects the phases, and `CRABCACHE_ROUNDS=10` runs ten times as many.
+
+mod phases;
+
+use phases::{Phase, Workload};
+use testkit::resident::Growth;
+use testkit::{Node, eventually, number, seed};
+
+const LIMIT: u64 = 128 << 20;
+const MEMORY: &str = "memory.max_memory=128MiB";
+
+/// Runs random phases, and checks the peak of each process after each of them.
+fn shift(mut workload: Workload, processes: &[u32], phases: u64) {
+    let mut growths: Vec<Growth> = processes.iter().copied().map(Growth::of).collect();
+    let (random, mut done) = (phases * number("CRABCACHE_ROUNDS").unwrap_or(1), Vec::new());
+    let phases: Vec<Phase> = (0..random).flat_map(|_| workload.choose()).collect();
+    for phase in phases {
+        workload.run(phase);
+        let peaks: Vec<f64> =
+            growths.iter_mut().map(|it| it.peak_bytes() as f64 / LIMIT as f64).collect();
+        done.push(format!("{peaks:.3?} after {phase:?}"));
+        assert!(peaks.iter().all(|peak| *peak <= 1.15), "seed {}: {done:#?}", seed());
+    }
+    println!("{done:#?}");
+}
+
+#[test]
+fn strings_get_the_memory_of_evicted_hashes_and_hashes_that_are_read_stay() {
+    let (node, fresh) = (Node::start(&[MEMORY]), Node::start(&[MEMORY]));
+    let mut growth = Growth::of(node.process());
+    let strings = [(&node, 1), (&fresh, 8)].map(|(node, step)| {
+        let mut client = node.connect();
+        let mut run = |keys: Vec<usize>, command: &dyn Fn(usize) -> String| {
+            let mut found = 0;
+            for keys in keys.chunks(200) {
+                client.send(keys.iter().map(|key| command(*key) + "\r\n").collect::<String>());
+                found += keys.iter().filter(|_| client.line() == ":1").count();
+            }
+            found
+        };
+        let hashes = |step| (0..38_000).step_by(step).collect::<Vec<_>>();
+        run(hashes(step), &|i| format!("HSET h:{i} data {:03000} user {i}", 0));
+        for round in 0..8 {
+            assert!(run(hashes(8), &|i| format!("HEXISTS h:{i} user")) > 4000, "round {round}");
+            run((0..20_000).collect(), &|i| format!("SET s:{round}:{i} {:01000}", 0));
+        }
+        run((0..160_000).collect(), &|i| format!("EXISTS s:{}:{}", i / 20_000, i % 20_000))
+    });
+    let peak = growth.peak_bytes() as f64 / LIMIT as f64;
+    assert!(
+        peak <= 1.15 && strings[0] * 100 >= strings[1] * 85,
+        "peak {peak}, {strings:?} strings"
+    );
+    assert!(node.connect().info("mem_compacted") > 0);
+}
+
+#[test]
+fn a_node_without_a_limit_returns_the_memory_of_deleted_collections() {
+    let node = Node::start(&["memory.max_memory=none"]);
+    let growth = Growth::of(node.process());
+    let mut workload = Workload::new(node.address().port(), LIMIT);
+    Phase::fill_with_every_type().for_each(|phase| workload.run(phase));
+    workload.run(Phase::Delete { kept: 8 });
+    let (before, mut client) = (workload.digests(), node.connect());
+    eventually("less resident memory", || {
+        let used = client.info("used_memory");
+        client.info("active_defrag_running") == 0 && growth.bytes() < used * 3 / 2 + (8 << 20)
+    });
+    assert!(client.info("mem_compacted") > 0);
+    assert!(workload.digests() == before, "compaction has changed a value");
+}
+
+/// How far a node overshoots depends on whether its background threads get CPU time.
+mod quiet {
+    use super::{LIMIT, MEMORY, Workload, shift};
+    use testkit::nodes::Nodes;
+    use testkit::{Node, Slots};
+
+    fn single_node(policy: &str) {
+        let _slots = Slots::all();
+        let node = Node::start(&[MEMORY, &format!("memory.policy={policy}")]);
+        shift(Workload::new(node.address().port(), LIMIT), &[node.process()], 6);
+    }
+
+    /// The primary of the standalone port's database, its replica, and a node that has neither.
+    fn cluster(policy: &str) {
+        let _slots = Slots::all();
+        let policy = format!("memory.policy={policy}");
+        let nodes = Nodes::start(3, &[MEMORY, &policy, "cluster.replication_factor=2"]);
+        nodes.operate(1, &["move", "--db", "16", "--to", "1"]);
+        nodes.until_well();
+        let workload = Workload::new(nodes.standalone_port(1), LIMIT);
+        shift(workload, &[1, 2, 3].map(|number| nodes.process(number)), 3);
+    }
+
+    #[test]
+    fn evicting_node() {
+        single_node("allkeys-tinylfu");
+    }
+
+    #[test]
+    fn refusing_node() {
+        single_node("noeviction");
+    }
+
+    #[test]
+    fn evicting_primary_and_replica() {
+        cluster("allkeys-lru");
+    }
+
+    #[test]
+    fn refusing_primary_and_replica() {
+        cluster("noeviction");
+    }
+}
