@@ -89,11 +89,11 @@ def server_count(server: Server, field: str) -> int:
     return int(found[1]) if found else -1
 
 
-def serve_one(crowd: Crowd, wait: bytes, write: bytes) -> None:
+def serve_one(crowd: Crowd, wait: bytes, write: bytes, repeats: int = REPEATS) -> None:
     """Each write serves one client, which then blocks again."""
     crowd.block(wait)
-    with crowd.timed(REPEATS):
-        for _ in range(REPEATS):
+    with crowd.timed(repeats):
+        for _ in range(repeats):
             crowd.act(write)
             crowd.served(b"job").sendall(wait)
 
@@ -135,10 +135,22 @@ GET, SET = encode("GET", "key"), encode("SET", "key", "value")
 def consumer_group(crowd: Crowd) -> None:
     crowd.act(encode("XGROUP", "CREATE", "stream", "group", "$", "MKSTREAM"))
     words = "XREADGROUP GROUP group consumer BLOCK 0 NOACK STREAMS stream >"
-    serve_one(crowd, encode(*words.split()), XADD)
+    serve_one(crowd, encode(*words.split()), XADD, REPEATS // 20)
 
 
 def reader_leaves(crowd: Crowd) -> None:
+    """One of the readers of a stream is served by a second stream."""
+    leaving = crowd.clients.pop()
+    crowd.block(XREAD)
+    with crowd.timed(REPEATS // 10):
+        for entry in range(REPEATS // 10):
+            leaving.sendall(encode("XREAD", "BLOCK", "0", "STREAMS", "stream", "own", "$", f"0-{entry}"))
+            crowd.act(encode("PING"))
+            crowd.act(encode("XADD", "own", f"0-{entry + 1}", "field", "job"), f"0-{entry + 1}\r\n".encode())
+            receive(leaving, b"job")
+
+
+def reader_is_unblocked(crowd: Crowd) -> None:
     crowd.act(XADD)
     leaving = crowd.clients.pop()
     leaving.sendall(encode("CLIENT", "ID"))
@@ -224,7 +236,8 @@ CASES: dict[str, Case] = {
     ),
     "XREADGROUP, and an XADD for one": consumer_group,
     "XREAD, and an XADD for all": lambda crowd: serve_all(crowd, XREAD, XADD),
-    "XREAD, and CLIENT UNBLOCK": reader_leaves,
+    "XREAD, and an XADD for one": reader_leaves,
+    "XREAD, and CLIENT UNBLOCK": reader_is_unblocked,
     "disconnect while blocked": blocked_disconnect,
     "tracked GET, pipelined": tracked_read,
     "SET of a tracked key": invalidation,

@@ -77,8 +77,8 @@ pub use scripts::{
 pub const WAKEUP_MS_MAX: u64 = 50;
 /// Most clients that wait for one woken client; further ones continue at once.
 pub const WAKERS_MAX: usize = 16;
-/// How often in one round of a worker the connections that others have called get their turns. A
-/// push, the client that it wakes, the next one in the queue and the push's reply take one each.
+/// Most passes over the woken connections in one round of a worker. A push needs three: for the
+/// client that it wakes, for the next one in the queue, and for its own reply.
 pub const CALL_PASSES_MAX: usize = 8;
 /// Shortest and longest interval at which a blocked client polls a node where it cannot register.
 pub const WAIT_AGAIN_MS_MIN: u64 = 1;

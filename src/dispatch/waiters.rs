@@ -44,8 +44,9 @@ impl Default for Waiters {
 }
 
 impl Waiters {
-    /// Adds a client to the queues of these keys. It is woken once immediately, because they may
-    /// have changed since it checked them. A client of this node whose keys do not fit is refused.
+    /// Adds a client to the queues of these keys. It is woken at once, because they may have
+    /// changed since it checked them, unless the clients before it would pass that on. A client of
+    /// this node whose keys do not fit is refused.
     pub(crate) fn join(
         self: &Arc<Waiters>,
         engine: &Engine,
@@ -62,21 +63,57 @@ impl Waiters {
         let mut queues = self.queues.lock();
         queues.last_number += 1;
         let ticket = Arc::new(Ticket::new(client, queues.last_number, keys, charge));
-        self.change_queues(&mut queues, engine, &ticket.keys, |queue| queue.add(&ticket));
+        let is_behind_others = self.enqueue(&mut queues, engine, &ticket);
         if let Client::Local(id) | Client::Forwarding(id) = ticket.client {
             queues.by_client.insert(id, ticket.clone());
-        }
-        if queues.listener.is_none() && queues.counts.places > 0 {
-            let listener: Arc<dyn Listener> = self.clone();
-            engine.add_listener(&listener);
-            queues.listener = Some(listener);
         }
         drop(queues);
         if is_refused {
             ticket.unblock(Unblocked::NoMemory);
         }
-        ticket.wake();
+        if !is_behind_others {
+            ticket.wake();
+        }
         ticket
+    }
+
+    /// Returns whether the ticket gets its turn from an earlier one in each of its queues.
+    fn enqueue(
+        self: &Arc<Self>,
+        queues: &mut Queues,
+        engine: &Engine,
+        ticket: &Arc<Ticket>,
+    ) -> bool {
+        let mut is_behind_others = !ticket.keys.names.is_empty();
+        self.change_queues(queues, engine, &ticket.keys, |queue| {
+            is_behind_others &= queue.add(ticket);
+        });
+        if queues.listener.is_none() && queues.counts.places > 0 {
+            let listener: Arc<dyn Listener> = self.clone();
+            engine.add_listener(&listener);
+            queues.listener = Some(listener);
+        }
+        is_behind_others
+    }
+
+    fn dequeue(&self, queues: &mut Queues, engine: &Engine, ticket: &Ticket) {
+        if !ticket.is_suspended.swap(true, Ordering::Relaxed) {
+            // Clients that have woken it now wait for those behind it.
+            let _serving = ticket.wakers.serve();
+            self.change_queues(queues, engine, &ticket.keys, |queue| queue.remove(ticket));
+        }
+    }
+
+    /// Passes on the turn of a client that cannot execute its command for now.
+    pub(crate) fn suspend(&self, engine: &Engine, ticket: &Ticket) {
+        self.dequeue(&mut self.queues.lock(), engine, ticket);
+    }
+
+    /// Gives a suspended client its places back. It must check its keys next.
+    pub(crate) fn resume(self: &Arc<Waiters>, engine: &Engine, ticket: &Arc<Ticket>) {
+        if ticket.is_suspended.swap(false, Ordering::Relaxed) {
+            self.enqueue(&mut self.queues.lock(), engine, ticket);
+        }
     }
 
     /// Removes a client from its queues, and wakes the next one if elements may be left.
@@ -87,13 +124,11 @@ impl Waiters {
         {
             queues.by_client.remove(&id);
         }
-        // Clients that have woken it now wait for those behind it.
-        let _serving = ticket.wakers.serve();
-        self.change_queues(&mut queues, engine, &ticket.keys, |queue| queue.remove(ticket));
+        self.dequeue(&mut queues, engine, ticket);
     }
 
-    /// Ends the reports of changes if nobody waits. Call it regularly. It is not done when the last
-    /// client leaves, since the next one often follows at once.
+    /// Stops listening to the engine if nobody waits. Call it regularly. It is not done when the
+    /// last client leaves, since the next one often follows at once.
     pub fn rest(&self, engine: &Engine) {
         let mut queues = self.queues.lock();
         if queues.counts.places == 0
@@ -109,7 +144,7 @@ impl Waiters {
         Queues { by_key, counts, .. }: &mut Queues,
         engine: &Engine,
         WaitKeys { database, names, .. }: &WaitKeys,
-        change: impl Fn(&mut Queue),
+        mut change: impl FnMut(&mut Queue),
     ) {
         for name in names {
             let group = database.group_of(name);

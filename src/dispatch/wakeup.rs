@@ -61,7 +61,7 @@ impl Wakeup {
     }
 
     /// Whether all of them have looked at their keys. If not, the waker is called once they have.
-    /// It must not be asked again after that.
+    /// Do not call it again after it has returned true.
     pub(crate) fn is_served(&mut self, waker: &Waker) -> bool {
         Pin::new(&mut self.0).poll(&mut Context::from_waker(waker)).is_ready()
     }

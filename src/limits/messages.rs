@@ -36,7 +36,8 @@ pub const UNREAD_BYTES_MIN: usize = 16 * 1024;
 /// PUBLISH waits for a subscriber whose socket has not been offered so many bytes yet, …
 pub const UNOFFERED_BYTES_MAX: usize = 256 * 1024;
 /// … for at most this long. After that, the subscriber counts as one that does not read.
-pub const UNOFFERED_MS_MAX: u64 = 1000;
+pub const UNOFFERED_MS_MAX: u64 = 500;
+const _: () = assert!(UNOFFERED_MS_MAX < super::HUNG_UP_MS_MAX, "a hang-up must not end the wait");
 /// Longest message that is copied into a write. Longer ones are sent by reference.
 pub const MESSAGE_COPIED_BYTES_MAX: usize = 1024;
 /// A write to a subscriber takes no further message after this many bytes, …

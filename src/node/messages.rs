@@ -33,13 +33,13 @@ use crate::messages::{
     take,
 };
 use crate::peer::{Answer, Endpoint, PeerError};
-use crate::worker::{Messenger, Shared};
+use crate::worker::{Mail, Messenger, Shared};
 use bytes::{Buf, Bytes};
 use cluster::call::CallKind;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
-use futures_util::future::join_all;
+use futures_util::future::{FutureExt, OptionFuture, join_all};
 use parking_lot::Mutex;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -148,13 +148,16 @@ impl Post {
 
     /// Delivers messages of another node.
     pub(super) fn receive(&self, from: NodeId, mut body: Bytes) -> Answer {
-        let mut are_wanted = true;
-        while !body.is_empty() {
-            let Some(is_wanted) = self.deliver(&mut body) else { return Box::pin(async { None }) };
-            are_wanted &= is_wanted;
-        }
-        let reply = if are_wanted { Bytes::new() } else { self.filter_for(from) };
-        Box::pin(async { Some(reply) })
+        let (are_wanted, offered) = Mail::pace(|| {
+            let mut are_wanted = true;
+            while !body.is_empty() {
+                are_wanted &= self.deliver(&mut body)?;
+            }
+            Some(are_wanted)
+        });
+        let reply = are_wanted.map(|all| if all { Bytes::new() } else { self.filter_for(from) });
+        // The other node sends its next messages after the reply.
+        Box::pin(OptionFuture::from(offered).map(|_| reply))
     }
 
     /// Notes that another node has shard subscribers in more groups.

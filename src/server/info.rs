@@ -185,7 +185,8 @@ impl Text {
     fn fields(&mut self, reading: &Reading, fields: &str) {
         for field in fields.split_ascii_whitespace() {
             let name = field.trim_end_matches('+');
-            let Some(metric) = Metric::of_info(name) else {
+            let is_constant = name.as_bytes().contains(&b':');
+            let Some(metric) = (!is_constant).then(|| Metric::of_info(name)).flatten() else {
                 self.line(field);
                 continue;
             };

@@ -15,8 +15,8 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::{MappedMutexGuard, MutexGuard};
 
-const FULL: &str = "ERR Too many subscriptions: not enough memory for another one (those of all \
-                    clients are limited to a 32nd of memory.max_memory)";
+const FULL: &str = "ERR Too many subscriptions: not enough memory for another one (all \
+                    subscriptions together are limited to 1/32 of memory.max_memory)";
 
 impl Server {
     /// Executes a command about channels. Returns why the connection pauses, if it does.
@@ -92,7 +92,8 @@ impl Server {
             return None;
         };
         let reply = out.capture(|out| out.integer(count));
-        session.answer_later(offered.map(|()| reply));
+        // This kind of wait sends the publisher's own messages, for which others may be waiting.
+        session.answer_while_there(offered.map(|()| reply));
         Some(Pause::Reply)
     }
 

@@ -14,8 +14,8 @@ use futures_util::FutureExt;
 
 const NOT_CACHING: &str = "ERR CLIENT CACHING can be called only when the client is in tracking \
                            mode with OPTIN or OPTOUT mode enabled";
-const TOO_MANY_PREFIXES: &str = "ERR too many prefixes are tracked: those of all clients are \
-                                 limited to a 32nd of memory.max_memory";
+const TOO_MANY_PREFIXES: &str = "ERR too many prefixes are tracked: all prefixes together are \
+                                 limited to 1/32 of memory.max_memory";
 const OTHER_MODE: &str = "before disabling tracking for this client, and then re-enabling it with \
                           a different mode.";
 

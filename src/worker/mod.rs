@@ -67,6 +67,7 @@ use crate::resp::Output;
 use crate::script::{Lateness, Runner};
 use crate::security::Certificates;
 use crate::spare::Spare;
+use bytes::Bytes;
 use connection::accept;
 use connection::direct::{Direct, SpareRequests};
 use connection::gate::Gate;
@@ -153,7 +154,21 @@ impl Shared {
         if kind == Kind::Channel {
             self.streams.record(channel, value.bytes());
         }
-        self.channels.publish(kind, channel, value)
+        let is_large =
+            matches!(value, Value::Slice(bytes) if bytes.len() > limits::SHARED_VALUE_BYTES_MIN);
+        let large = is_large.then(|| self.counted_copy(value.bytes())).flatten();
+        self.channels.publish(kind, channel, large.as_ref().map_or(value, Value::Shared))
+    }
+
+    /// Copies a large message into a buffer that counts like a value from a client. It evicts
+    /// nothing, since a script may hold shards.
+    #[cold]
+    fn counted_copy(&self, bytes: &[u8]) -> Option<Bytes> {
+        let loose = self.engine.loose_bytes() + bytes.len() as u64;
+        let fits = self.engine.max_memory().is_none_or(|limit| loose <= limit / 2);
+        let mut buffer = fits.then(|| self.engine.buffer(bytes.len()))??;
+        buffer.copy_from_slice(bytes);
+        Some(buffer.freeze())
     }
 
     /// The memory that holds no keys.

@@ -182,3 +182,78 @@ fn a_burst_of_invalidations_events_or_monitor_lines_disconnects_nobody() {
         names.iter().for_each(|name| while !client.line().contains(name) {});
     }
 }
+
+/// A node with one worker, and the path of its Unix socket, whose buffers have a fixed size.
+fn start_with_socket(sets: &[&str]) -> (Node, std::path::PathBuf, tempfile::TempDir) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("node.sock");
+    let socket = format!("server.unix_socket={}", path.display());
+    (start(&[&[&socket, "server.workers=1"], sets].concat()), path, directory)
+}
+
+#[test]
+fn a_blocked_client_that_does_not_read_lets_the_next_one_take_its_turn() {
+    let (node, path, _directory) = start_with_socket(&[]);
+    let (mut writer, text) = (node.connect(), "x".repeat(500_000));
+    writer.check(&["XGROUP", "CREATE", "stream", "group", "$", "MKSTREAM"], OK);
+    let read = "XREADGROUP GROUP group consumer BLOCK 0 COUNT 1 STREAMS stream >\r\n";
+    for (wait, write) in [("BLPOP list 0\r\n", "RPUSH list"), (read, "XADD stream * field")] {
+        let (mut stalled, mut next) = (Client::connect_unix(&path), node.connect());
+        stalled.send(format!("HELLO 3\r\nSUBSCRIBE news\r\n{wait}"));
+        eventually("one blocked client", || writer.info("blocked_clients") == 1);
+        next.send(wait);
+        eventually("two blocked clients", || writer.info("blocked_clients") == 2);
+        (0..6).for_each(|_| _ = writer.number(&["PUBLISH", "news", &text]));
+        for (client, job) in [(&mut next, "first"), (&mut stalled, "second")] {
+            writer.run(&format!("{write} {job}").split(' ').collect::<Vec<_>>());
+            while client.line() != job {}
+        }
+    }
+}
+
+#[test]
+fn a_subscriber_that_has_caught_up_is_no_longer_stalled() {
+    let (node, path, _directory) = start_with_socket(&["server.subscriber_limit=1MiB"]);
+    let (mut reader, mut writer) = (subscribe(Client::connect_unix(&path), "a"), node.connect());
+    let (large, small) = ("x".repeat(2_000_000), "y".repeat(8000));
+    writer.check(&["PUBLISH", "a", &large], ":1\r\n");
+    reader.expect(resp(&["message", "a", &large]));
+    let script = "for i = 1, 140 do redis.call('publish', 'a', ARGV[1]) end return 1";
+    writer.check(&["EVAL", script, "0", &small], ":1\r\n");
+    reader.expect(resp(&["message", "a", &small]).repeat(140));
+}
+
+#[test]
+fn large_messages_of_scripts_that_wait_for_others_disconnect_no_reader() {
+    let (node, path, _directory) = start_with_socket(&[]);
+    let (mut reader, mut writer) = (subscribe(node.connect(), "a"), node.connect());
+    let script = "return redis.call('publish', ARGV[1], string.rep('z', 2200000))";
+    let names = (0..10).map(|i| i.to_string());
+    let idle = names.map(|name| {
+        let client = subscribe(Client::connect_unix(&path), &name);
+        writer.check(&["EVAL", script, "0", &name], ":1\r\n");
+        client
+    });
+    let (_idle, text) = (Vec::from_iter(idle), "x".repeat(8000));
+    assert!(writer.info("mem_messages") < MIB && writer.info("used_memory") > 20 * MIB);
+    writer.send_all(&[["PUBLISH", "a", &text]; 5]);
+    reader.expect(resp(&["message", "a", &text]).repeat(5));
+}
+
+#[test]
+fn a_pipeline_reaches_hundreds_of_different_patterns_and_the_publisher_itself() {
+    let node = start(&["server.workers=1"]);
+    let (pattern, text) = (|i: usize| format!("room:[a{i}]*"), "x".repeat(8000));
+    let subscribe = |i: usize| {
+        let mut client = node.connect();
+        client.send(format!("HELLO 3\r\nPSUBSCRIBE {}\r\n", pattern(i)));
+        while client.line() != pattern(i) {}
+        client
+    };
+    let mut clients: Vec<Client> = (0..400).map(subscribe).collect();
+    clients[0].send_all(&[["PUBLISH", "room:a", &text]; 7]);
+    for client in &mut clients {
+        (0..7).for_each(|_| while client.line() != text {});
+    }
+    assert_eq!(node.connect().info("client_output_buffer_limit_disconnections"), 0);
+}

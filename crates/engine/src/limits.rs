@@ -89,8 +89,10 @@ const _: () = assert!(KEY_BYTES_MAX + SHARED_VALUE_BYTES_MIN <= STEP_BYTES_MAX /
 
 /// A client may take this many times the bytes that it leaves free in a table of clients, …
 pub const CLIENT_TABLE_TIMES: u64 = 2;
-/// … and this many in any case.
-pub const CLIENT_TABLE_BYTES_MIN: usize = 32 * 1024;
+/// … this many while they fit, …
+pub const CLIENT_TABLE_SMALL_BYTES: usize = 32 * 1024;
+/// … and this many in any case, which is about the cost of its connection.
+pub const CLIENT_TABLE_BYTES_MIN: usize = 4 * 1024;
 /// Memory that a watched key is counted with, besides its name.
 pub const WATCHED_KEY_BYTES: usize = 144;
 

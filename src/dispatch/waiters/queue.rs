@@ -76,7 +76,13 @@ impl Queue {
         }
     }
 
-    pub(super) fn add(&mut self, ticket: &Arc<Ticket>) {
+    /// Adds a client. Returns whether it is a local one that follows another local one, which takes
+    /// any element that is there and then wakes it.
+    pub(super) fn add(&mut self, ticket: &Arc<Ticket>) -> bool {
+        let wants = ticket.keys.wants;
+        let is_local = |ticket: &Ticket| matches!(ticket.client, Client::Local(_));
+        let previous = self.tickets.range((wants, 0)..position(ticket)).next_back();
+        let follows = wants != Wants::Entries && previous.is_some_and(|(_, it)| is_local(it));
         self.consumers += usize::from(is_consumer(ticket));
         if let Client::Forwarding(_) = ticket.client {
             self.forwarding += 1;
@@ -85,6 +91,7 @@ impl Queue {
             self.is_deleted &= !self.tickets.is_empty();
             self.tickets.insert(position(ticket), ticket.clone());
         }
+        follows && is_local(ticket)
     }
 
     /// Removes a client. If it was the first to take elements, the next one is woken, since some

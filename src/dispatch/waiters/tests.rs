@@ -16,7 +16,8 @@ fn waiting<const N: usize>(wants: [Wants; N]) -> (Engine, Arc<Waiters>, [Arc<Tic
     let (engine, waiters) = (Engine::new(&EngineOptions::default()), Arc::<Waiters>::default());
     let join = |i: usize| waiters.join(&engine, Client::Local(i as u64), keys(&["k"], wants[i]));
     let tickets = std::array::from_fn(join);
-    assert_eq!(take_woken(&tickets).len(), N);
+    let must_check = |i: &usize| wants[*i] == Wants::Entries || !wants[..*i].contains(&wants[*i]);
+    assert_eq!(take_woken(&tickets), Vec::from_iter((0..N).filter(must_check)));
     (engine, waiters, tickets)
 }
 
@@ -42,6 +43,20 @@ fn first_come_first_served() {
     waiters.rest(&engine);
     assert!(!engine.has_listeners());
     assert_eq!(engine.client_memory().total(), 0);
+}
+
+#[test]
+fn a_suspended_client_passes_its_turn_on_and_keeps_its_place() {
+    let (engine, waiters, tickets) = waiting([Wants::Values; 3]);
+    (0..2).for_each(|_| waiters.suspend(&engine, &tickets[0]));
+    assert_eq!((take_woken(&tickets), waiters.places()), (vec![1], 2));
+    (0..2).for_each(|_| waiters.resume(&engine, &tickets[0]));
+    waiters.changed(b"k", Change::Value);
+    assert_eq!((take_woken(&tickets), waiters.places()), (vec![0], 3));
+    waiters.suspend(&engine, &tickets[1]);
+    assert!(waiters.unblock(1, false));
+    tickets.iter().for_each(|ticket| waiters.leave(&engine, ticket));
+    assert_eq!((waiters.places(), waiters.keys()), (0, 0));
 }
 
 #[test]

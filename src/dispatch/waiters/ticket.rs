@@ -19,6 +19,8 @@ pub(crate) struct Ticket {
     pub(super) number: u64,
     /// Its distinct keys.
     pub(super) keys: WaitKeys,
+    /// Whether it has been taken out of its queues.
+    pub(super) is_suspended: AtomicBool,
     woken: AtomicBool,
     waker: AtomicWaker,
     /// The clients that have woken it and wait until it has looked at its keys.
@@ -84,8 +86,18 @@ pub(crate) enum Unblocked {
 impl Ticket {
     pub(super) fn new(client: Client, number: u64, keys: WaitKeys, mut charge: Charge) -> Ticket {
         charge.set(keys.bytes());
-        let (woken, waker, wakers, unblocked) = Default::default();
-        Ticket { client, number, keys, woken, waker, wakers, unblocked, _charge: charge }
+        let (is_suspended, woken, waker, wakers, unblocked) = Default::default();
+        Ticket {
+            client,
+            number,
+            keys,
+            is_suspended,
+            woken,
+            waker,
+            wakers,
+            unblocked,
+            _charge: charge,
+        }
     }
 
     /// Whether a key may have something for the client, or it was unblocked. If not, the waker is

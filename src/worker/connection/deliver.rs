@@ -1,5 +1,5 @@
 //! Sends a connection's messages, behind complete replies. What the socket does not take stays in
-//! the mailbox, so that a slow client holds no copies.
+//! the mailbox, so that it is still shared with the other receivers.
 
 use super::Connection;
 use super::mail::Mail;
@@ -53,6 +53,7 @@ impl Connection {
             });
             return Continue(());
         }
+        self.pass_turn_on();
         match self.read_early(&mut desk.read) {
             Ok(has_more) if has_more || delivery == Delivery::More => Break(Pause::Yield),
             Ok(_) => Break(Pause::Event),

@@ -1,8 +1,9 @@
 //! A client's mailbox: the messages that other threads have sent to it and that its socket has not
 //! taken yet. It holds references, so a message takes memory once for all its receivers.
 //!
-//! A client is disconnected for its backlog only while it is stalled, which means that its socket
-//! is full. Until the socket has been offered the messages, the delay is the server's.
+//! A client is stalled while its socket is full, and may then be disconnected for its backlog.
+//! Until the socket has been offered the messages, the delay is the server's, so publishers wait.
+//! Only those that cannot wait can reach the limit at which any client is disconnected.
 
 use super::mailboxes::Overflow;
 use crate::acl::User;
@@ -105,7 +106,10 @@ impl Inbox for Mail {
             return;
         }
         let before = self.backlog(&waiting);
-        if waiting.bytes > UNOFFERED_BYTES_MAX {
+        if before == 0 && waiting.flow == Flow::Stalled {
+            self.set_flow(&mut waiting, Flow::Open);
+        }
+        if waiting.bytes > UNOFFERED_BYTES_MAX || shared.mailboxes.bytes() > limits.stalled {
             self.note_unoffered(&mut waiting);
         }
         waiting.bytes += message.bytes();
@@ -114,9 +118,9 @@ impl Inbox for Mail {
         client.set_mail(true);
         let all = shared.mailboxes.bytes();
         if before > UNREAD_BYTES_MIN && all > limits.any {
-            self.end(&mut waiting, Overflow::Node);
-        } else if before > 0 && waiting.flow == Flow::Stalled {
-            self.judge(&mut waiting);
+            self.end(&mut waiting, Overflow::Burst);
+        } else if waiting.flow == Flow::Stalled {
+            self.enforce_limit(&mut waiting);
         }
         drop(waiting);
         if all > limits.stalled {
@@ -193,13 +197,13 @@ impl Mail {
             waiting.flow = Flow::Stalled;
             // A single message is sent whatever its size.
             if !waiting.queue.is_empty() {
-                self.judge(&mut waiting);
+                self.enforce_limit(&mut waiting);
             }
         }
     }
 
     /// Ends a stalled client above its own limit, or lists it for when the node reaches its limit.
-    fn judge(&self, waiting: &mut Waiting) {
+    fn enforce_limit(&self, waiting: &mut Waiting) {
         let backlog = self.backlog(waiting);
         if backlog > self.shared.status.subscriber_bytes_max() {
             self.end(waiting, Overflow::Subscriber);

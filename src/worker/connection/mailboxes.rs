@@ -25,15 +25,18 @@ pub struct Mailboxes {
 pub(crate) enum Overflow {
     /// `server.subscriber_limit`.
     Subscriber,
-    /// The memory for the messages of all clients.
+    /// [`UnreadLimits::stalled`].
     Node,
+    /// [`UnreadLimits::any`].
+    Burst,
 }
 
 /// The memory of unread messages at which clients are disconnected.
 pub(super) struct UnreadLimits {
     /// For those that are stalled.
     pub(super) stalled: u64,
-    /// For any client with a backlog. Only a script or transaction can publish that much at once.
+    /// For any client with a backlog. PUBLISH waits before that, unless it is in a script or
+    /// transaction.
     pub(super) any: u64,
 }
 
@@ -45,8 +48,12 @@ impl Overflow {
                 "ERR Too many unread messages for this connection (server.subscriber_limit)"
             }
             Overflow::Node => {
-                "ERR Too many unread messages for this connection (those of all clients are \
-                 limited to a sixteenth of memory.max_memory)"
+                "ERR Too many unread messages for this connection (the unread messages of all \
+                 clients together are limited to 1/16 of memory.max_memory)"
+            }
+            Overflow::Burst => {
+                "ERR Too many unread messages for this connection (a burst of messages has \
+                 exceeded 1/8 of memory.max_memory)"
             }
         }
     }
@@ -55,7 +62,9 @@ impl Overflow {
     pub(super) fn reason(self) -> &'static str {
         match self {
             Overflow::Subscriber => "subscriber output buffer limit reached",
-            Overflow::Node => "memory limit for the unread messages of all clients reached",
+            Overflow::Node | Overflow::Burst => {
+                "memory limit for the unread messages of all clients reached"
+            }
         }
     }
 }

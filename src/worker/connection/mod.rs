@@ -333,6 +333,7 @@ impl Connection {
         if !self.is_full() {
             return Continue(());
         }
+        self.pass_turn_on();
         Break(match self.read_early(&mut desk.read) {
             Ok(true) => Pause::Yield,
             Ok(false) => Pause::Event,

@@ -25,8 +25,8 @@ enum Wait {
     /// A key that its command can take something from.
     Keys {
         _counted: Waiting,
-        /// Whether it was woken before it was parked, so that it has only just looked at its keys.
-        is_fresh: bool,
+        /// Whether it was woken before it was parked.
+        has_just_checked: bool,
     },
     /// The blocked clients that its last command has woken.
     Woken(Wakeup),
@@ -52,9 +52,14 @@ impl Connection {
             (Wait::Woken(wakeup), Some(clock::monotonic_nanos() + WAKEUP_MS_MAX * 1_000_000), false)
         } else {
             let Some(blocked) = self.blocked() else { return true };
-            let (is_fresh, until) = (blocked.is_woken(&self.waker()), blocked.until());
-            let has_work = self.socket.is_readable() || self.client().has_mail() || self.is_shed();
-            (Wait::Keys { _counted: self.waiting(), is_fresh }, until, is_fresh || has_work)
+            let (has_just_checked, until) = (blocked.is_woken(&self.waker()), blocked.until());
+            let has_input = self.socket.is_readable() || self.socket.is_ended();
+            let has_work = has_input || self.client().has_mail() || self.is_shed();
+            (
+                Wait::Keys { _counted: self.waiting(), has_just_checked },
+                until,
+                has_just_checked || has_work,
+            )
         };
         let timer = until.map(|until| Timer::new(&self.worker, until, self.index()));
         self.state.rare.parked = Some(Box::new(Parked { wait, timer }));
@@ -69,15 +74,21 @@ impl Connection {
         self.state.postponed.as_ref()?.blocked.as_ref()
     }
 
+    /// Called when its unsent output keeps a connection from executing commands. If it was woken to
+    /// take an element, the clients behind it must not wait for that.
+    pub(super) fn pass_turn_on(&self) {
+        self.blocked().inspect(|blocked| blocked.suspend());
+    }
+
     /// The turn of a parked connection. It continues if the wait is over.
     pub(super) fn unpark(&mut self, desk: &mut Desk, worker: &Worker) -> ControlFlow<Pause> {
         let Some(mut parked) = self.state.rare.parked.take() else { return Continue(()) };
-        let is_late = parked.timer.as_ref().is_some_and(Timer::is_due);
+        let timed_out = parked.timer.as_ref().is_some_and(Timer::is_due);
         let turn = match &mut parked.wait {
-            Wait::Keys { is_fresh, .. } => {
-                self.attend_blocked(desk, worker, std::mem::take(is_fresh), is_late)
+            Wait::Keys { has_just_checked, .. } => {
+                self.poll_blocked(desk, worker, std::mem::take(has_just_checked), timed_out)
             }
-            Wait::Woken(wakeup) => match is_late || wakeup.is_served(&self.waker()) {
+            Wait::Woken(wakeup) => match timed_out || wakeup.is_served(&self.waker()) {
                 true => Continue(()),
                 false => Break(Pause::Event),
             },
@@ -90,12 +101,12 @@ impl Connection {
 
     /// Sends replies and messages to a blocked client, and reads its further commands up to their
     /// limit, since a hang-up arrives behind them. Continues if its command is to be repeated.
-    fn attend_blocked(
+    fn poll_blocked(
         &mut self,
         desk: &mut Desk,
         worker: &Worker,
-        is_fresh: bool,
-        is_late: bool,
+        has_just_checked: bool,
+        timed_out: bool,
     ) -> ControlFlow<Pause> {
         if self.sender.is_behind() {
             if self.sender.flush(&mut self.socket, &self.state, worker).is_err() {
@@ -108,10 +119,10 @@ impl Connection {
         let Some(blocked) = self.blocked() else { return Continue(()) };
         let is_woken = blocked.is_woken(&self.waker());
         // What a client that has hung up takes would be lost, and the event may not be here yet.
-        let must_check = is_woken && !is_fresh && blocked.takes();
+        let must_check = is_woken && !has_just_checked && blocked.takes();
         if self.socket.is_ended() || must_check && self.socket.has_ended_by_now() {
             Break(Pause::Gone)
-        } else if is_woken || is_late {
+        } else if is_woken || timed_out {
             Continue(())
         } else if self.client().closes_in_outage() && self.is_shed() {
             Break(Pause::Close)

@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-const NO_MEMORY: &str = "ERR too many keys to wait for: those of all blocked clients are limited \
-                         to an eighth of memory.max_memory";
+const NO_MEMORY: &str = "ERR too many keys to wait for: the keys of all blocked clients together \
+                         are limited to an eighth of memory.max_memory";
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 const DEMOTED: &str =
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
@@ -53,6 +53,11 @@ impl Blocked {
     /// See [`Ticket::is_woken`].
     pub(crate) fn is_woken(&self, waker: &Waker) -> bool {
         self.ticket.is_woken(waker)
+    }
+
+    /// Lets the clients behind it go first, until its command is executed again.
+    pub(crate) fn suspend(&self) {
+        self.shared.waiters.suspend(&self.shared.engine, &self.ticket);
     }
 
     /// Whether its command takes something that other clients then do not get.
@@ -136,6 +141,7 @@ impl Blocked {
     ) -> Option<Serving> {
         let unblocked = self.ticket.unblocked();
         if unblocked.is_none() && !self.has_ended() {
+            self.shared.waiters.resume(&self.shared.engine, &self.ticket);
             return Some(self.ticket.begin_look());
         }
         write_end(unblocked, &mut Answer::new(out, state.session.version, worker.metrics()));

@@ -2,7 +2,8 @@
 //! number is unavailable. The only file of this module that makes system calls.
 
 use std::fs::{self, File};
-use std::io::Read;
+use std::os::unix::fs::FileExt;
+use std::sync::OnceLock;
 
 /// Resources used by the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -62,7 +63,10 @@ impl Process {
 
 /// The virtual, the resident, and the resident file-backed bytes of this process.
 fn memory_bytes() -> [u64; 3] {
-    let statm = read_line("/proc/self/statm");
+    // The file stays open, so that a node that has no descriptors left still knows its memory.
+    static STATM: OnceLock<Option<File>> = OnceLock::new();
+    let file = STATM.get_or_init(|| File::open("/proc/self/statm").ok());
+    let statm = file.as_ref().map(read_line).unwrap_or_default();
     let mut pages = statm.split_ascii_whitespace().map(|n| n.parse::<u64>().unwrap_or(0));
     std::array::from_fn(|_| pages.next().unwrap_or(0) * page_bytes())
 }
@@ -73,7 +77,8 @@ pub fn thread_cpu_seconds(thread: libc::pid_t) -> (f64, f64) {
     const TICKS_PER_SECOND: f64 = 100.0;
     /// Fields between the thread's name and its user time.
     const FIELDS_BEFORE: usize = 11;
-    let stat = read_line(&format!("/proc/self/task/{thread}/stat"));
+    let stat = File::open(format!("/proc/self/task/{thread}/stat"));
+    let stat = stat.as_ref().map(read_line).unwrap_or_default();
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_ascii_whitespace();
     let mut ticks = fields.skip(FIELDS_BEFORE).map(|ticks| ticks.parse::<f64>().unwrap_or(0.0));
     let mut seconds = || ticks.next().unwrap_or(0.0) / TICKS_PER_SECOND;
@@ -97,9 +102,9 @@ pub fn system_name() -> String {
 }
 
 /// A file of one short line, with a single read.
-fn read_line(path: &str) -> String {
+fn read_line(file: &File) -> String {
     let mut line = [0; 1024];
-    let len = File::open(path).and_then(|mut file| file.read(&mut line)).unwrap_or(0);
+    let len = file.read_at(&mut line, 0).unwrap_or(0);
     String::from_utf8_lossy(&line[..len]).into_owned()
 }
 

@@ -1,7 +1,7 @@
 //! Counts the memory of the tables that a node keeps for its clients. It counts against the memory
 //! limit from the moment it is taken, like data.
 
-use crate::limits::{CLIENT_TABLE_BYTES_MIN, CLIENT_TABLE_TIMES};
+use crate::limits::{CLIENT_TABLE_BYTES_MIN, CLIENT_TABLE_SMALL_BYTES, CLIENT_TABLE_TIMES};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -50,6 +50,7 @@ impl ClientMemory {
     /// `bytes_max`. It may take only a part of what is left, so that others get some too.
     pub fn admits(own: usize, all: u64, bytes_max: u64) -> bool {
         own <= CLIENT_TABLE_BYTES_MIN
+            || own <= CLIENT_TABLE_SMALL_BYTES && all <= bytes_max
             || own as u64 <= bytes_max.saturating_sub(all).saturating_mul(CLIENT_TABLE_TIMES)
     }
 
@@ -87,5 +88,20 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         self.set(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ClientMemory;
+
+    #[test]
+    fn many_clients_fill_a_table_and_each_can_still_have_a_few_keys() {
+        let (bytes_max, mut all) = (16 << 20, 0);
+        for _ in 0..8000 {
+            all += if ClientMemory::admits(30_000, all + 30_000, bytes_max) { 30_000 } else { 0 };
+        }
+        assert!((bytes_max - 30_000..=bytes_max).contains(&all), "{all}");
+        assert!(ClientMemory::admits(3000, 2 * bytes_max, bytes_max));
     }
 }

@@ -203,8 +203,9 @@ impl Watch {
 
     /// Whether a change of one of its keys was reported.
     fn is_touched(&self) -> bool {
-        let table = self.watches.table.lock();
         self.keys.iter().any(|(name, key)| {
+            // The lock is taken for each key, so that a large watch delays no write.
+            let table = self.watches.table.lock();
             let Some(group) = table.groups.get(&key.group) else { return true };
             let Some(stamps) = group.keys.get(name) else { return true };
             stamps.changed > key.since
@@ -216,7 +217,6 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        // The lock is taken for each key, so that a large watch delays no write.
         for (name, key) in &self.keys {
             self.watches.count_of(name).fetch_sub(1, Ordering::Relaxed);
             self.watches.table.lock().release(key.group, name);

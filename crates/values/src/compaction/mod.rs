@@ -3,8 +3,8 @@
 //!
 //! A pass visits every allocation of every collection and counts it for its page. The next pass
 //! copies the allocations of the emptiest pages. The allocator puts the copies into the gaps of
-//! other pages, so compaction needs no memory of its own. A page that receives a copy is no longer
-//! emptied. Parts that clones share are skipped.
+//! other pages, so compaction needs little memory of its own. A page that receives a copy is no
+//! longer emptied. Parts that clones share are skipped.
 
 mod pages;
 

@@ -11,8 +11,8 @@ use cluster::database::Database;
 use std::collections::{BTreeMap, BTreeSet};
 
 const TOO_MANY_KEYS: &str = "ERR too many keys are watched: a connection may watch 65536";
-const NO_MEMORY: &str = "ERR too many keys are watched: those of all clients are limited to an \
-                         eighth of memory.max_memory";
+const NO_MEMORY: &str = "ERR too many keys are watched: the keys of all clients together are \
+                         limited to an eighth of memory.max_memory";
 
 const _: () = assert!(WATCHED_KEYS_MAX == 65536, "the error names it");
 

@@ -222,6 +222,8 @@ impl Store {
 
     /// Examines the next segments, as many as one step may.
     fn weigh_step(&mut self, now: Time) {
+        // Cleaning it would move the oldest large values behind all newer items, for little gain.
+        let spared = self.segment_being_evicted().filter(|id| self.segments.get(*id).big_bytes > 0);
         let weighing = &mut self.cleaning.weighing;
         let left = self.segments.ids_end().saturating_sub(weighing.at) as usize;
         let count = WEIGH_SEGMENTS_MAX.saturating_sub(self.segments.work().segments).min(left);
@@ -233,7 +235,7 @@ impl Store {
             let bytes = self.segments.get(id).reclaimable(at);
             weighing.reclaimable += u64::from(bytes);
             let is_more = weighing.best.is_none_or(|(most, _)| bytes > most);
-            if is_more && !self.segments.is_open(id) {
+            if is_more && !self.segments.is_open(id) && Some(id) != spared {
                 weighing.best = Some((bytes, self.segments.remember(id)));
             }
         }

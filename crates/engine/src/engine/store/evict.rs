@@ -272,7 +272,7 @@ impl Store {
         };
         match &victim {
             Some(victim) if admit => _ = self.evict(victim, now),
-            Some(victim) if self.passes_winners() => _ = self.pass_over(victim, now),
+            Some(victim) if self.skips_kept_victims() => _ = self.pass_over(victim, now),
             _ => {}
         }
         // Look up the item again, because the search for a victim removes expired items, and every
@@ -299,9 +299,9 @@ impl Store {
             && window.items as f64 > most * (window.items + main.items) as f64
     }
 
-    /// Whether the hand passes an item that has won its comparison. A small one wins against every
-    /// new key of its kind, and would keep the hand from the large collections that nobody uses.
-    fn passes_winners(&self) -> bool {
+    /// Whether the hand skips a victim that admission has kept. A small one would be kept against
+    /// every new key of its size, so the hand would never reach the unused collections behind it.
+    fn skips_kept_victims(&self) -> bool {
         self.limit_items == u64::MAX
             && self.larges.bytes() > self.segments.sums(Region::Main).bytes / COLLECTIONS_PART
     }
@@ -474,6 +474,12 @@ impl Store {
             }
             return Some(found);
         }
+    }
+
+    /// The segment of the main region from which the hand has begun to evict.
+    pub(super) fn segment_being_evicted(&self) -> Option<u32> {
+        let Hand { segment, at } = self.evicting.queues[Region::Main as usize];
+        (at > 0 && self.segments.is_used(segment)).then_some(segment.id)
     }
 
     fn set_hand(&mut self, region: Region, at: u32) {
