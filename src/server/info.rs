@@ -4,15 +4,16 @@
 mod merge;
 mod persistence;
 mod replication;
+mod text;
 
 pub(super) use merge::merge;
 
 use super::deployment::{Deployment, Progress};
 use super::stats::hit_ratio;
-use crate::metrics::{Detail, KeyspaceFacts, METRICS, Metric, Number, Reading};
+use crate::metrics::{Detail, KeyspaceFacts, METRICS, Reading};
 use persistence::persistence;
 use replication::replication;
-use std::fmt::{Display, Write};
+use text::Text;
 
 /// A section of INFO.
 struct Section {
@@ -160,45 +161,6 @@ fn wanted<'n>(names: impl Iterator<Item = &'n [u8]>) -> [bool; SECTIONS.len()] {
         }
     }
     if any { wanted } else { SECTIONS.map(|section| section.is_default) }
-}
-
-/// The text under construction. Lines end in CR LF, and an empty line separates sections.
-struct Text(String);
-
-impl Text {
-    fn heading(&mut self, title: &str) {
-        let gap = if self.0.is_empty() { "" } else { "\r\n" };
-        self.line(format_args!("{gap}# {title}"));
-    }
-
-    fn line(&mut self, line: impl Display) {
-        // Writing to a string cannot fail.
-        let _ = write!(self.0, "{line}\r\n");
-    }
-
-    fn field(&mut self, name: &str, value: impl Display) {
-        self.line(format_args!("{name}:{value}"));
-    }
-
-    /// Appends fields in order: metrics by the names in their table, and constants such as `hz:10`
-    /// that parsers expect. A `+` after a name adds its number of bytes in readable form.
-    fn fields(&mut self, reading: &Reading, fields: &str) {
-        for field in fields.split_ascii_whitespace() {
-            let name = field.trim_end_matches('+');
-            let is_constant = name.as_bytes().contains(&b':');
-            let Some(metric) = (!is_constant).then(|| Metric::of_info(name)).flatten() else {
-                self.line(field);
-                continue;
-            };
-            let number = metric.number(reading);
-            self.field(name, number);
-            if let Number::Whole(bytes) = number
-                && field.ends_with('+')
-            {
-                self.line(format_args!("{name}_human:{}", human(bytes)));
-            }
-        }
-    }
 }
 
 /// Formats a number of bytes for people, as Redis does.

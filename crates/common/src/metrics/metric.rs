@@ -103,12 +103,10 @@ impl Metric {
 
     /// The row of a field of INFO.
     pub fn of_info(field: &str) -> Option<&'static Metric> {
-        // Most comparisons are decided by the length.
-        static BY_FIELD: LazyLock<BTreeMap<(usize, &str), &Metric>> = LazyLock::new(|| {
-            let named = METRICS.iter().rev().filter_map(|metric| Some((metric.info?, metric)));
-            named.map(|(field, metric)| ((field.len(), field), metric)).collect()
+        static BY_FIELD: LazyLock<BTreeMap<&str, &Metric>> = LazyLock::new(|| {
+            METRICS.iter().rev().filter_map(|metric| Some((metric.info?, metric))).collect()
         });
-        BY_FIELD.get(&(field.len(), field)).copied()
+        BY_FIELD.get(field).copied()
     }
 
     /// The rows that a part of STATS shows, with their names there.

@@ -38,7 +38,7 @@ impl Process {
     /// Reads only memory and CPU time, which takes less time.
     pub fn usage() -> Process {
         let [virtual_bytes, resident_bytes, _] = memory_bytes();
-        let (cpu_user_seconds, cpu_system_seconds) = cpu_seconds();
+        let (cpu_user_seconds, cpu_system_seconds) = cpu_seconds(libc::RUSAGE_SELF);
         Process {
             resident_bytes,
             virtual_bytes,
@@ -56,7 +56,7 @@ impl Process {
 
     /// CPU seconds of all threads so far. Takes less time than [`Process::now`].
     pub fn cpu_seconds() -> f64 {
-        let (user, system) = cpu_seconds();
+        let (user, system) = cpu_seconds(libc::RUSAGE_SELF);
         user + system
     }
 }
@@ -77,6 +77,13 @@ pub fn thread_cpu_seconds(thread: libc::pid_t) -> (f64, f64) {
     const TICKS_PER_SECOND: f64 = 100.0;
     /// Fields between the thread's name and its user time.
     const FIELDS_BEFORE: usize = 11;
+    // SAFETY: the call has no arguments and cannot fail.
+    if thread == unsafe { libc::gettid() } {
+        // Rounded like the file, so that the times never decrease whichever thread asks.
+        let in_ticks = |seconds: f64| (seconds * TICKS_PER_SECOND).floor() / TICKS_PER_SECOND;
+        let (user, system) = cpu_seconds(libc::RUSAGE_THREAD);
+        return (in_ticks(user), in_ticks(system));
+    }
     let stat = File::open(format!("/proc/self/task/{thread}/stat"));
     let stat = stat.as_ref().map(read_line).unwrap_or_default();
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_ascii_whitespace();
@@ -123,12 +130,12 @@ fn page_bytes() -> u64 {
     u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
 }
 
-/// User and system CPU seconds of all threads.
-fn cpu_seconds() -> (f64, f64) {
+/// User and system CPU seconds of all threads, or of the calling one.
+fn cpu_seconds(scope: libc::c_int) -> (f64, f64) {
     // SAFETY: a rusage is plain integers, for which all zeros is a value.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
     // SAFETY: `usage` is a rusage that outlives the call, which writes nothing else.
-    if unsafe { libc::getrusage(libc::RUSAGE_SELF, &mut usage) } != 0 {
+    if unsafe { libc::getrusage(scope, &mut usage) } != 0 {
         return (0.0, 0.0);
     }
     let seconds = |t: libc::timeval| t.tv_sec as f64 + t.tv_usec as f64 / 1e6;
