@@ -168,7 +168,7 @@ pub fn run_with(
     let _preparer = Preparer::start(&shared.engine)?;
     let http = start_http(&config, &shared, &server, &ready, budget.http_connections())?;
     spawn_tasks(&runtime, &server, &shared, membership.is_some(), copy);
-    let maintenance = Maintenance::start(shared.clone(), server.clone())?;
+    let maintenance = Maintenance::start(shared.clone(), server.clone(), membership.is_some())?;
     let (thread, numbers) = mpsc::channel();
     let threads = start_workers(by_worker, &shared, &server, &ending, thread)?;
     let meter = meter(&config, &server, numbers.iter().take(threads.len()).collect());

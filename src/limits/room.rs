@@ -17,3 +17,6 @@ pub const COMPACTION_SLICE_NANOS: u64 = 1_000_000;
 pub const COMPACTION_CHECK_MS: u64 = 100;
 /// … and this many times.
 pub const COMPACTION_CHECKS: u32 = 10;
+/// What Raft and the links to other nodes add to an idle process. It cannot be measured, because
+/// data may arrive while the node joins.
+pub const CLUSTER_IDLE_BYTES: u64 = 9 * 1024 * 1024;

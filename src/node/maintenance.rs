@@ -26,9 +26,14 @@ pub(super) struct Maintenance {
 }
 
 impl Maintenance {
-    pub(super) fn start(shared: Arc<Shared>, server: Arc<Server>) -> io::Result<Maintenance> {
+    pub(super) fn start(
+        shared: Arc<Shared>,
+        server: Arc<Server>,
+        is_clustered: bool,
+    ) -> io::Result<Maintenance> {
         let (stop, stopped) = mpsc::channel();
-        let (resident, owns_process) = (Resident::new(&shared.engine), allocator::is_in_use());
+        let resident = Resident::new(&shared.engine, is_clustered);
+        let owns_process = allocator::is_in_use();
         let compaction = owns_process.then(|| CompactionThread::start(&shared, resident));
         let (last_resident, overhead) = Default::default();
         let meter = OverheadMeter { resident, owns_process, last_resident, overhead };

@@ -1,6 +1,7 @@
 //! Measures the memory that a node has taken since it was idle.
 
 use crate::engine::Engine;
+use crate::limits::CLUSTER_IDLE_BYTES;
 use crate::metrics::Process;
 
 /// The memory of the idle process, as a baseline.
@@ -10,8 +11,10 @@ pub(super) struct Resident {
 }
 
 impl Resident {
-    pub(super) fn new(engine: &Engine) -> Resident {
-        Resident { idle_bytes: Process::anonymous_bytes().saturating_sub(engine.accounted_bytes()) }
+    /// Call it while the node starts, before it has joined its cluster.
+    pub(super) fn new(engine: &Engine, is_clustered: bool) -> Resident {
+        let so_far = Process::anonymous_bytes().saturating_sub(engine.accounted_bytes());
+        Resident { idle_bytes: so_far + if is_clustered { CLUSTER_IDLE_BYTES } else { 0 } }
     }
 
     /// Anonymous resident memory beyond that of the idle process.

@@ -91,6 +91,7 @@ mod quiet {
         let nodes = Nodes::start(3, &[MEMORY, &policy, "cluster.replication_factor=2"]);
         nodes.operate(1, &["move", "--db", "16", "--to", "1"]);
         nodes.until_well();
+        assert!(nodes.client(3).info("mem_counted_overhead") < LIMIT / 64, "an idle node");
         let workload = Workload::new(nodes.standalone_port(1), LIMIT);
         shift(workload, &[1, 2, 3].map(|number| nodes.process(number)), 3);
     }
