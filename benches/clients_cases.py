@@ -4,6 +4,7 @@ import re
 import select
 import socket
 import struct
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 
@@ -108,6 +109,8 @@ def serve_all(crowd: Crowd, wait: bytes, write: bytes) -> None:
         crowd.until_blocked(len(crowd.clients))
         with crowd.timed(0):
             crowd.act(write)
+            # A server that replies to the writer first would also pay for waking this process.
+            time.sleep(len(crowd.clients) * 40e-6)
             crowd.receive_all(b"job")
 
 

@@ -3,8 +3,8 @@
 Usage: fragmentation.py BINARY [--mib 128] [--bytes 3000] [--set KEY=VALUE ...]
 
 Every eighth hash is read and stays. The report has the peak resident memory above the idle process,
-the strings relative to those of a node that was only given the surviving hashes, and the most CPU
-time that the node spent while another client waited for a GET.
+the strings relative to those of a node that was only given the surviving hashes, and the longest
+time that another client waited for a GET during a compaction.
 """
 
 import argparse
@@ -44,17 +44,17 @@ def shift(server: Server, hashes: range, survivors: range, args: argparse.Namesp
 
 
 def longest_wait(server: Server, hashes: range, args: argparse.Namespace) -> float:
-    """Deletes most hashes, and returns the CPU seconds of the slowest GET during the compaction."""
+    """Deletes most hashes, and returns the seconds of the slowest GET during the compaction."""
     run(server, (encode("HSET", f"h:{i}", "data", b"d" * args.bytes, "user", str(i)) for i in hashes))
     deadline = str(int(time.time() * 1000) + 1000 + len(hashes) // 100)
     run(server, (encode("PEXPIREAT", f"h:{i}", deadline) for i in hashes if i % 2))
     longest = 0.0
     with connect(server.port) as client:
         while time.time() < int(deadline) / 1000 + 3:
-            before = server.cpu_seconds()
+            before = time.perf_counter()
             client.sendall(encode("GET", str(time.time_ns())))
             client.recv(64)
-            longest = max(longest, server.cpu_seconds() - before)
+            longest = max(longest, time.perf_counter() - before)
     return longest
 
 
@@ -82,7 +82,7 @@ def main() -> None:
         most, _ = shift(fresh, hashes[::8], hashes[::8], args)
         print(f"peak {(peak - idle) / (args.mib * MIB):.3f} times the limit")
         print(f"{strings / most:.1%} of the strings, {survivors / len(hashes[::8]):.1%} of the hashes that are read")
-        print(f"longest wait {longest_wait(expiring, hashes, args) * 1000:.1f} ms of CPU")
+        print(f"longest wait {longest_wait(expiring, hashes, args) * 1000:.1f} ms")
         print(*(line for line in call(node.port, "INFO memory").split() if line.startswith("mem_comp")))
 
 
