@@ -9,7 +9,7 @@ use crate::engine::Watch;
 use crate::limits::{FORWARD_WATCH_MS_MAX, FORWARD_WATCHED_KEYS_MAX};
 use cluster::group_set::GroupSet;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -22,6 +22,8 @@ struct Kept {
     /// from before a restart are unknown.
     last: u64,
     watches: BTreeMap<u64, (u64, Watch)>,
+    /// The tickets and the memory of the watches, by the binary logarithm of their size.
+    by_size: BTreeMap<Option<u32>, (BTreeSet<u64>, usize)>,
     /// Number of keys of all watches.
     keys: usize,
     /// Their memory.
@@ -34,7 +36,8 @@ impl WatchTickets {
     /// Creates an empty set.
     pub fn new() -> Arc<WatchTickets> {
         let last = clock::random_u64() >> 2;
-        let kept = Kept { last, watches: BTreeMap::new(), keys: 0, bytes: 0, is_cleaned: false };
+        let (watches, by_size) = Default::default();
+        let kept = Kept { last, watches, by_size, keys: 0, bytes: 0, is_cleaned: false };
         Arc::new(WatchTickets(Mutex::new(kept)))
     }
 
@@ -43,18 +46,21 @@ impl WatchTickets {
         self.0.lock().bytes
     }
 
-    /// Keeps a watch and returns its ticket. The oldest ones end while all take over `bytes_max`.
+    /// Keeps a watch and returns its ticket. Others end while all take over `bytes_max`.
     pub(super) fn add(self: &Arc<WatchTickets>, watch: Watch, bytes_max: u64) -> u64 {
         let mut kept = self.0.lock();
         kept.last += 1;
         let ticket = kept.last;
         kept.keys += watch.len();
         kept.bytes += watch.bytes() as u64;
+        let (tickets, bytes) = kept.by_size.entry(watch.bytes().checked_ilog2()).or_default();
+        tickets.insert(ticket);
+        *bytes += watch.bytes();
         kept.watches.insert(ticket, (clock::monotonic_nanos(), watch));
         while (kept.keys > FORWARD_WATCHED_KEYS_MAX || kept.bytes > bytes_max)
             && kept.watches.len() > 1
         {
-            kept.remove_oldest();
+            kept.make_room();
         }
         if !kept.is_cleaned
             && let Ok(runtime) = Handle::try_current()
@@ -110,12 +116,46 @@ impl Kept {
         let (_, watch) = self.watches.remove(&ticket)?;
         self.keys -= watch.len();
         self.bytes -= watch.bytes() as u64;
+        self.by_size.entry(watch.bytes().checked_ilog2()).and_modify(|(tickets, bytes)| {
+            tickets.remove(&ticket);
+            *bytes -= watch.bytes();
+        });
         Some(watch)
+    }
+
+    /// Ends the oldest watch of the size that takes the most memory. Abandoned watches stay until
+    /// they are old, and the large ones of one client must not displace the small ones of others.
+    fn make_room(&mut self) {
+        let fullest = self.by_size.values().max_by_key(|(tickets, bytes)| (*bytes, tickets.len()));
+        if let Some(&oldest) = fullest.and_then(|(tickets, _)| tickets.first()) {
+            self.remove(oldest);
+        }
     }
 
     fn remove_oldest(&mut self) {
         if let Some((&oldest, _)) = self.watches.first_key_value() {
             self.remove(oldest);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::WatchTickets;
+    use crate::command::Time;
+    use crate::engine::{Access, Duty, Engine, EngineOptions, When};
+
+    #[test]
+    fn large_watches_do_not_displace_a_small_one() {
+        let (engine, tickets) = (Engine::new(&EngineOptions::default()), WatchTickets::new());
+        let when = When { now: Time(1), access: Access::Counted, duty: Duty::Any };
+        let add = |name: &[u8]| {
+            let watch = engine.watch([name].into_iter(), when).expect("a watch");
+            tickets.add(watch, 100_000).to_string()
+        };
+        let (small, large) = (add(b"mine"), Vec::from_iter((0..50).map(|i| add(&[i; 10_000]))));
+        assert!(tickets.bytes() <= 100_000);
+        let kept = [&small, &large[0], &large[49]].map(|it| tickets.take(it.as_bytes()).is_some());
+        assert_eq!(kept, [true, false, true]);
     }
 }

@@ -6,7 +6,7 @@ use super::{CountLog, Inbox, Message};
 use crate::acl::User;
 use crate::command::Value;
 use crate::engine::{ClientMemory, ClientTable, glob_match};
-use crate::limits::SUBSCRIPTION_BYTES;
+use crate::limits::{CLIENT_TABLE_BYTES_MIN, SUBSCRIPTION_BYTES};
 use bytes::Bytes;
 use cluster::database::Database;
 use parking_lot::{Mutex, RwLock};
@@ -250,12 +250,14 @@ pub struct Subscriber {
     inbox: Arc<dyn Inbox>,
     /// The names for each [`Kind`].
     names: [BTreeSet<Bytes>; Kind::ALL.len()],
+    /// Their memory, approximately.
+    bytes: usize,
 }
 
 impl Subscriber {
     /// Creates a subscriber without subscriptions. No other one may have this ID.
     pub fn new(channels: Arc<Channels>, id: u64, inbox: Arc<dyn Inbox>) -> Subscriber {
-        Subscriber { channels, id, inbox, names: Default::default() }
+        Subscriber { channels, id, inbox, names: Default::default(), bytes: 0 }
     }
 
     /// Subscribes to a name, which may have been done before.
@@ -269,9 +271,11 @@ impl Subscriber {
         let has_channels = self.has_channels();
         let mut table = self.channels.table.write();
         let bytes = table.bytes + cost(name);
-        if bytes > self.channels.bytes_max {
+        // Other clients cannot take the memory for the first few subscriptions of this one.
+        if bytes > self.channels.bytes_max && self.bytes + cost(name) > CLIENT_TABLE_BYTES_MIN {
             return Err(Full);
         }
+        self.bytes += cost(name);
         table.bytes = bytes;
         self.channels.memory.change(ClientTable::Subscriptions, 0, cost(name));
         let known = table.of(kind).get_key_value(name).map(|(name, _)| name.clone());
@@ -300,6 +304,7 @@ impl Subscriber {
         let mut table = self.channels.table.write();
         table.clients -= usize::from(has_channels && !self.has_channels());
         table.bytes -= cost(name);
+        self.bytes -= cost(name);
         self.channels.memory.change(ClientTable::Subscriptions, cost(name), 0);
         if let Some(inboxes) = table.names[kind as usize].get_mut(name) {
             inboxes.remove(&self.id);
@@ -385,6 +390,8 @@ mod tests {
         assert_eq!((publish(Kind::Channel, b"3"), publish(Kind::Shard, b"4")), (0, 0));
         assert_eq!((channels.count(Kind::Channel), channels.table.read().bytes), (0, 0));
         assert_eq!(channels.clients(), 0);
+        assert_eq!(one.add(Kind::Channel, &[b'x'; 3000]), Ok(()));
         assert_eq!(one.add(Kind::Channel, &[b'x'; 1000]), Err(Full));
+        assert_eq!(new(1).add(Kind::Channel, b"news"), Ok(()));
     }
 }

@@ -15,7 +15,8 @@ use futures_util::FutureExt;
 const NOT_CACHING: &str = "ERR CLIENT CACHING can be called only when the client is in tracking \
                            mode with OPTIN or OPTOUT mode enabled";
 const TOO_MANY_PREFIXES: &str = "ERR too many prefixes are tracked: all prefixes together are \
-                                 limited to 1/32 of memory.max_memory";
+                                 limited to 1/32 of memory.max_memory, and one client may use \
+                                 two thirds of what others have left";
 const OTHER_MODE: &str = "before disabling tracking for this client, and then re-enabling it with \
                           a different mode.";
 

@@ -178,7 +178,7 @@ impl Shared {
             subscriptions_bytes: clients.bytes(ClientTable::Subscriptions),
             tracking_bytes: clients.bytes(ClientTable::Tracking),
             watches_bytes: clients.bytes(ClientTable::Watches),
-            blocked_bytes: clients.bytes(ClientTable::Blocked),
+            waiters_bytes: clients.bytes(ClientTable::Blocked),
             messages_bytes: self.mailboxes.bytes(),
             buffers_bytes: self.buffers.used(),
             fragmented_bytes: self.metrics.compaction.fragmented_bytes.get(),

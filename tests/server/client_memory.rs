@@ -235,7 +235,8 @@ fn large_messages_of_scripts_that_wait_for_others_disconnect_no_reader() {
         client
     });
     let (_idle, text) = (Vec::from_iter(idle), "x".repeat(8000));
-    assert!(writer.info("mem_messages") < MIB && writer.info("used_memory") > 20 * MIB);
+    let info = writer.text(&["INFO", "crabcache"]);
+    assert!(writer.info("mem_messages") < MIB && info.contains("loose_bytes:22"), "{info}");
     writer.send_all(&[["PUBLISH", "a", &text]; 5]);
     reader.expect(resp(&["message", "a", &text]).repeat(5));
 }

@@ -3,9 +3,8 @@
 use std::io::Read;
 use testkit::certificates::Pki;
 use testkit::event_streams::open;
-use testkit::nodes::Nodes;
 use testkit::ports::free_port;
-use testkit::{Client, Node, Slots, eventually, raise_descriptor_limit, resp};
+use testkit::{Client, Node, raise_descriptor_limit, resp};
 
 const MEMORY: &str = "memory.max_memory=256MiB";
 const SUBSCRIBED: &str = "*3\r\n$9\r\nsubscribe\r\n$4\r\nroom\r\n:1\r\n";
@@ -39,21 +38,6 @@ fn subscribe(mut client: Client) -> Box<dyn Read> {
 }
 
 #[test]
-fn burst_reaches_five_thousand_subscribers_of_a_cluster_node() {
-    let _slots = Slots::all();
-    assert!(raise_descriptor_limit(12_000) >= 12_000);
-    let nodes = Nodes::start(3, &[MEMORY]);
-    let ports = [nodes.port(1), nodes.forward_port(1), nodes.standalone_port(1)];
-    let ports = ports.into_iter().cycle().take(5000);
-    let mut subscribers: Vec<_> = ports.map(Client::connect).map(subscribe).collect();
-    // The messages of another node are delivered by another thread.
-    publish(&mut nodes.plain(2));
-    expect_burst(&mut subscribers);
-    assert_eq!(nodes.client(1).info("client_output_buffer_limit_disconnections"), 0);
-    eventually("no unread messages", || nodes.client(1).info("mem_messages") == 0);
-}
-
-#[test]
 fn burst_reaches_subscribers_with_tls_unix_sockets_and_event_streams() {
     assert!(raise_descriptor_limit(12_000) >= 12_000);
     let (pki, tls, api) = (Pki::new(), free_port(), free_port());
@@ -82,4 +66,26 @@ fn burst_reaches_subscribers_with_tls_unix_sockets_and_event_streams() {
     let bytes = publisher.info("mem_messages");
     assert!((100_000..4_000_000).contains(&bytes), "{bytes} bytes of unread messages");
     expect_burst(&mut subscribers);
+}
+
+/// The sockets of so many subscribers take much of the kernel's memory for TCP.
+mod quiet {
+    use super::{MEMORY, expect_burst, publish, subscribe};
+    use testkit::nodes::Nodes;
+    use testkit::{Client, Slots, eventually, raise_descriptor_limit};
+
+    #[test]
+    fn burst_reaches_five_thousand_subscribers_of_a_cluster_node() {
+        let _slots = Slots::all();
+        assert!(raise_descriptor_limit(12_000) >= 12_000);
+        let nodes = Nodes::start(3, &[MEMORY]);
+        let ports = [nodes.port(1), nodes.forward_port(1), nodes.standalone_port(1)];
+        let ports = ports.into_iter().cycle().take(5000);
+        let mut subscribers: Vec<_> = ports.map(Client::connect).map(subscribe).collect();
+        // The messages of another node are delivered by another thread.
+        publish(&mut nodes.plain(2));
+        expect_burst(&mut subscribers);
+        assert_eq!(nodes.client(1).info("client_output_buffer_limit_disconnections"), 0);
+        eventually("no unread messages", || nodes.client(1).info("mem_messages") == 0);
+    }
 }

@@ -18,7 +18,8 @@ use std::task::Waker;
 use std::time::Duration;
 
 const NO_MEMORY: &str = "ERR too many keys to wait for: the keys of all blocked clients together \
-                         are limited to an eighth of memory.max_memory";
+                         are limited to an eighth of memory.max_memory, and one client may use \
+                         two thirds of what others have left";
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 const DEMOTED: &str =
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";

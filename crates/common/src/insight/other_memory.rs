@@ -13,7 +13,7 @@ pub struct OtherMemory {
     /// Watched keys.
     pub watches_bytes: u64,
     /// The keys that blocked clients wait for.
-    pub blocked_bytes: u64,
+    pub waiters_bytes: u64,
     /// Messages that clients have not been sent yet.
     pub messages_bytes: u64,
     /// Waiting commands and unsent replies.
@@ -31,7 +31,7 @@ impl OtherMemory {
         self.subscriptions_bytes += other.subscriptions_bytes;
         self.tracking_bytes += other.tracking_bytes;
         self.watches_bytes += other.watches_bytes;
-        self.blocked_bytes += other.blocked_bytes;
+        self.waiters_bytes += other.waiters_bytes;
         self.messages_bytes += other.messages_bytes;
         self.buffers_bytes += other.buffers_bytes;
         self.fragmented_bytes += other.fragmented_bytes;

@@ -23,7 +23,7 @@ pub(super) const METRICS: &[Metric] = &[
     clients("subscriptions", "mem_subscriptions").whole(|r| r.facts.memory.subscriptions_bytes),
     clients("tracking", "mem_tracking").whole(|r| r.facts.memory.tracking_bytes),
     clients("watches", "mem_watches").whole(|r| r.facts.memory.watches_bytes),
-    clients("blocked", "mem_blocked").whole(|r| r.facts.memory.blocked_bytes),
+    clients("blocked", "mem_blocked").whole(|r| r.facts.memory.waiters_bytes),
     clients("messages", "mem_messages").whole(|r| r.facts.memory.messages_bytes),
     Metric::gauge(
         "crabcache_memory_counted_overhead_bytes",

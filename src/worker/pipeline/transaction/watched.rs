@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const TOO_MANY_KEYS: &str = "ERR too many keys are watched: a connection may watch 65536";
 const NO_MEMORY: &str = "ERR too many keys are watched: the keys of all clients together are \
-                         limited to an eighth of memory.max_memory";
+                         limited to an eighth of memory.max_memory, and one client may use \
+                         two thirds of what others have left";
 
 const _: () = assert!(WATCHED_KEYS_MAX == 65536, "the error names it");
 

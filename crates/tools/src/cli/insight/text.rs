@@ -96,16 +96,17 @@ fn other_memory(memory: &OtherMemory) -> Option<String> {
     let kinds = [
         ("tracked keys", memory.tracking_bytes),
         ("watched keys", memory.watches_bytes),
-        ("blocked clients", memory.blocked_bytes),
+        ("blocked clients", memory.waiters_bytes),
         ("subscriptions", memory.subscriptions_bytes),
         ("unread messages", memory.messages_bytes),
         ("client buffers", memory.buffers_bytes),
         ("fragmentation", memory.fragmented_bytes),
-        ("overhead that counts against the limit", memory.counted_overhead_bytes),
+        ("process overhead charged to the limit", memory.counted_overhead_bytes),
     ];
     let large = kinds.iter().filter(|(_, bytes)| *bytes >= OTHER_BYTES_SHOWN_MIN);
     let parts: Vec<_> = large.map(|(name, bytes)| format!("{name} {}", size(*bytes))).collect();
-    (!parts.is_empty()).then(|| format!("Outside the databases: {}.", parts.join(", ")))
+    (!parts.is_empty())
+        .then(|| format!("The memory that holds no keys includes: {}.", parts.join(", ")))
 }
 
 /// What the tables leave out, and how old they are.
