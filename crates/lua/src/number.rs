@@ -1,11 +1,18 @@
 //! How numbers are written: as Lua and cjson do, and as arguments of commands.
 
+use std::io::Write;
+
 /// Appends `value` as C's `%.{precision}g` writes it.
 pub(crate) fn general(value: f64, precision: usize, out: &mut Vec<u8>) {
     if !value.is_finite() {
         return special(value, out);
     }
     let precision = precision.max(1);
+    // An integer that has no more digits than the precision is written as it is.
+    let is_short = value.abs() < 10_u64.pow(precision.min(15) as u32) as f64;
+    if is_short && value != 0.0 && (value as i64) as f64 == value {
+        return integer(value as i64, out);
+    }
     let text = format!("{value:.*e}", precision - 1);
     let (sign, digits, exponent) = parts(&text);
     out.extend_from_slice(sign);
@@ -18,6 +25,11 @@ pub(crate) fn general(value: f64, precision: usize, out: &mut Vec<u8>) {
     }
 }
 
+fn integer(value: i64, out: &mut Vec<u8>) {
+    // Writing to a vector cannot fail.
+    let _ = write!(out, "{value}");
+}
+
 /// Appends `value` as an argument of a command: integers in full, others with the fewest digits
 /// that read as the same number.
 pub(crate) fn argument(value: f64, out: &mut Vec<u8>) {
@@ -26,7 +38,7 @@ pub(crate) fn argument(value: f64, out: &mut Vec<u8>) {
         return special(value, out);
     }
     if value.fract() == 0.0 && value.abs() < WHOLE_MAX {
-        return out.extend_from_slice((value as i64).to_string().as_bytes());
+        return integer(value as i64, out);
     }
     let text = format!("{value:e}");
     let (sign, digits, exponent) = parts(&text);
@@ -101,6 +113,7 @@ mod tests {
         let cases = [
             (0.0, "0"),
             (-0.0, "-0"),
+            (-1200.0, "-1200"),
             (0.1, "0.1"),
             (1.0 / 3.0, "0.33333333333333"),
             (1e14, "1e+14"),
