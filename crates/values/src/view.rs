@@ -109,6 +109,13 @@ impl<'a> View<'a> {
         Back { view: self, place: place.min(self.len()), leaf: Vec::new() }
     }
 
+    /// The last `count` elements, the last one first. A single one needs no allocation.
+    pub fn last(self, count: usize) -> impl Iterator<Item = &'a [u8]> {
+        let single = self.len().checked_sub(1).filter(|_| count == 1).and_then(|at| self.get(at));
+        let several = self.iter_back_from(self.len()).take(if count == 1 { 0 } else { count });
+        single.into_iter().chain(several)
+    }
+
     /// The element at this place.
     pub fn get(self, place: usize) -> Option<&'a [u8]> {
         self.iter_from(place).next()
@@ -266,6 +273,7 @@ impl<'a> Iterator for Back<'a> {
     fn next(&mut self) -> Option<&'a [u8]> {
         if self.leaf.is_empty() && self.place > 0 {
             let (_, leaf, index) = self.view.leaf_from(self.place - 1);
+            self.leaf.reserve(index + 1);
             self.leaf.extend(leaf.take(index + 1));
             self.place -= self.leaf.len();
         }

@@ -164,9 +164,7 @@ pub(super) fn pop(
     }
     match end {
         End::Left => view.iter_from(0).take(places.len()).for_each(|value| out.bulk(value)),
-        End::Right => {
-            view.iter_back_from(view.len()).take(places.len()).for_each(|value| out.bulk(value));
-        }
+        End::Right => view.last(places.len()).for_each(|value| out.bulk(value)),
     }
     // Removing needs no room, so it does not fail.
     at.change_as(popped(end), Kind::List, &edits)

@@ -207,7 +207,7 @@ pub(super) fn pop(
         out.double(member.score);
     };
     match is_max {
-        true => view.iter_back_from(view.len()).take(count).for_each(&mut write),
+        true => view.last(count).for_each(&mut write),
         false => view.iter().take(count).for_each(&mut write),
     }
     let mut edits = Edits::new();
