@@ -146,8 +146,11 @@ fn combine<'a>(views: &[View<'a>], how: Combine, limit: usize) -> Vec<&'a [u8]> 
     let Some((first, others)) = views.split_first() else { return Vec::new() };
     match how {
         Combine::Inter => {
-            let smallest = views.iter().min_by_key(|view| view.len()).unwrap_or(first);
-            let is_common = |member: &&[u8]| views.iter().all(|view| view.find(member).is_some());
+            // A smaller set is more likely to lack a member.
+            let mut larger = views.to_vec();
+            larger.sort_by_key(|view| view.len());
+            let smallest = larger.remove(0);
+            let is_common = |member: &&[u8]| larger.iter().all(|view| view.find(member).is_some());
             smallest.iter().filter(is_common).take(limit).collect()
         }
         Combine::Diff => difference(*first, others),
