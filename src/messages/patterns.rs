@@ -1,7 +1,7 @@
 //! Finds the patterns that match a channel without trying all of them. A pattern is listed under
 //! its literal prefix, so `user:42:*` is tried only for channels that begin with `user:42:`.
 
-use crate::engine::glob_match;
+use crate::engine::{glob_match, literal_prefix};
 use crate::limits::PATTERN_PREFIX_BYTES_MAX;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +19,7 @@ pub(super) struct Patterns {
 
 impl Patterns {
     fn entry(&self, pattern: &Bytes) -> (usize, u64, Bytes) {
-        let literal = pattern.iter().take_while(|byte| !b"*?[\\".contains(byte));
-        let len = literal.take(PATTERN_PREFIX_BYTES_MAX).count();
+        let len = literal_prefix(pattern).len().min(PATTERN_PREFIX_BYTES_MAX);
         (len, self.hasher.hash_one(&pattern[..len]), pattern.clone())
     }
 

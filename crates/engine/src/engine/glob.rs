@@ -14,6 +14,11 @@ pub fn glob_match(pattern: &[u8], text: &[u8]) -> bool {
     Glob { pattern, steps_left: GLOB_STEPS_MAX }.matches(text).unwrap_or(false)
 }
 
+/// The start of a pattern up to its first special character. Every match begins with it.
+pub fn literal_prefix(pattern: &[u8]) -> &[u8] {
+    pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default()
+}
+
 /// A command has used up its steps for matching.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooCostly;

@@ -62,6 +62,8 @@ pub use extents::BigBuffer;
 #[doc(hidden)]
 pub use glob::Glob;
 pub use glob::glob_match;
+#[doc(hidden)]
+pub use glob::literal_prefix;
 pub use key::{HashSeed, Key};
 pub use keys::When;
 pub use listen::{Change, Listener};

@@ -9,7 +9,7 @@ mod parts;
 pub(super) use locked::execute_locked;
 
 use super::execute::type_name;
-use super::glob::{Glob, TooCostly};
+use super::glob::{Glob, TooCostly, literal_prefix};
 use super::long::Rest;
 use super::names::{Found, Names};
 use super::{Engine, Item, Shard, Unserved};
@@ -110,9 +110,13 @@ fn keys<W: ReplyWriter>(
 ) -> Result<Option<Rest>, Unserved> {
     let (mut found, mut seen) = (Found::default(), Names::default());
     let (own_max, mut glob) = (out.room(), Glob::new(Some(pattern)));
-    let mut cursor = Cursor::from_number(engine.database, 0);
+    let (mut cursor, prefix) = (Cursor::from_number(engine.database, 0), literal_prefix(pattern));
     while let Some(at) = cursor.and_then(|at| at.skip_to(within)) {
-        let visit = |name: &[u8], _: &Item<'_>| seen.push(name);
+        let visit = |name: &[u8], _: &Item<'_>| {
+            if name.starts_with(prefix) {
+                seen.push(name);
+            }
+        };
         cursor = at.step(engine, within, WALK_ITEMS_PER_LOCK, now, &mut 0, visit)?;
         let added = seen.drain(|name| match glob.matches(name) {
             Ok(true) => found.push(name, engine, own_max, now).map_err(|_| errors::MANY_NAMES),
