@@ -39,6 +39,10 @@ pub const COMPACT_MOVED_PART: u64 = 4;
 pub const COMPACT_MOVED_BYTES_MIN: u64 = 8 * 1024 * 1024;
 /// A shard reports the growth and shrinking of its large collections in steps of this size.
 pub const TURNOVER_STEP_BYTES: u64 = 64 * 1024;
+/// Results of PFCOUNT that a process remembers, at 16 bytes each.
+pub const SKETCH_COUNTS_KEPT: usize = 8192;
+/// A command with this many keys prefetches them.
+pub const PREFETCHED_KEYS_MIN: usize = 4;
 /// Elements of a large collection that one step writes to a reply.
 pub const LONG_STEP_ELEMENTS_MAX: usize = 2048;
 /// Bytes of elements that RESTORE reads before it adds them to the new collection.

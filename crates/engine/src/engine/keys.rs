@@ -11,10 +11,11 @@ use super::execute::{Access, Held, Target};
 use super::guards::Guards;
 use super::long::{self, Rest};
 use super::store::Origin;
-use super::{Change, Duty, Engine, Full, ItemValue, Key, Unserved, Waits, log, types};
+use super::{Change, Duty, Engine, Full, ItemValue, Key, Prefetcher, Unserved, Waits, log, types};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::SeveralOp;
 use crate::command::{KeysOp, Time};
+use crate::limits::PREFETCHED_KEYS_MIN;
 use values::{Kind, View};
 
 const SAME_OBJECT: &str = "ERR source and destination objects are the same";
@@ -155,6 +156,12 @@ impl<'e, 'k> Locked<'e, 'k> {
     }
 
     fn of_keys(engine: &'e Engine, keys: Vec<Key<'k>>, when: When) -> Result<Self, Unserved> {
+        if keys.len() >= PREFETCHED_KEYS_MIN {
+            let mut prefetcher = Prefetcher::new(engine);
+            keys.iter().for_each(|key| prefetcher.add(key, 0));
+            prefetcher.start();
+            prefetcher.finish();
+        }
         let guards = Guards::of(engine, keys.iter().map(Key::group));
         Locked::begin(engine, keys, guards, when)
     }
@@ -223,6 +230,11 @@ impl<'e, 'k> Locked<'e, 'k> {
             }
             (Some(_), _) => None,
         }))
+    }
+
+    /// A hash of any bytes that clients cannot predict.
+    pub(super) fn hash(&self, bytes: &[u8]) -> u64 {
+        super::key::hash(bytes, &self.engine.seed)
     }
 
     /// The `i`-th key.

@@ -1,6 +1,7 @@
 //! Commands on the bits of strings. Bit 0 is the highest of the first byte.
 
-use super::{Done, Refusal};
+use super::vector::vectorised;
+use super::{Done, Refusal, bitwise};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::{BitRange, BitsOp, BitwiseOp, FieldAt, FieldOp, Overflow, field_op};
 use crate::command::{Args, Value};
@@ -184,8 +185,20 @@ fn words_in(value: &[u8], bits: Range<u64>) -> (Range<u64>, &[[u8; 8]], Range<u6
 fn count(value: &[u8], bits: Range<u64>) -> u64 {
     let (head, words, tail) = words_in(value, bits);
     let ends = bytes_in(value, head, false).chain(bytes_in(value, tail, false));
-    let words = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones()));
-    words.sum::<u64>() + ends.map(|(_, byte)| u64::from(byte.count_ones())).sum::<u64>()
+    let in_words = vectorised(
+        #[inline(always)]
+        || count_words(words),
+    );
+    in_words + ends.map(|(_, byte)| u64::from(byte.count_ones())).sum::<u64>()
+}
+
+#[inline(always)]
+fn count_words(words: &[[u8; 8]]) -> u64 {
+    let mut ones = 0;
+    for word in words {
+        ones += u64::from(u64::from_ne_bytes(*word).count_ones());
+    }
+    ones
 }
 
 /// The first such bit; without an end, the string counts as followed by zeros.
@@ -194,8 +207,11 @@ fn find(value: &[u8], bit: bool, range: &BitRange) -> i64 {
     let end = bits.end;
     let is_empty = bits.is_empty();
     let (head, words, _) = words_in(value, bits);
-    let without = [if bit { 0 } else { u8::MAX }; 8];
-    let next = head.end + 64 * words.iter().take_while(|word| **word == without).count() as u64;
+    // Whole blocks are compared at once.
+    let without = [[if bit { 0 } else { u8::MAX }; 8]; 64];
+    let skipped = 64 * words.as_chunks().0.iter().take_while(|block| **block == without).count();
+    let skipped = skipped + words[skipped..].iter().take_while(|it| **it == without[0]).count();
+    let next = head.end + 64 * skipped as u64;
     let mut bytes = bytes_in(value, head, !bit).chain(bytes_in(value, next..end, !bit));
     let found = bytes.find_map(|(at, byte)| {
         let zeros = if bit { byte.leading_zeros() } else { byte.leading_ones() };
@@ -232,12 +248,8 @@ pub(super) fn execute_several(
     for i in 1..locked.len() {
         sources.push(locked.string(i).ok_or(Refusal::WrongType)?);
     }
-    let len = sources.iter().map(|source| source.len()).max().unwrap_or(0);
-    let mut result = Vec::with_capacity(len + size_of::<u128>());
-    while result.len() < len {
-        result.extend(combine(&sources, result.len(), op).to_ne_bytes());
-    }
-    result.truncate(len);
+    let result = bitwise::combine(&sources, op);
+    let len = result.len();
     let mut to = locked.at(0);
     match len {
         0 => drop(to.remove()),
@@ -245,34 +257,6 @@ pub(super) fn execute_several(
     }
     out.integer(len as i64);
     Ok(())
-}
-
-/// Sixteen bytes of a string from `at` on, with zeros behind its end.
-fn word_at(source: &[u8], at: usize) -> u128 {
-    let rest = source.get(at..).unwrap_or_default();
-    let padded = || std::array::from_fn(|i| rest.get(i).copied().unwrap_or(0));
-    u128::from_ne_bytes(rest.first_chunk().copied().unwrap_or_else(padded))
-}
-
-fn combine(sources: &[&[u8]], at: usize, op: BitwiseOp) -> u128 {
-    let mut bytes = sources.iter().map(|source| word_at(source, at));
-    let first = bytes.next().unwrap_or(0);
-    match op {
-        BitwiseOp::And => bytes.fold(first, |a, b| a & b),
-        BitwiseOp::Or => bytes.fold(first, |a, b| a | b),
-        BitwiseOp::Xor => bytes.fold(first, |a, b| a ^ b),
-        BitwiseOp::Not => !first,
-        BitwiseOp::Diff => first & !bytes.fold(0, |a, b| a | b),
-        BitwiseOp::Diff1 => bytes.fold(0, |a, b| a | b) & !first,
-        BitwiseOp::AndOr => first & bytes.fold(0, |a, b| a | b),
-        BitwiseOp::One => {
-            let (one, _) = bytes.fold((first, 0), |(one, many), b| {
-                let many = many | one & b;
-                ((one ^ b) & !many, many)
-            });
-            one
-        }
-    }
 }
 
 #[cfg(test)]
@@ -292,6 +276,18 @@ mod tests {
                 let first = (start..=end).find(|at| is_set(at) == bit).unwrap_or(-1);
                 assert_eq!(find(&value, bit, &range), first, "{range:?}");
             }
+        }
+    }
+
+    #[test]
+    fn long_strings_give_the_results_of_single_bits() {
+        for at in (0..1600 * 8).step_by(61) {
+            let mut value = vec![0_u8; 1600];
+            value[at / 8] = 0x80 >> (at % 8);
+            let inverse = Vec::from_iter(value.iter().map(|byte| !byte));
+            let all = BitRange::default();
+            assert_eq!([find(&value, true, &all), find(&inverse, false, &all)], [at as i64; 2]);
+            assert_eq!([&value, &inverse].map(|it| count(it, 0..1600 * 8)), [1, 1600 * 8 - 1]);
         }
     }
 

@@ -2,6 +2,7 @@
 //! collection by edits. Compiled once, not for each kind of reply.
 
 mod bits;
+mod bitwise;
 mod conditional;
 mod difference;
 mod draws;
@@ -22,6 +23,7 @@ mod sorted;
 mod sorted_several;
 mod sorting;
 mod streams;
+mod vector;
 mod waiting;
 
 pub use rows::Rows;

@@ -2,6 +2,7 @@
 //! few. The cached count in their header is always marked as stale, so that PFCOUNT writes nothing.
 //! Pure.
 
+use super::vector::vectorised;
 use std::collections::BTreeMap;
 
 /// Number of registers, chosen by this many bits of the hash.
@@ -151,25 +152,8 @@ fn put_run(bytes: &mut Vec<u8>, equal: usize, value: u8) -> Option<usize> {
 impl Sketch {
     /// Reads one, of any form.
     pub(super) fn read(bytes: &[u8]) -> Result<Sketch, Invalid> {
-        check(bytes)?;
-        let (mut sketch, data) = (Sketch::default(), &bytes[HEAD_BYTES..]);
-        sketch.is_dense = is_dense(bytes);
-        if sketch.is_dense {
-            let fours = sketch.registers.as_chunks_mut::<4>().0;
-            for (four, &[a, b, c]) in fours.iter_mut().zip(data.as_chunks().0) {
-                let bits = u32::from_le_bytes([a, b, c, 0]);
-                *four = [0, 6, 12, 18].map(|shift| (bits >> shift) as u8 & 0x3f);
-            }
-            return Ok(sketch);
-        }
-        let (mut at, mut rest) = (0, data);
-        while !rest.is_empty() {
-            let (len, value) = take_run(&mut rest).ok_or(Invalid::Data)?;
-            let run = sketch.registers.get_mut(at..at + len).ok_or(Invalid::Data)?;
-            run.fill(value);
-            at += len;
-        }
-        if at == REGISTERS { Ok(sketch) } else { Err(Invalid::Data) }
+        let mut sketch = Sketch::default();
+        sketch.merge(bytes).map(|()| sketch)
     }
 
     /// Adds an element, and returns whether a register changed.
@@ -181,11 +165,28 @@ impl Sketch {
         is_new
     }
 
-    /// Adds what another one has.
-    pub(super) fn merge(&mut self, other: &Sketch) {
-        self.is_dense |= other.is_dense;
-        let both = self.registers.iter_mut().zip(other.registers.iter());
-        both.for_each(|(mine, its)| *mine = (*mine).max(*its));
+    /// Adds what another one has, given as bytes of any form.
+    pub(super) fn merge(&mut self, bytes: &[u8]) -> Result<(), Invalid> {
+        check(bytes)?;
+        let (registers, mut rest) = (&mut *self.registers, &bytes[HEAD_BYTES..]);
+        if is_dense(bytes) {
+            self.is_dense = true;
+            vectorised(
+                #[inline(always)]
+                || merge_dense(registers, rest),
+            );
+            return Ok(());
+        }
+        let mut at = 0;
+        while !rest.is_empty() {
+            let (len, value) = take_run(&mut rest).ok_or(Invalid::Data)?;
+            let run = registers.get_mut(at..at + len).ok_or(Invalid::Data)?;
+            if value > 0 {
+                run.iter_mut().for_each(|register| *register = value.max(*register));
+            }
+            at += len;
+        }
+        if at == REGISTERS { Ok(()) } else { Err(Invalid::Data) }
     }
 
     /// Its bytes, as short as Redis would have them.
@@ -206,13 +207,9 @@ impl Sketch {
     fn dense(&self) -> Vec<u8> {
         let mut bytes = Sketch::header(DENSE);
         bytes.resize(DENSE_BYTES, 0);
-        for (i, register) in self.registers.iter().enumerate() {
-            let (at, shift) = (i * REGISTER_BITS / 8, i * REGISTER_BITS % 8);
-            let wide = u16::from(*register) << shift;
-            bytes[HEAD_BYTES + at] |= wide as u8;
-            if wide > 0xff {
-                bytes[HEAD_BYTES + at + 1] |= (wide >> 8) as u8;
-            }
+        let sixes = bytes[HEAD_BYTES..].as_chunks_mut::<6>().0;
+        for (six, eight) in sixes.iter_mut().zip(self.registers.as_chunks().0) {
+            six.copy_from_slice(&pack(u64::from_le_bytes(*eight)).to_le_bytes()[..6]);
         }
         bytes
     }
@@ -233,8 +230,10 @@ impl Sketch {
     /// for HyperLogLog sketches, 2017).
     pub(super) fn count(&self) -> u64 {
         const Q: usize = 64 - INDEX_BITS as usize;
-        let mut histogram = [0u32; 64];
-        self.registers.iter().for_each(|register| histogram[usize::from(*register)] += 1);
+        let histogram = vectorised(
+            #[inline(always)]
+            || histogram(&self.registers),
+        );
         let m = REGISTERS as f64;
         let mut z = m * tau((m - f64::from(histogram[Q + 1])) / m);
         for count in histogram[1..=Q].iter().rev() {
@@ -244,6 +243,61 @@ impl Sketch {
         let alpha = 0.5 / std::f64::consts::LN_2;
         (alpha * m * m / z).round() as u64
     }
+}
+
+/// Spreads eight registers of six bits over the bytes of a word.
+#[inline(always)]
+fn unpack(bits: u64) -> u64 {
+    let fours = bits & 0xff_ffff | (bits & 0xffff_ff00_0000) << 8;
+    let twos = fours & 0x0000_0fff_0000_0fff | (fours & 0x00ff_f000_00ff_f000) << 4;
+    twos & 0x003f_003f_003f_003f | (twos & 0x0fc0_0fc0_0fc0_0fc0) << 2
+}
+
+/// The reverse of [`unpack`].
+fn pack(bytes: u64) -> u64 {
+    let twos = bytes & 0x003f_003f_003f_003f | bytes >> 2 & 0x0fc0_0fc0_0fc0_0fc0;
+    let fours = twos & 0x0000_0fff_0000_0fff | twos >> 4 & 0x00ff_f000_00ff_f000;
+    fours & 0xff_ffff | fours >> 8 & 0xffff_ff00_0000
+}
+
+/// Raises registers to those of a dense one, given without its header.
+#[inline(always)]
+fn merge_dense(registers: &mut [u8; REGISTERS], data: &[u8]) {
+    let blocks = registers.as_chunks_mut::<128>().0.iter_mut();
+    for (block, packed) in blocks.zip(data.as_chunks::<96>().0) {
+        let mut words = [0; 16];
+        for (word, &[a, b, c, d, e, f]) in words.iter_mut().zip(packed.as_chunks().0) {
+            *word = u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
+        }
+        let mut others = [[0; 8]; 16];
+        for (eight, word) in others.iter_mut().zip(words) {
+            *eight = unpack(word).to_le_bytes();
+        }
+        for (register, other) in block.iter_mut().zip(others.as_flattened()) {
+            *register = (*register).max(*other);
+        }
+    }
+}
+
+/// How many registers have each value. There are few different values, so one vectorised pass for
+/// each is faster than incrementing counters, which wait for each other.
+#[inline(always)]
+fn histogram(registers: &[u8; REGISTERS]) -> [u32; 64] {
+    let (mut histogram, mut left) = ([0; 64], REGISTERS as u32);
+    for (value, count) in (0..).zip(&mut histogram) {
+        let mut lanes = [0_u8; 128];
+        for row in registers.as_chunks::<128>().0 {
+            for (lane, register) in lanes.iter_mut().zip(row) {
+                *lane = lane.wrapping_add(u8::from(*register == value));
+            }
+        }
+        *count = lanes.iter().map(|lane| u32::from(*lane)).sum();
+        left -= *count;
+        if left == 0 {
+            break;
+        }
+    }
+    histogram
 }
 
 fn tau(mut x: f64) -> f64 {
@@ -301,6 +355,30 @@ fn murmur(bytes: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::{DENSE_BYTES, Sketch, add_dense, add_sparse, is_dense};
+    use super::{HEAD_BYTES, REGISTERS, histogram, merge_dense};
+
+    #[test]
+    fn registers_of_every_value_are_packed_merged_and_counted() {
+        let of = |step: usize| {
+            let registers = std::array::from_fn(|i| ((i * i / step + i) % 64) as u8);
+            Sketch { registers: Box::new(registers), is_dense: true }
+        };
+        let (mut merged, mut plain, other) = (of(7), of(7), of(11));
+        let bytes = other.write();
+        let bit = |at: usize| bytes[HEAD_BYTES + at / 8] >> (at % 8) & 1;
+        for (i, register) in other.registers.iter().enumerate() {
+            assert_eq!((0..6).map(|j| bit(6 * i + j) << j).sum::<u8>(), *register);
+        }
+        let larger: [u8; REGISTERS] =
+            std::array::from_fn(|i| merged.registers[i].max(other.registers[i]));
+        assert_eq!(merged.merge(&bytes), Ok(()));
+        merge_dense(&mut plain.registers, &bytes[HEAD_BYTES..]);
+        assert!(*merged.registers == larger && merged == plain);
+        let counted = std::array::from_fn(|value| {
+            larger.iter().filter(|register| usize::from(**register) == value).count() as u32
+        });
+        assert_eq!([histogram(&larger), super::vectorised(|| histogram(&larger))], [counted; 2]);
+    }
 
     #[test]
     fn changing_the_bytes_equals_changing_the_registers() {
