@@ -132,6 +132,8 @@ fn with_too_few_files_for_anything_a_node_does_not_start() {
 fn who_comes_when_the_process_has_no_file_left_is_answered() {
     let http = ports::free_port();
     let node = Node::start(&["server.workers=1", &format!("http.port={http}")]);
+    // The worker opens its own files after the node has logged its address.
+    assert!(is_served(&node));
     let process = node.process();
     let numbers = std::fs::read_dir(format!("/proc/{process}/fd")).expect("a process");
     let numbers = numbers.filter_map(|file| file.ok()?.file_name().to_str()?.parse().ok());
