@@ -132,7 +132,8 @@ impl Store {
         if self.has_flushed() {
             return self.free_flushed_step();
         }
-        match self.policy {
+        let moved_before = self.segments.work().bytes;
+        let has_found = match self.policy {
             Policy::NoEviction => false,
             Policy::TinyLfu | Policy::AllKeysLfu => self.evict_by_duel(now),
             Policy::AllKeysLru => self.evict_main(now, true),
@@ -140,7 +141,9 @@ impl Store {
             Policy::VolatileTtl => self.evict_first_to_expire(now),
             Policy::VolatileLru | Policy::VolatileLfu => self.evict_volatile(true, now),
             Policy::VolatileRandom => self.evict_volatile(false, now),
-        }
+        };
+        // A search that has only set items aside continues in the next step.
+        has_found || self.segments.work().bytes > moved_before
     }
 
     /// The size that the policy divides between its regions.
@@ -460,7 +463,7 @@ impl Store {
             let (deadline, found) = (raw.deadline, self.locate(offset));
             if self.roles.is_replica(found.group) {
                 // The item arrived here when this node was primary of its group.
-                if !self.set_aside(&found, now) || self.segments.work().is_enough() {
+                if !self.set_aside(&found, now) {
                     return None;
                 }
                 continue;
@@ -487,9 +490,10 @@ impl Store {
     }
 
     /// Moves an item of a group that this node no longer leads out of the way, since the primary
-    /// decides about it. Returns whether there was a block for it.
+    /// decides about it. Returns whether the search for a victim may continue in this step.
     pub(super) fn set_aside(&mut self, found: &Found, now: Time) -> bool {
         self.relocate(found.offset, &found.at, Region::Replica, None, now)
+            && !self.segments.work().is_enough()
     }
 
     /// The index slot of a live item in a segment.

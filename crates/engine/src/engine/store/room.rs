@@ -121,8 +121,9 @@ impl Store {
             if self.len() < self.limit_items || room && (enough || step >= STEPS_MAX) {
                 return Ok(true);
             }
-            if enough && self.has_flushed() {
-                // Nothing can be evicted before those items are freed; maintenance does both.
+            let may_meet_replicas = || self.roles.has_replicas() && self.evictable_bytes() > 0;
+            if enough && (self.has_flushed() || may_meet_replicas()) {
+                // Any number of such items may precede the next victim; maintenance passes them.
                 return Ok(true);
             }
             let expiries = self.counters.expiries;

@@ -191,6 +191,43 @@ fn copies_that_become_ones_own_move_in_bounded_steps() {
 }
 
 #[test]
+fn eviction_passes_the_items_of_demoted_groups_in_bounded_steps() {
+    use crate::engine::store::roles::Role;
+    use cluster::slot::Group;
+
+    let is_demoted = |group: Group| group.number().is_multiple_of(2);
+    let is_led = |i: &u64| !is_demoted(Key::new(&i.to_le_bytes(), &HashSeed::new(7)).group());
+    let now = Time(1_700_000_000_000);
+    let later = Some(Time(now.0 + 3_600_000));
+    for (_, policy) in Policy::NAMES.iter().filter(|(_, policy)| *policy != Policy::NoEviction) {
+        for (bytes, items) in [(Some(BOUND * 3 / 4), None), (None, Some(1000))] {
+            for is_maintenance_first in [true, false] {
+                println!("{policy:?}, {bytes:?} bytes, {items:?} items, {is_maintenance_first}");
+                let mut store = store(*policy, None, None);
+                // The hand meets a long run of items that are not this node's to evict.
+                let mut led = (0..).filter(is_led);
+                let demoted = (0..).filter(|i| !is_led(i)).take(600);
+                for i in demoted.chain(led.by_ref().take(600)) {
+                    put(&mut store, i, 11_000, later, now).expect("room");
+                }
+                Group::all().filter(|it| is_demoted(*it)).for_each(|group| {
+                    store.set_role(group, Role::Replica);
+                });
+                store.set_limits(bytes, items);
+                if is_maintenance_first {
+                    tidy(&mut store, now);
+                }
+                for i in led.take(100) {
+                    put(&mut store, i, 11_000, later, now).expect("other keys can be evicted");
+                }
+                tidy(&mut store, now);
+                assert!(store.len() <= items.unwrap_or(1200), "{:?}", store.stats());
+            }
+        }
+    }
+}
+
+#[test]
 fn copies_beyond_the_bound_are_taken_in_bounded_steps() {
     use crate::engine::store::roles::Role;
     use cluster::slot::Group;

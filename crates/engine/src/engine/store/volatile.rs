@@ -48,7 +48,7 @@ impl Store {
             }
             let found = self.locate(offset);
             if self.roles.is_replica(found.group) {
-                if !self.set_aside(&found, now) || self.segments.work().is_enough() {
+                if !self.set_aside(&found, now) {
                     return false;
                 }
                 continue;
