@@ -26,6 +26,8 @@ pub(crate) struct Usage {
     pub(crate) bytes: u64,
     /// Large values that are being received, or that only replies and log records still use.
     pub(crate) loose_bytes: u64,
+    /// The part of `bytes` that is not data.
+    pub(crate) overhead_bytes: u64,
     pub(crate) evictions: u64,
 }
 
@@ -43,6 +45,7 @@ impl Info for Client {
         Usage {
             bytes: field("used_memory:"),
             loose_bytes: field("loose_bytes:"),
+            overhead_bytes: field("mem_counted_overhead:"),
             evictions: field("evicted_keys:"),
         }
     }

@@ -215,6 +215,7 @@ impl Checker {
                 .unwrap_or(0);
         }
         for (node, now) in self.servers.usage() {
+            assert!(now.overhead_bytes <= LIMIT / 4, "overhead displaces data: {now:?}");
             let before = self.usage.insert(node, now).unwrap_or_default();
             let demand = self.demand.entry(node).or_default();
             demand.push_front(

@@ -4,6 +4,7 @@
 //!
 //! - no unit is half applied,
 //! - nothing is evicted or refused below 90 % of the limit,
+//! - overhead takes at most a quarter of the limit,
 //! - no unit is refused if eviction could make space for it, and
 //! - primaries and replicas have exactly the model's data, except for what the policy may evict.
 //!
@@ -173,7 +174,11 @@ impl Run {
         let servers = &mut self.checker.servers;
         servers.nodes.start_with_more(node, &[format!("memory.policy={}", self.checker.policy)]);
         eventually("a node that is ready", || {
-            assert!(servers.nodes.is_running(node), "node {node} has ended");
+            if !servers.nodes.is_running(node) {
+                let log = servers.nodes.said(node);
+                let last: Vec<&str> = log.lines().rev().take(5).collect();
+                panic!("node {node} has ended; its last lines, the newest first: {last:#?}");
+            }
             servers.nodes.is(node, "--ready")
         });
         servers.connect(node);

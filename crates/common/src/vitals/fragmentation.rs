@@ -1,7 +1,7 @@
 //! Decides when large collections are compacted, how fast, and how much of their fragmented memory
 //! counts against the limit meanwhile. Pure.
 
-use super::overhead::allowance;
+use super::overhead::{allowance, counts_measured_memory};
 use crate::limits::{COMPACTION_PAUSE_TIMES, FRAGMENTED_STEP_BYTES_MIN, FRAGMENTED_STEP_PART};
 
 /// The memory of a node at one moment, in bytes.
@@ -66,10 +66,11 @@ impl Fragmentation {
     }
 
     /// The part of it that counts against the limit, so that the node evicts or refuses instead of
-    /// growing.
+    /// growing. A pass takes other allocations for gaps, so it is a measurement like any other.
     pub fn counted_bytes(&self, sample: &HeapSample) -> u64 {
         let excess = |limit| sample.slack().saturating_sub(allowance(limit));
-        sample.limit.map_or(0, excess).min(self.found)
+        let limit = sample.limit.filter(|limit| counts_measured_memory(*limit));
+        limit.map_or(0, excess).min(self.found)
     }
 
     /// How many times as long as it has worked compaction pauses. It must outrun the writers only
@@ -121,5 +122,13 @@ mod tests {
         let counted = |resident| state.counted_bytes(&sample(resident, 500, 1)) / MIB;
         assert_eq!([700, 600, 530].map(counted), [100, 60, 0]);
         assert!(state.pause_times(&sample(700, 500, 1)) < state.pause_times(&sample(600, 400, 1)));
+    }
+
+    #[test]
+    fn a_small_node_keeps_its_memory_for_data() {
+        let (mut state, small) = (Fragmentation::default(), sample(70, 30, 1));
+        let small = HeapSample { limit: Some(32 * MIB), ..small };
+        assert!(state.end_pass(&small, 20 * MIB, false));
+        assert_eq!(state.counted_bytes(&small), 0);
     }
 }

@@ -58,8 +58,7 @@ impl Overhead {
         // A node that has evicted nothing yet, or cannot, keeps most of its limit for data.
         let is_full = evicts && data + self.bytes >= limit - limit / FULL_FREE_PART;
         let most = if is_full { limit } else { self.bytes.max(limit / OVERHEAD_EARLY_PART) };
-        // Below this limit, the fixed costs of a busy node would take much of its memory.
-        let counts_all = sample.owns_process && limit >= OVERHEAD_UNKNOWN_LIMIT_MIN;
+        let counts_all = sample.owns_process && counts_measured_memory(limit);
         let explained = if counts_all { limit } else { known + large_collections / SLACK_PART };
         self.bytes = sustained.min(explained).min(most);
         self.bytes
@@ -69,6 +68,12 @@ impl Overhead {
 /// The memory beside the data that does not count against this limit.
 pub(super) fn allowance(limit: u64) -> u64 {
     (limit / OVERHEAD_ALLOWANCE_PART).max(OVERHEAD_ALLOWANCE_BYTES_MIN)
+}
+
+/// Whether memory counts against this limit merely because it is resident. Under a smaller one, the
+/// fixed costs of a busy node would displace most of its data.
+pub(super) fn counts_measured_memory(limit: u64) -> bool {
+    limit >= OVERHEAD_UNKNOWN_LIMIT_MIN
 }
 
 #[cfg(test)]

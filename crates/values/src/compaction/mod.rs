@@ -30,7 +30,7 @@ pub struct Cursor {
 /// What a pass has found and done, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Census {
-    /// The gaps in the pages that are worth emptying.
+    /// The pages that would be free if the blocks in sparse pages were moved together.
     pub fragmented: u64,
     /// The allocations that it has moved.
     pub moved: u64,
@@ -62,7 +62,7 @@ impl Compactor {
     /// Ends a pass, and chooses pages with about `budget` used bytes for the next one to empty.
     pub fn end_pass(&mut self, budget: u64) -> Census {
         self.to_empty = mem::take(&mut self.counted);
-        let fragmented = self.to_empty.sparse_free_bytes();
+        let fragmented = self.to_empty.keep_sparse();
         self.to_empty.keep_emptiest(budget);
         Census { fragmented, moved: mem::take(&mut self.moved_bytes) }
     }

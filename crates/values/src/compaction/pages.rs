@@ -26,6 +26,8 @@ struct Page {
     used_bytes: u32,
     /// Bytes of all its blocks; 0 if none of them was counted.
     usable_bytes: u32,
+    /// The size of each of them.
+    block_bytes: u32,
 }
 
 impl Page {
@@ -59,6 +61,7 @@ impl Pages {
         let (page, bytes) = (&mut pages[index], block.bytes as u32);
         if page.usable_bytes == 0 {
             page.usable_bytes = ((1 << KINDS[run.0].1) - HEADER_BYTES) / bytes * bytes;
+            page.block_bytes = bytes;
         }
         page.used_bytes = page.used_bytes.saturating_add(bytes);
     }
@@ -82,9 +85,30 @@ impl Pages {
         self.0.values().flat_map(|pages| pages.iter().copied())
     }
 
-    /// The unused bytes of the pages that are worth emptying.
-    pub(super) fn sparse_free_bytes(&self) -> u64 {
-        self.iter().filter(|page| page.sparse_level().is_some()).map(Page::free_bytes).sum()
+    fn iter_mut(&mut self) -> impl Iterator<Item = &mut Page> {
+        self.0.values_mut().flat_map(|pages| pages.iter_mut())
+    }
+
+    /// Keeps only the pages that are worth emptying, and returns the bytes that this would free.
+    ///
+    /// Blocks of different sizes cannot share a page, so only whole pages of each size count. The
+    /// rest is no fragmentation: the last page of a size is partly empty, and mostly not resident.
+    pub(super) fn keep_sparse(&mut self) -> u64 {
+        let mut gaps = BTreeMap::<(u32, u32), u64>::new();
+        for page in self.iter().filter(|page| page.sparse_level().is_some()) {
+            *gaps.entry((page.block_bytes, page.usable_bytes)).or_default() += page.free_bytes();
+        }
+        gaps.retain(|(_, usable_bytes), bytes| {
+            *bytes -= *bytes % u64::from(*usable_bytes);
+            *bytes > 0
+        });
+        for page in self.iter_mut() {
+            let has_gaps = gaps.contains_key(&(page.block_bytes, page.usable_bytes));
+            if !has_gaps || page.sparse_level().is_none() {
+                *page = Page::default();
+            }
+        }
+        gaps.values().sum()
     }
 
     /// Keeps only the emptiest pages, which hold about `budget` bytes together.
@@ -100,7 +124,7 @@ impl Pages {
             *bytes = left.min(*bytes);
             left -= *bytes;
         }
-        for page in self.0.values_mut().flat_map(|pages| pages.iter_mut()) {
+        for page in self.iter_mut() {
             match page.sparse_level().map(|level| &mut budgets[level]) {
                 Some(bytes) if *bytes > 0 => *bytes = bytes.saturating_sub(page.used_bytes.into()),
                 Some(_) | None => *page = Page::default(),
@@ -124,7 +148,7 @@ mod tests {
         for (page, blocks) in [(1, 63), (2, 40), (3, 4), (900, 10), (901, 60)] {
             (0..blocks).for_each(|_| pages.add(block(page)));
         }
-        assert_eq!(pages.sparse_free_bytes(), (23 + 59 + 53) * 1024);
+        assert_eq!(pages.keep_sparse(), 2 * 63 * 1024);
         pages.keep_emptiest(12 * 1024);
         let kept = [1, 2, 3, 4, 900, 901].map(|page| pages.contains(block(page)));
         assert_eq!(kept, [false, false, true, false, true, false]);
@@ -136,7 +160,19 @@ mod tests {
     fn larger_blocks_have_larger_pages() {
         let mut pages = Pages::default();
         pages.add(Block { address: 1 << 19, bytes: 64 * 1024 });
+        pages.add(Block { address: (1 << 19) + (1 << 16), bytes: 64 * 1024 });
+        pages.add(Block { address: 2 << 19, bytes: 64 * 1024 });
         pages.add(Block { address: 1 << 30, bytes: 1 << 20 });
-        assert_eq!(pages.sparse_free_bytes(), 6 * 64 * 1024);
+        assert_eq!(pages.keep_sparse(), 7 * 64 * 1024);
+    }
+
+    #[test]
+    fn the_only_page_of_a_size_is_not_fragmented() {
+        let mut pages = Pages::default();
+        let blocks =
+            [1, 16, 96, 128, 512].map(|kib| Block { address: kib << 22, bytes: kib << 10 });
+        blocks.iter().for_each(|block| pages.add(*block));
+        assert_eq!(pages.keep_sparse(), 0);
+        assert!(!blocks.iter().any(|block| pages.contains(*block)));
     }
 }
