@@ -34,7 +34,7 @@ use cluster::slot::Group;
 use damage::told_damage;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub(super) struct Storage {
     folder: PathBuf,
     files: Arc<dyn Files>,
     pub(super) history: Arc<DataHistory>,
-    _owned: File,
+    _owned: lock::FolderLock,
 }
 
 /// Result of loading the data.
@@ -83,8 +83,11 @@ impl Loading<'_> {
         let (snapshots, server) = (snapshots.clone(), server.clone());
         let (tell, told) = oneshot::channel();
         let load = move || {
+            let loaded = storage.start(&config, &shared, &snapshots, &server);
+            // Nobody waits for this thread, so it must not keep the folder locked after the node.
+            drop(storage);
             // Nobody listens if the node has ended meanwhile.
-            let _ = tell.send(storage.start(&config, &shared, &snapshots, &server));
+            let _ = tell.send(loaded);
         };
         thread::Builder::new().name("loading".into()).spawn(load)?;
         Ok(told)

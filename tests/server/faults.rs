@@ -49,10 +49,13 @@ impl Site {
             if let Some(ended) = thread.take_if(|thread| thread.is_finished()) {
                 panic!("it ended: {:?}", ended.join());
             }
-            let Ok(stream) = TcpStream::connect(address) else { return false };
-            let mut client = Client::new(stream);
-            client.send_command(&["DBSIZE"]);
-            client.line().starts_with(':')
+            // A node that fails to start resets the connection. The next round reports why.
+            let Ok(mut stream) = TcpStream::connect(address) else { return false };
+            stream.set_read_timeout(Some(testkit::PATIENCE)).expect("a socket");
+            let mut first = [0];
+            stream.write_all(&testkit::resp(&["DBSIZE"])).is_ok()
+                && stream.read_exact(&mut first).is_ok()
+                && first == *b":"
         });
         Site { address, http, files, thread: thread.expect("it runs") }
     }

@@ -2,28 +2,54 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::fd::AsRawFd;
 use std::path::Path;
 
 const NAME: &str = "LOCK";
 
-/// Locks a data folder for as long as the returned file is open; `None` if a node is using it.
+/// The lock on a data folder, which is released when this is dropped.
+#[derive(Debug)]
+pub struct FolderLock(File);
+
+impl FolderLock {
+    fn acquire(file: File) -> Option<FolderLock> {
+        file.try_lock().ok().map(|()| FolderLock(file))
+    }
+}
+
+impl Drop for FolderLock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child process that is being started has a copy of the descriptor
+        // until it executes its program.
+        let _ = self.0.unlock();
+    }
+}
+
+/// Locks a data folder; `None` if a node is using it.
 ///
 /// # Errors
 /// When the lock cannot be made there.
-pub fn take(folder: &Path) -> io::Result<Option<File>> {
+pub fn take(folder: &Path) -> io::Result<Option<FolderLock>> {
     let path = folder.join(NAME);
     let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
-    Ok(hold(&file).then_some(file))
+    Ok(FolderLock::acquire(file))
 }
 
 /// Whether a node is using the data folder.
 pub fn is_owned(folder: &Path) -> bool {
-    // The lock is released with the file.
-    OpenOptions::new().read(true).open(folder.join(NAME)).is_ok_and(|file| !hold(&file))
+    File::open(folder.join(NAME)).is_ok_and(|file| FolderLock::acquire(file).is_none())
 }
 
-fn hold(file: &File) -> bool {
-    // SAFETY: a descriptor that lives during the call; no memory.
-    unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) == 0 }
+#[cfg(test)]
+mod tests {
+    use super::{is_owned, take};
+
+    #[test]
+    fn an_inherited_descriptor_does_not_keep_the_lock() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let lock = take(folder.path()).expect("a file").expect("a free folder");
+        let _inherited = lock.0.try_clone().expect("a descriptor");
+        assert!(is_owned(folder.path()));
+        drop(lock);
+        assert!(!is_owned(folder.path()));
+    }
 }
