@@ -5,7 +5,7 @@ use super::resident::Resident;
 use crate::clock;
 use crate::engine::Compaction;
 use crate::limits::{COMPACTION_CHECK_MS, COMPACTION_CHECKS, COMPACTION_SLICE_NANOS};
-use crate::vitals::{Fragmentation, HeapSample};
+use crate::vitals::{Fragmentation, Gaps, HeapSample};
 use crate::worker::{Shared, allocator};
 use std::io;
 use std::sync::Arc;
@@ -105,8 +105,8 @@ impl Compactor {
             let sample = self.sample();
             if let Some(census) = census {
                 meter.moved_bytes.add(census.moved);
-                let goes_on =
-                    self.fragmentation.end_pass(&sample, census.fragmented, census.moved > 0);
+                let gaps = Gaps { all: census.fragmented, returnable: census.returnable };
+                let goes_on = self.fragmentation.end_pass(&sample, gaps, census.moved > 0);
                 self.report(&sample);
                 if !goes_on {
                     break;

@@ -74,9 +74,9 @@ fn a_node_without_a_limit_returns_the_memory_of_deleted_collections() {
 
 /// How far a node overshoots depends on whether its background threads get CPU time.
 mod quiet {
-    use super::{LIMIT, MEMORY, Workload, shift};
+    use super::{Growth, LIMIT, MEMORY, Workload, shift};
     use testkit::nodes::Nodes;
-    use testkit::{Node, Slots};
+    use testkit::{Node, Rng, Slots, seed};
 
     fn single_node(policy: &str) {
         let _slots = Slots::all();
@@ -94,6 +94,28 @@ mod quiet {
         assert!(nodes.client(3).info("mem_counted_overhead") < LIMIT / 64, "an idle node");
         let workload = Workload::new(nodes.standalone_port(1), LIMIT);
         shift(workload, &[1, 2, 3].map(|number| nodes.process(number)), 3);
+    }
+
+    #[test]
+    fn large_elements_of_many_sizes() {
+        let _slots = Slots::all();
+        for policy in ["noeviction", "allkeys-lru"] {
+            let node = Node::start(&[MEMORY, &format!("memory.policy={policy}")]);
+            let (mut growth, mut client) = (Growth::of(node.process()), node.connect());
+            let mut random = Rng::with_seed(seed());
+            for _ in 0..8000 {
+                let (key, field) = (random.u32(..2500).to_string(), random.u8(..3).to_string());
+                if random.u8(..7) == 0 {
+                    client.run(&["DEL", &key]);
+                } else {
+                    let value = "v".repeat(random.usize(1024..2048) << random.u8(1..9));
+                    client.run(&["HSET", &key, &field, &value]);
+                }
+            }
+            let peak = growth.peak_bytes() as f64 / LIMIT as f64;
+            // One page of the allocator is 3 % of the limit. Uncounted, the gaps take 40 %.
+            assert!((0.9..=1.25).contains(&peak), "{policy}: {peak}");
+        }
     }
 
     #[test]

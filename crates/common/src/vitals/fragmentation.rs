@@ -29,11 +29,20 @@ impl HeapSample {
     }
 }
 
+/// What a pass has found, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Gaps {
+    /// All gaps between collections.
+    pub all: u64,
+    /// The part of them that compaction can return.
+    pub returnable: u64,
+}
+
 /// What is known about fragmented memory.
 #[derive(Debug, Default)]
 pub struct Fragmentation {
     /// What the last pass has found.
-    found: u64,
+    found: Gaps,
     /// The lowest slack since then.
     slack_min: u64,
     /// The turnover when that pass ended.
@@ -45,24 +54,26 @@ impl Fragmentation {
     pub fn is_due(&mut self, sample: &HeapSample) -> bool {
         let (slack, step) = (sample.slack(), sample.step());
         self.slack_min = self.slack_min.min(slack);
-        self.found = self.found.min(slack);
+        let Gaps { all, returnable } = self.found;
+        self.found = Gaps { all: all.min(slack), returnable: returnable.min(slack) };
         sample.turnover != self.turnover && slack >= (self.slack_min + step).max(2 * step)
     }
 
     /// Notes what a pass has found, and returns whether another one should follow. `has_moved` is
     /// whether it has tried to empty pages.
-    pub fn end_pass(&mut self, sample: &HeapSample, found: u64, has_moved: bool) -> bool {
+    pub fn end_pass(&mut self, sample: &HeapSample, found: Gaps, has_moved: bool) -> bool {
         let (slack, step) = (sample.slack(), sample.step());
         // Other allocations can pin pages, which then look sparse however often they are emptied.
-        let is_futile =
-            has_moved && found + step / 2 > self.found && sample.turnover < self.turnover + step;
+        let is_futile = has_moved
+            && found.returnable + step / 2 > self.found.returnable
+            && sample.turnover < self.turnover + step;
         *self = Fragmentation { found, slack_min: slack, turnover: sample.turnover };
-        found >= step && slack >= 2 * step && !is_futile
+        found.returnable >= step && slack >= 2 * step && !is_futile
     }
 
     /// The fragmented memory.
     pub fn bytes(&self, sample: &HeapSample) -> u64 {
-        self.found.min(sample.slack())
+        self.found.all.min(sample.slack())
     }
 
     /// The part of it that counts against the limit, so that the node evicts or refuses instead of
@@ -70,13 +81,13 @@ impl Fragmentation {
     pub fn counted_bytes(&self, sample: &HeapSample) -> u64 {
         let excess = |limit| sample.slack().saturating_sub(allowance(limit));
         let limit = sample.limit.filter(|limit| counts_measured_memory(*limit));
-        limit.map_or(0, excess).min(self.found)
+        limit.map_or(0, excess).min(self.found.all)
     }
 
     /// How many times as long as it has worked compaction pauses. It must outrun the writers only
     /// while the node exceeds its limit.
     pub fn pause_times(&self, sample: &HeapSample) -> u64 {
-        let estimate = self.found + sample.slack().saturating_sub(self.slack_min);
+        let estimate = self.found.returnable + sample.slack().saturating_sub(self.slack_min);
         match sample.limit.filter(|limit| sample.resident > *limit) {
             Some(_) if estimate >= 2 * sample.step() => 0,
             Some(_) | None => COMPACTION_PAUSE_TIMES,
@@ -86,7 +97,7 @@ impl Fragmentation {
 
 #[cfg(test)]
 mod tests {
-    use super::{Fragmentation, HeapSample};
+    use super::{Fragmentation, Gaps, HeapSample};
 
     const MIB: u64 = 1 << 20;
 
@@ -96,12 +107,16 @@ mod tests {
         HeapSample { limit: Some(640 * MIB), resident, accounted, turnover }
     }
 
+    fn returnable(mib: u64) -> Gaps {
+        Gaps { all: mib * MIB, returnable: mib * MIB }
+    }
+
     #[test]
     fn begins_when_collections_have_changed_and_the_slack_has_grown() {
         let mut state = Fragmentation::default();
         assert!(!state.is_due(&sample(700, 640, 0)) && !state.is_due(&sample(650, 640, 5)));
         assert!(state.is_due(&sample(670, 640, 5)));
-        assert!(!state.end_pass(&sample(670, 640, 5), 2 * MIB, false));
+        assert!(!state.end_pass(&sample(670, 640, 5), returnable(2), false));
         assert!(!state.is_due(&sample(675, 640, 900)) && state.is_due(&sample(685, 640, 900)));
     }
 
@@ -109,7 +124,7 @@ mod tests {
     fn ends_when_a_pass_gains_nothing() {
         let mut state = Fragmentation::default();
         let mut pass =
-            |found, turnover| state.end_pass(&sample(700, 500, turnover), found * MIB, true);
+            |found, turnover| state.end_pass(&sample(700, 500, turnover), returnable(found), true);
         let passes = [pass(90, 50), pass(70, 50), pass(80, 100), pass(79, 100)];
         assert_eq!(passes, [true, true, true, false]);
     }
@@ -118,17 +133,24 @@ mod tests {
     fn only_what_a_pass_has_found_counts_and_only_beyond_the_allowance() {
         let mut state = Fragmentation::default();
         assert_eq!(state.counted_bytes(&sample(700, 500, 1)), 0);
-        state.end_pass(&sample(700, 500, 1), 100 * MIB, false);
+        state.end_pass(&sample(700, 500, 1), returnable(100), false);
         let counted = |resident| state.counted_bytes(&sample(resident, 500, 1)) / MIB;
         assert_eq!([700, 600, 530].map(counted), [100, 60, 0]);
         assert!(state.pause_times(&sample(700, 500, 1)) < state.pause_times(&sample(600, 400, 1)));
     }
 
     #[test]
+    fn gaps_that_cannot_be_returned_count_but_cause_no_further_pass() {
+        let (mut state, full) = (Fragmentation::default(), sample(700, 600, 1));
+        assert!(!state.end_pass(&full, Gaps { all: 50 * MIB, returnable: MIB }, false));
+        assert_eq!(state.counted_bytes(&full), 50 * MIB);
+    }
+
+    #[test]
     fn a_small_node_keeps_its_memory_for_data() {
         let (mut state, small) = (Fragmentation::default(), sample(70, 30, 1));
         let small = HeapSample { limit: Some(32 * MIB), ..small };
-        assert!(state.end_pass(&small, 20 * MIB, false));
+        assert!(state.end_pass(&small, returnable(20), false));
         assert_eq!(state.counted_bytes(&small), 0);
     }
 }

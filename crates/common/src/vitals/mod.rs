@@ -27,7 +27,7 @@ pub use cluster::{ClusterFacts, Member, Unavailable, policies_differ, replicas_d
 pub use dashboard::{Board, Refusal, Reply, Request, Visitor};
 pub use data_limit::DataLimit;
 pub use finding::{CODES, Finding, Level, REPLICAS_DO_NOT_FIT, Since, headline};
-pub use fragmentation::{Fragmentation, HeapSample};
+pub use fragmentation::{Fragmentation, Gaps, HeapSample};
 pub use fullness::{Unevictable, memory_nearly_full};
 pub use history::{History, Pulse, Series, Totals};
 pub use impairments::impairment_findings;

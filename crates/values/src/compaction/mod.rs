@@ -30,8 +30,10 @@ pub struct Cursor {
 /// What a pass has found and done, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Census {
-    /// The pages that would be free if the blocks in sparse pages were moved together.
+    /// The gaps in sparse pages. They need not be resident.
     pub fragmented: u64,
+    /// The part of them that further passes can return to the system.
+    pub returnable: u64,
     /// The allocations that it has moved.
     pub moved: u64,
 }
@@ -62,9 +64,10 @@ impl Compactor {
     /// Ends a pass, and chooses pages with about `budget` used bytes for the next one to empty.
     pub fn end_pass(&mut self, budget: u64) -> Census {
         self.to_empty = mem::take(&mut self.counted);
-        let fragmented = self.to_empty.keep_sparse();
+        let fragmented = self.to_empty.sparse_free_bytes();
+        let returnable = self.to_empty.keep_sparse();
         self.to_empty.keep_emptiest(budget);
-        Census { fragmented, moved: mem::take(&mut self.moved_bytes) }
+        Census { fragmented, returnable, moved: mem::take(&mut self.moved_bytes) }
     }
 
     /// Counts the allocation that `owner` has, after replacing it if its page is to be emptied.

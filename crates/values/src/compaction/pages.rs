@@ -89,10 +89,14 @@ impl Pages {
         self.0.values_mut().flat_map(|pages| pages.iter_mut())
     }
 
+    /// The unused bytes of the sparse pages.
+    pub(super) fn sparse_free_bytes(&self) -> u64 {
+        self.iter().filter(|page| page.sparse_level().is_some()).map(Page::free_bytes).sum()
+    }
+
     /// Keeps only the pages that are worth emptying, and returns the bytes that this would free.
     ///
-    /// Blocks of different sizes cannot share a page, so only whole pages of each size count. The
-    /// rest is no fragmentation: the last page of a size is partly empty, and mostly not resident.
+    /// Blocks of different sizes cannot share a page, so only whole pages of each size count.
     pub(super) fn keep_sparse(&mut self) -> u64 {
         let mut gaps = BTreeMap::<(u32, u32), u64>::new();
         for page in self.iter().filter(|page| page.sparse_level().is_some()) {
@@ -148,6 +152,7 @@ mod tests {
         for (page, blocks) in [(1, 63), (2, 40), (3, 4), (900, 10), (901, 60)] {
             (0..blocks).for_each(|_| pages.add(block(page)));
         }
+        assert_eq!(pages.sparse_free_bytes(), (23 + 59 + 53) * 1024);
         assert_eq!(pages.keep_sparse(), 2 * 63 * 1024);
         pages.keep_emptiest(12 * 1024);
         let kept = [1, 2, 3, 4, 900, 901].map(|page| pages.contains(block(page)));
@@ -167,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_only_page_of_a_size_is_not_fragmented() {
+    fn the_only_page_of_a_size_is_not_worth_emptying() {
         let mut pages = Pages::default();
         let blocks =
             [1, 16, 96, 128, 512].map(|kib| Block { address: kib << 22, bytes: kib << 10 });
