@@ -84,7 +84,7 @@ impl Loading<'_> {
         let (tell, told) = oneshot::channel();
         let load = move || {
             let loaded = storage.start(&config, &shared, &snapshots, &server);
-            // Nobody waits for this thread, so it must not keep the folder locked after the node.
+            // This thread is never joined, so it must release its share of the folder's lock first.
             drop(storage);
             // Nobody listens if the node has ended meanwhile.
             let _ = tell.send(loaded);

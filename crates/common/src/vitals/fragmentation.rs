@@ -77,7 +77,7 @@ impl Fragmentation {
     }
 
     /// The part of it that counts against the limit, so that the node evicts or refuses instead of
-    /// growing. A pass takes other allocations for gaps, so it is a measurement like any other.
+    /// growing. Nothing counts under a small limit, since a pass mistakes other memory for gaps.
     pub fn counted_bytes(&self, sample: &HeapSample) -> u64 {
         let excess = |limit| sample.slack().saturating_sub(allowance(limit));
         let limit = sample.limit.filter(|limit| counts_measured_memory(*limit));

@@ -123,7 +123,7 @@ impl Store {
             }
             let may_meet_replicas = || self.roles.has_replicas() && self.evictable_bytes() > 0;
             if enough && (self.has_flushed() || may_meet_replicas()) {
-                // Any number of such items may precede the next victim; maintenance passes them.
+                // Flushed or demoted items may precede the next victim, so maintenance evicts it.
                 return Ok(true);
             }
             let expiries = self.counters.expiries;
