@@ -1,6 +1,7 @@
 //! The vocabulary of commands: requests, replies and effects. Engine and codecs meet only here;
 //! this room knows neither memory nor sockets.
 
+mod decimal;
 pub mod effect;
 #[doc(hidden)]
 pub mod error_codes;

@@ -2,7 +2,9 @@
 //! texts. Knows no protocol version: a codec decides how to encode a map or a null.
 
 use bytes::Bytes;
-use std::fmt::Write;
+
+#[doc(hidden)]
+pub use super::decimal::{fixed_text, with_double_text};
 
 /// Receives replies in order. Each command writes exactly one value: a scalar, or the header of an
 /// aggregate followed by its values.
@@ -87,29 +89,7 @@ pub enum Buffering {
 /// The shortest decimal that parses back to `value`, formatted like Redis's fpconv_dtoa: plain for
 /// moderate exponents, otherwise scientific with a signed exponent.
 pub fn double_text(value: f64) -> String {
-    // Up to here Redis writes all digits of a whole number. Clients parse such scores as integers.
-    const WHOLE_MAX: f64 = (1u64 << 62) as f64;
-    if (1.0..=WHOLE_MAX).contains(&value.abs()) && value as i64 as f64 == value {
-        return itoa::Buffer::new().format(value as i64).into();
-    }
-    if value.is_nan() {
-        return "nan".into();
-    }
-    if value.is_infinite() {
-        return if value > 0.0 { "inf".into() } else { "-inf".into() };
-    }
-    let scientific = format!("{value:e}");
-    let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
-    let exponent: i32 = exponent.parse().unwrap_or(0);
-    let count = digits.bytes().filter(u8::is_ascii_digit).count() as i32;
-    // The value is its digits as an integer times ten to this power.
-    let power = exponent - count + 1;
-    let plain =
-        if power >= 0 { exponent.abs() < count + 7 } else { power > -7 || exponent.abs() < 4 };
-    let mut text = String::new();
-    // Writing to a String cannot fail.
-    let _ = if plain { write!(text, "{value}") } else { write!(text, "{digits}e{exponent:+}") };
-    text
+    with_double_text(value, str::to_owned)
 }
 
 /// An answer as a value: for tests, for the cold path, for answers that are put together.

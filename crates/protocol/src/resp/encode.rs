@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::output::Output;
-use crate::command::reply::{ReplyWriter, double_text};
+use crate::command::reply::{ReplyWriter, with_double_text};
 use crate::limits;
 
 /// A version of the protocol.
@@ -181,7 +181,7 @@ impl ReplyWriter for Encoder<'_> {
     }
 
     fn double(&mut self, value: f64) {
-        self.decimal(&double_text(value));
+        with_double_text(value, |text| self.decimal(text));
     }
 
     fn decimal(&mut self, digits: &str) {
