@@ -33,6 +33,11 @@ pub const ARENA_TRIM_BLOCKS_MAX: usize = 8;
 pub const UPKEEP_ITEMS_MAX: usize = 256;
 /// Parts of a removed large collection that are freed in one step.
 pub const LARGE_PARTS_PER_STEP: usize = 256;
+/// Fewest elements of a collection for which a command builds a temporary table, and the most that
+/// all its tables have together. These take about 4 MiB.
+pub(crate) const LOOKUP_TABLE_ELEMENTS: std::ops::RangeInclusive<usize> = 32..=64 * 1024;
+/// Adding this many elements to such a table costs about as much as one search in a collection.
+pub(crate) const LOOKUP_ELEMENTS_PER_SEARCH: usize = 4;
 /// A pass of compaction moves at most this part of the large collections, …
 pub const COMPACT_MOVED_PART: u64 = 4;
 /// … or this many bytes if that is more.

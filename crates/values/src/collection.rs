@@ -1,7 +1,7 @@
 //! A collection of any size that is being built or changed.
 
-use crate::edits::Edit;
-use crate::run::Packed;
+use crate::edits::{Edit, Hint, each_edit, many_puts};
+use crate::run::{Number, Packed, fits_packed};
 use crate::{Kind, Large, View};
 
 /// A small or large collection. It becomes large when it outgrows the packed form.
@@ -36,18 +36,69 @@ impl Collection {
         }
     }
 
+    /// A collection with these elements, as if each had been added by an [`Edit::Put`].
+    #[doc(hidden)]
+    pub fn from_elements(kind: Kind, elements: &[&[u8]], seed: u64) -> Collection {
+        let mut new = Collection::new(kind, seed);
+        new.put_all(elements, seed);
+        new
+    }
+
     /// Applies one change.
     pub fn apply(&mut self, edit: &Edit<'_>, seed: u64) {
+        self.apply_with(edit, Hint::default(), seed);
+    }
+
+    /// Applies encoded edits, which were checked. The hint is for the first one.
+    #[doc(hidden)]
+    pub fn apply_all(&mut self, edits: &[u8], mut hint: Hint, seed: u64) {
+        let kind = self.view().kind();
+        match many_puts(kind, edits) {
+            Some(elements) => self.put_all(&elements, seed),
+            None => each_edit(kind, edits, |edit| {
+                self.apply_with(edit, std::mem::take(&mut hint), seed);
+            }),
+        }
+    }
+
+    fn apply_with(&mut self, edit: &Edit<'_>, hint: Hint, seed: u64) {
         match self {
             Collection::Small(packed) => {
-                packed.apply(edit);
+                packed.apply_with(edit, hint);
                 if !packed.fits() {
                     let kind = packed.kind();
                     let packed = std::mem::replace(packed, Packed::new(kind));
                     *self = Collection::Large(Large::new(packed, kind, seed));
                 }
             }
-            Collection::Large(large) => large.apply(edit),
+            Collection::Large(large) => large.apply_with(edit, hint),
+        }
+    }
+
+    fn put_all(&mut self, elements: &[&[u8]], seed: u64) {
+        // Each element that is added to a packed collection costs a search of all others, so one
+        // that will be large is built as such.
+        if let Collection::Small(packed) = self
+            && packed.len() < elements.len()
+            && !fit_packed(packed.kind(), elements.iter().copied())
+        {
+            let (kind, old) = (packed.kind(), packed.view().iter());
+            let mut large = Large::new(Packed::new(kind), kind, seed);
+            match packed.is_empty() {
+                true => large.put_all(elements),
+                false => large.put_all(&old.chain(elements.iter().copied()).collect::<Vec<_>>()),
+            }
+            // With repeated names it may be small after all.
+            if !fit_packed(kind, large.view().iter()) {
+                *self = Collection::Large(large);
+                return;
+            }
+        }
+        for (done, element) in elements.iter().enumerate() {
+            if let Collection::Large(large) = self {
+                return large.put_all(&elements[done..]);
+            }
+            self.apply(&Edit::Put(element), seed);
         }
     }
 
@@ -66,4 +117,13 @@ impl Collection {
             Collection::Large(large) => large.view(),
         }
     }
+}
+
+/// Whether these elements would be a small collection.
+fn fit_packed<'e>(kind: Kind, elements: impl Iterator<Item = &'e [u8]>) -> bool {
+    let mut bytes = 0;
+    elements.zip(1..).all(|(element, len)| {
+        bytes += Number::new(element.len() as u64).len() + element.len();
+        fits_packed(kind, len, bytes)
+    })
 }

@@ -2,10 +2,11 @@
 //! repeat. The same edits on the same collection always have the same result.
 
 use crate::element::{Field, put_field, score_bytes};
-use crate::limits::SPARE_BYTES;
+use crate::limits::{BULK_ELEMENTS_MIN, SPARE_BYTES};
 use crate::run::{put_bytes, put_number, take_bytes, take_number};
 use crate::sequence::Position;
-use crate::{Kind, Large, View, element, stream};
+use crate::{Kind, View, element, stream};
+use std::ops::Range;
 
 const PUT: u8 = 1;
 const DROP: u8 = 2;
@@ -66,10 +67,31 @@ impl<'a> Elements<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EditsError;
 
-/// Where the element of an edit is in a large collection, if that is known from a search.
+/// Where the element of an edit is, if that is known from a search.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Hint(pub(crate) Option<Position>);
+pub struct Hint(pub(crate) Option<Found>);
+
+/// Where a search for a name has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Found {
+    /// In a large collection.
+    Leaf(Position),
+    /// At these bytes of packed elements: none at their end if the name is not there.
+    Packed { from: usize, to: usize },
+}
+
+impl Hint {
+    #[inline]
+    pub(crate) fn leaf(self) -> Option<Position> {
+        if let Some(Found::Leaf(position)) = self.0 { Some(position) } else { None }
+    }
+
+    #[inline]
+    pub(crate) fn packed(self) -> Option<Range<usize>> {
+        if let Some(Found::Packed { from, to }) = self.0 { Some(from..to) } else { None }
+    }
+}
 
 /// Changes of one collection, in order.
 #[derive(Clone, Debug, Default, Eq)]
@@ -112,10 +134,11 @@ impl Edits {
     #[doc(hidden)]
     #[inline]
     pub fn find<'a>(&mut self, view: View<'a>, name: &[u8]) -> Option<&'a [u8]> {
-        let named = view.as_large().and_then(Large::named).filter(|_| self.is_empty());
-        let Some(named) = named else { return view.find(name) };
-        let (element, position) = named.search(name);
-        self.hint = Hint(position);
+        if !self.is_empty() {
+            return view.find(name);
+        }
+        let (element, found) = view.search(name);
+        self.hint = Hint(found);
         element
     }
 
@@ -205,6 +228,36 @@ pub fn decode<'a>(kind: Kind, bytes: &mut &'a [u8]) -> Result<Option<Edit<'a>>, 
         _ => None,
     };
     edit.map(Some).ok_or(EditsError)
+}
+
+/// Calls `act` for each of some encoded changes, which were checked.
+#[doc(hidden)]
+#[inline]
+pub fn each_edit<'a>(kind: Kind, mut edits: &'a [u8], mut act: impl FnMut(&Edit<'a>)) {
+    while let Ok(Some(edit)) = decode(kind, &mut edits) {
+        act(&edit);
+    }
+}
+
+/// The elements of checked changes, if all of them are [`Edit::Put`] and there are enough to be
+/// added in bulk.
+#[inline]
+pub(crate) fn many_puts(kind: Kind, edits: &[u8]) -> Option<Vec<&[u8]>> {
+    let (mut rest, mut count) = (edits, 0);
+    while let Some((&op, behind)) = rest.split_first() {
+        rest = behind;
+        take_bytes(&mut rest).filter(|_| op == PUT)?;
+        count += 1;
+    }
+    (count >= BULK_ELEMENTS_MIN).then(|| {
+        let mut elements = Vec::with_capacity(count);
+        each_edit(kind, edits, |edit| {
+            if let Edit::Put(element) = edit {
+                elements.push(*element);
+            }
+        });
+        elements
+    })
 }
 
 #[inline]

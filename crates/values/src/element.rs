@@ -3,6 +3,7 @@
 
 use crate::Kind;
 use crate::run::{Number, put_number, take_number};
+use std::cmp::Ordering;
 
 /// A field of a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,10 +59,16 @@ pub fn member(element: &[u8]) -> Member<'_> {
 /// Whether a sorted set's element comes before `bound`.
 #[inline]
 pub(crate) fn is_below(element: &[u8], bound: &[u8]) -> bool {
-    match (element.first_chunk(), bound.first_chunk()) {
+    compare(element, bound).is_lt()
+}
+
+/// Compares two elements of a sorted set by their bytes.
+#[inline]
+pub(crate) fn compare(element: &[u8], other: &[u8]) -> Ordering {
+    match (element.first_chunk(), other.first_chunk()) {
         // Scores mostly differ.
-        (Some(a), Some(b)) if a != b => u64::from_be_bytes(*a) < u64::from_be_bytes(*b),
-        _ => element < bound,
+        (Some(a), Some(b)) if a != b => u64::from_be_bytes(*a).cmp(&u64::from_be_bytes(*b)),
+        _ => element.cmp(other),
     }
 }
 

@@ -1,12 +1,12 @@
 //! A large collection: its elements in one or two sequences.
 
+mod bulk;
 mod deadlines;
 
 use crate::compaction::{Compactor, Cursor};
 use crate::edits::{Edit, Edits, Hint};
-use crate::element::{self, field, member};
-use crate::limits::{PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX};
-use crate::run::Packed;
+use crate::element::{self, field};
+use crate::run::{Packed, fits_packed};
 use crate::sequence::{Names, Order, Sequence};
 use crate::stream::Stream;
 use crate::{Kind, View};
@@ -52,7 +52,7 @@ impl Large {
             Kind::Stream => Form::Stream(Stream::new()),
         };
         let mut large = Large { kind, form, deadlines: Deadlines::default() };
-        packed.view().iter().for_each(|element| large.apply(&Edit::Put(element)));
+        large.put_all(&packed.view().iter().collect::<Vec<_>>());
         large
     }
 
@@ -145,12 +145,7 @@ impl Large {
                 }
             }
             (Form::Sorted { ordered, named }, Edit::Splice { at, remove, .. }) => {
-                let (at, remove) = (place(at), place(remove));
-                let (leaves, skipped) = ordered.leaves_from(at);
-                for element in leaves.flatten().skip(skipped).take(remove) {
-                    named.remove_at(named.search(member(element).name).1);
-                }
-                ordered.cut(at, remove);
+                bulk::cut_sorted(ordered, named, place(at), place(remove));
             }
             (Form::Stream(stream), Edit::Stream(change)) => stream.apply(change),
             (Form::Stream(_), _) | (_, Edit::Stream(_)) => {}
@@ -164,8 +159,9 @@ impl Large {
             Form::Sorted { ordered, named } => (named, Some(ordered)),
             Form::Stream(_) => return,
         };
-        debug_assert!(hint.0.is_none() || hint.0 == named.search(name).1, "an outdated hint");
-        let at = hint.0.or_else(|| named.search(name).1);
+        let hint = hint.leaf();
+        debug_assert!(hint.is_none() || hint == named.search(name).1, "an outdated hint");
+        let at = hint.or_else(|| named.search(name).1);
         let old = || named.element_at(at?);
         if let Some(ordered) = ordered {
             let old = old();
@@ -175,9 +171,9 @@ impl Large {
             old.into_iter().for_each(|old| ordered.remove_sorted(old));
             new.into_iter().for_each(|new| ordered.insert_sorted(new));
         } else if self.kind == Kind::Hash {
-            let new = new.map(field);
-            if !self.deadlines.is_empty() || new.is_some_and(|new| new.deadline.is_some()) {
-                self.deadlines.change(old().map(field), new);
+            let new = new.and_then(|new| field(new).deadline);
+            if !self.deadlines.is_empty() || new.is_some() {
+                self.deadlines.change(named, name, old().and_then(|old| field(old).deadline), new);
             }
         }
         match new {
@@ -186,18 +182,18 @@ impl Large {
         }
     }
 
-    /// The packed form, if it is small enough again.
+    /// The packed form, if it is small enough again. It must have room to grow to twice its size,
+    /// so that a collection near the limit does not change its form all the time.
     #[inline]
     pub fn shrunk(&self) -> Option<Packed> {
         let elements = self.elements()?;
-        if elements.len() > PACKED_ELEMENTS_MAX / 2 {
-            return None;
-        }
+        let fits = |bytes: usize| fits_packed(self.kind, 2 * elements.len(), 2 * bytes);
         let mut bytes = 0;
-        let is_small = self.view().iter().all(|element| {
-            bytes += element.len() + 2;
-            bytes < PACKED_BYTES_MAX / 2
-        });
+        let is_small = fits(0)
+            && elements.leaves_from(0).0.all(|leaf| {
+                bytes += leaf.bytes();
+                fits(bytes)
+            });
         is_small.then(|| Packed::of_elements(self.kind, self.view().iter()))
     }
 

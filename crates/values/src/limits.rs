@@ -1,9 +1,22 @@
 //! Limits of collections in memory. Unit tests use small ones, so that everything splits and joins.
 
-/// Longest packed run of a small collection; see [`Packed::fits`](crate::Packed::fits).
+/// Longest packed run of a small collection, unless it is a set, sorted set or hash with at most 128
+/// elements, which may take 8 KiB; see [`Packed::fits`](crate::Packed::fits).
 pub const PACKED_BYTES_MAX: usize = 2048;
 /// Most elements of a small collection.
 pub const PACKED_ELEMENTS_MAX: usize = 512;
+/// A set, sorted set or hash with at most this many elements may be longer. A list gains nothing by
+/// that, since its leaves are full.
+pub(crate) const PACKED_FEW_ELEMENTS_MAX: usize = 128;
+/// Longest packed run of such a collection.
+pub(crate) const PACKED_FEW_BYTES_MAX: usize = 8192;
+
+/// From this number on, elements are added or removed in bulk.
+pub(crate) const BULK_ELEMENTS_MIN: usize = if cfg!(test) { 3 } else { 16 };
+/// Elements that are added in bulk are divided among leaves in pieces of about this size.
+pub(crate) const BULK_PIECE_BYTES: usize = if cfg!(test) { 300 } else { 32 * 1024 };
+/// Number of searches whose cache misses overlap.
+pub(crate) const SEARCHES_TOGETHER_MAX: usize = 16;
 
 /// Spare bytes of a temporary buffer, so that a usual change needs no second allocation.
 pub(crate) const SPARE_BYTES: usize = 128;

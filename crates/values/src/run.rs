@@ -1,8 +1,12 @@
 //! The packed form: the number of elements, then each element behind its length. Lengths and
 //! numbers are LEB128.
 
-use crate::edits::Edit;
-use crate::limits::{PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX, SPARE_BYTES};
+use crate::edits::{Edit, Hint};
+use crate::limits::{
+    PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX, PACKED_FEW_BYTES_MAX, PACKED_FEW_ELEMENTS_MAX,
+    SPARE_BYTES,
+};
+use crate::rewrite::Rewrite;
 use crate::{Kind, View, element};
 use std::ops::{Deref, Range};
 
@@ -16,6 +20,9 @@ pub(crate) struct Number {
 }
 
 impl Number {
+    /// No bytes at all.
+    pub(crate) const NONE: Number = Number { bytes: [0; NUMBER_BYTES_MAX], len: 0 };
+
     #[inline]
     pub(crate) fn new(mut n: u64) -> Number {
         let (mut bytes, mut last) = ([0; NUMBER_BYTES_MAX], 0);
@@ -136,6 +143,14 @@ pub(crate) fn splice(bytes: &mut [u8], used: usize, old: Range<usize>, new: [&[u
     bytes[middle..end].copy_from_slice(new[1]);
 }
 
+/// Whether `len` elements that take `bytes` are a small collection. A part of one is always small.
+#[inline]
+pub(crate) fn fits_packed(kind: Kind, len: usize, bytes: usize) -> bool {
+    let has_few = len <= PACKED_FEW_ELEMENTS_MAX && kind != Kind::List;
+    let bytes_max = if has_few { PACKED_FEW_BYTES_MAX } else { PACKED_BYTES_MAX };
+    len <= PACKED_ELEMENTS_MAX && bytes <= bytes_max
+}
+
 /// A small collection that is being changed: elements behind each other, without their number.
 #[derive(Clone, Debug)]
 pub struct Packed {
@@ -189,7 +204,7 @@ impl Packed {
 
     /// Whether it may stay packed.
     pub fn fits(&self) -> bool {
-        self.len <= PACKED_ELEMENTS_MAX && self.elements.len() <= PACKED_BYTES_MAX
+        fits_packed(self.kind, self.len, self.elements.len())
     }
 
     /// Its type.
@@ -215,62 +230,20 @@ impl Packed {
 
     /// Applies one change. What it refers to and is not there is ignored.
     pub fn apply(&mut self, edit: &Edit<'_>) {
-        match *edit {
-            Edit::Put(element) => self.put(element),
-            Edit::Drop(name) => self.remove(name),
-            Edit::Splice { at, remove, elements } => {
-                let at = usize::try_from(at).unwrap_or(usize::MAX).min(self.len);
-                let remove = usize::try_from(remove).unwrap_or(usize::MAX).min(self.len - at);
-                let from = if at == self.len { self.elements.len() } else { self.offset(0, at) };
-                let to = self.offset(from, remove);
-                self.replace(from..to, [elements.bytes(), &[]]);
-                self.len = self.len - remove + elements.len();
-            }
-            Edit::Stream(_) => {}
+        self.apply_with(edit, Hint::default());
+    }
+
+    /// Applies one change, without a search if the hint has the position of its element.
+    pub(crate) fn apply_with(&mut self, edit: &Edit<'_>, hint: Hint) {
+        if self.elements.capacity() == 0 {
+            self.elements = Vec::with_capacity(4 * SPARE_BYTES);
         }
-    }
-
-    fn put(&mut self, element: &[u8]) {
-        let name = element::name(self.kind, element);
-        let old = match self.kind {
-            Kind::List | Kind::Stream => None,
-            Kind::Set | Kind::Hash => {
-                find(self.kind, &self.elements, name).map(|(_, span)| span.from..span.to)
-            }
-            Kind::Sorted => {
-                self.remove(name);
-                let next =
-                    spans(&self.elements).find(|span| !element::is_below(span.element, element));
-                next.map(|next| next.from..next.from)
-            }
-        };
-        let old = old.unwrap_or(self.elements.len()..self.elements.len());
-        self.len += usize::from(old.is_empty());
-        self.replace(old, [&Number::new(element.len() as u64), element]);
-    }
-
-    fn remove(&mut self, name: &[u8]) {
-        if let Some((_, Span { from, to, .. })) = find(self.kind, &self.elements, name) {
-            self.elements.drain(from..to);
-            self.len -= 1;
-        }
-    }
-
-    /// Replaces bytes of the elements by two pieces.
-    fn replace(&mut self, old: Range<usize>, new: [&[u8]; 2]) {
+        let rewrite = Rewrite::new(self.kind, self.len, &self.elements, edit, hint);
         let used = self.elements.len();
-        let after = used - old.len() + new[0].len() + new[1].len();
+        let after = rewrite.bytes_after(used);
         self.elements.resize(used.max(after), 0);
-        splice(&mut self.elements, used, old, new);
+        rewrite.apply(&mut self.elements, used);
         self.elements.truncate(after);
-    }
-
-    /// Offset behind `count` elements from offset `from` on.
-    fn offset(&self, from: usize, count: usize) -> usize {
-        let mut rest = &self.elements[from..];
-        for _ in 0..count {
-            take_bytes(&mut rest);
-        }
-        self.elements.len() - rest.len()
+        self.len = rewrite.len;
     }
 }

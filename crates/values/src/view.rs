@@ -1,6 +1,7 @@
 //! Reads collections, small and large alike.
 
-use crate::element::{Field, Member, field, member, name};
+use crate::edits::Found;
+use crate::element::{Field, Member, field, is_below, member, name};
 use crate::run::{find, put_number, take_number};
 use crate::sequence::{LeafElements, Leaves, Sequence};
 use crate::{Kind, Large};
@@ -129,6 +130,24 @@ impl<'a> View<'a> {
         }
     }
 
+    /// Like [`View::find`], and returns where to change the element.
+    #[inline]
+    pub(crate) fn search(self, wanted: &[u8]) -> (Option<&'a [u8]>, Option<Found>) {
+        match self.source {
+            Source::Packed { elements, .. } => {
+                let span = find(self.kind, elements, wanted).map(|(_, span)| span);
+                let (from, to) =
+                    span.map_or((elements.len(), elements.len()), |it| (it.from, it.to));
+                (span.map(|span| span.element), Some(Found::Packed { from, to }))
+            }
+            Source::Large(large) => {
+                let (element, position) =
+                    large.named().map_or((None, None), |it| it.search(wanted));
+                (element, position.map(Found::Leaf))
+            }
+        }
+    }
+
     /// The elements by the hash of their names, if they are large and have names.
     fn named(self) -> Option<&'a Sequence> {
         match self.source {
@@ -140,6 +159,7 @@ impl<'a> View<'a> {
     /// The place of the element with this name, by the order of [`View::iter`].
     pub fn place_of(self, wanted: &[u8]) -> Option<usize> {
         match (self.source, self.named()) {
+            (Source::Packed { elements, .. }, _) => Some(find(self.kind, elements, wanted)?.0),
             (Source::Large(large), Some(named)) if self.kind == Kind::Sorted => {
                 let element = named.find(wanted)?;
                 large.elements().map(|ordered| ordered.count_below(element))
@@ -165,7 +185,7 @@ impl<'a> View<'a> {
     /// [`View::count_while`].
     pub fn count_below(self, bound: &[u8]) -> usize {
         match self.source {
-            Source::Packed { .. } => self.count_while(|element| element < bound),
+            Source::Packed { .. } => self.count_while(|element| is_below(element, bound)),
             Source::Large(large) => {
                 large.elements().map_or(0, |elements| elements.count_below(bound))
             }
@@ -211,7 +231,9 @@ impl<'a> View<'a> {
                 let expired = self.fields().filter(|field| field.is_expired(now));
                 expired.map(|field| field.name).take(most).collect()
             }
-            Source::Large(large) => large.deadlines().expired(now).take(most).collect(),
+            Source::Large(large) => large.named().map_or_else(Vec::new, |fields| {
+                large.deadlines().expired(fields, now).take(most).collect()
+            }),
         }
     }
 

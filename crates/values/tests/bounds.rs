@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use values::{Edit, Edits, Kind, Large, Packed, decode, score_bytes};
+use values::{Collection, Edit, Edits, Field, Kind, Large, Packed, decode, score_bytes};
 
 const MILLION: usize = 1_000_000;
 const SEED: u64 = 1;
@@ -101,6 +101,46 @@ fn a_set_of_a_million_is_exported_in_parts_and_rebuilt_without_gaps() {
     assert_eq!(copy.view().len(), MILLION);
     assert!(copy.bytes() < set.bytes(), "parts in order fill the leaves");
     assert!(copy.bytes() < 19 * MILLION, "{} bytes", copy.bytes());
+}
+
+#[test]
+fn up_to_128_elements_and_8_kib_stay_packed() {
+    let is_packed = |kind, len: usize, size: usize| {
+        let elements: Vec<Vec<u8>> = (0..len).map(|i| format!("{i:size$}").into_bytes()).collect();
+        let elements: Vec<&[u8]> = elements.iter().map(Vec::as_slice).collect();
+        matches!(Collection::from_elements(kind, &elements, SEED), Collection::Small(_))
+    };
+    for kind in [Kind::Set, Kind::Sorted] {
+        assert!(is_packed(kind, 128, 63) && is_packed(kind, 20, 400) && is_packed(kind, 129, 14));
+        assert!(!is_packed(kind, 128, 64) && !is_packed(kind, 129, 15));
+    }
+    assert!(is_packed(Kind::List, 128, 15) && !is_packed(Kind::List, 128, 16));
+}
+
+#[test]
+fn a_result_that_is_built_in_bulk_has_full_leaves() {
+    let members: Vec<Vec<u8>> = (0..100_000).map(|i| member(i * 7_919 % 100_000)).collect();
+    let members: Vec<&[u8]> = members.iter().map(Vec::as_slice).collect();
+    for (kind, trees) in [(Kind::Set, 1), (Kind::Sorted, 2)] {
+        let Collection::Large(large) = Collection::from_elements(kind, &members, SEED) else {
+            panic!("{kind:?} is packed")
+        };
+        assert_eq!(large.view().len(), members.len());
+        assert!(large.bytes() < trees * 28 * members.len(), "{kind:?}: {} bytes", large.bytes());
+    }
+}
+
+#[test]
+fn the_index_of_deadlines_does_not_repeat_names() {
+    let bytes = |deadline: Option<u64>| {
+        let (mut hash, mut edits) = (empty(Kind::Hash), Edits::new());
+        for i in 0..10_000 {
+            edits.field(&Field { name: format!("{i:60}").as_bytes(), value: b"", deadline });
+        }
+        apply(&mut hash, &edits);
+        hash.bytes() / 10_000
+    };
+    assert!(bytes(Some(1 << 41)) < bytes(None) + 35);
 }
 
 /// Memory beyond the bytes of the elements, in percent of them.

@@ -2,7 +2,7 @@
 //! record is applied at once and still holds the lock only briefly.
 
 use crate::command::effect::Effect;
-use values::{Collection, Packed, decode};
+use values::{Collection, Hint, Packed};
 
 /// If `effects` begin with an empty collection and the changes that fill it, returns the result and
 /// the number of those changes. `seed` is called for the seed of sets and hashes.
@@ -23,11 +23,9 @@ pub(super) fn prebuild<'a, 'p: 'a>(
     }
     let seed = seed()?;
     let (mut collection, mut changes) = (Collection::new(kind, seed), 0);
-    for mut edits in parts {
+    for edits in parts {
         // The edits were checked when the effect was decoded.
-        while let Ok(Some(edit)) = decode(kind, &mut edits) {
-            collection.apply(&edit, seed);
-        }
+        collection.apply_all(edits, Hint::default(), seed);
         if collection.is_empty() {
             // Applied one by one, this change deletes the key.
             return None;

@@ -8,7 +8,8 @@ use super::{Form, Large};
 use crate::element::put_field;
 use crate::run::take_bytes;
 use crate::{
-    Compactor, Edit, Edits, Field, Kind, Packed, View, decode, field, member, score_bytes,
+    Collection, Compactor, Edit, Edits, Field, Hint, Kind, Packed, View, decode, edit_run, field,
+    member, score_bytes,
 };
 
 const SEED: u64 = 7;
@@ -227,9 +228,12 @@ fn run(kind: Kind, steps: &[Step]) {
             let mut edits = Edits::new();
             cursor = clone.export(from, 100, &mut edits);
             assert!(edits.bytes().len() < 300, "parts are bounded");
-            apply(&mut copy, &edits);
+            copy.apply_all(edits.bytes(), Hint::default());
         } else {
             check_structure(&copy);
+            if kind == Kind::Hash {
+                check_deadlines(copy.view(), &elements(copy.view()), 100);
+            }
             assert_eq!(elements(clone.view()), kept, "a clone stays as it was");
             assert_eq!(sorted(elements(copy.view())), sorted(kept), "all was exported");
             (clone, kept) = (large.clone(), elements(large.view()));
@@ -251,8 +255,92 @@ fn check_freed(large: &Large) {
     }
 }
 
+fn any_kind() -> impl Strategy<Value = Kind> {
+    prop::sample::select(vec![Kind::List, Kind::Set, Kind::Hash, Kind::Sorted])
+}
+
+/// Batches of additions, each with a flag for being in the order of the collection.
+fn batches() -> impl Strategy<Value = Vec<(Vec<(u16, u8)>, bool)>> {
+    let puts = prop::collection::vec((0..2000u16, any::<u8>()), 0..400);
+    prop::collection::vec((puts, any::<bool>()), 1..5)
+}
+
+/// Adds batches to a collection in bulk, and to another one element by element.
+fn put_in_bulk(kind: Kind, batches: Vec<(Vec<(u16, u8)>, bool)>) {
+    let (mut bulk, mut model) = (Collection::new(kind, SEED), Model::default());
+    let mut single = bulk.clone();
+    for (number, (puts, is_ordered)) in batches.into_iter().enumerate() {
+        let mut all: Vec<_> = puts.iter().map(|it| element(kind, it.0, it.1, it.1 == 9)).collect();
+        if is_ordered && kind == Kind::Sorted {
+            let score = score_bytes(10.0 + number as f64);
+            all.iter_mut().for_each(|element| element[..8].copy_from_slice(&score));
+            all = BTreeSet::from_iter(all).into_iter().collect();
+        }
+        let mut edits = Edits::new();
+        for element in all {
+            edits.add(&element);
+            single.apply(&Edit::Put(&element), SEED);
+            model.named.insert(name(kind, &element), element.clone());
+            model.list.push(element);
+        }
+        bulk.apply_all(edits.bytes(), Hint::default(), SEED);
+        match (&bulk, &single) {
+            (Collection::Large(large), Collection::Large(_)) => check(large, &model, 5),
+            (Collection::Small(_), Collection::Small(_)) => {
+                assert_eq!(elements(bulk.view()), elements(single.view()));
+            }
+            _ => panic!("the forms differ"),
+        }
+    }
+}
+
+/// Changes a run in place where it can, and compares it with the model.
+fn edit_in_place(kind: Kind, steps: &[Step]) {
+    let (mut run, mut model, mut in_place) = (vec![0], Model::default(), 0);
+    for step in steps {
+        let edits = model.step(kind, step);
+        let edit = decode(kind, &mut edits.bytes()).expect("valid edits").expect("an edit");
+        let (mut searched, used) = (Edits::new(), run.len());
+        if let (Edit::Put(element), 0) = (edit, used % 2) {
+            searched.find(View::packed(kind, &run), &name(kind, element));
+        }
+        let mut packed = Packed::from_run(kind, &run);
+        run.resize(used + 20, 0xff);
+        match edit_run(kind, (&mut run, used), (&edit, *searched.hint()), used / 2..=used + 20) {
+            Some(used) => {
+                run.truncate(used);
+                in_place += 1;
+            }
+            None => {
+                assert_eq!(elements(View::packed(kind, &run[..used])), elements(packed.view()));
+                packed.apply(&edit);
+                run.clear();
+                packed.write(&mut run);
+            }
+        }
+        assert!(Packed::is_valid(kind, &run));
+        let found = elements(View::packed(kind, &run));
+        let found = if matches!(kind, Kind::Set | Kind::Hash) { sorted(found) } else { found };
+        assert_eq!(found, model.elements(kind));
+    }
+    assert!(in_place > 0 || steps.len() < 100);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(testkit::scaled(100)))]
+
+    #[test]
+    fn adding_in_bulk_equals_adding_one_by_one(kind in any_kind(), batches in batches()) {
+        put_in_bulk(kind, batches);
+    }
+
+    #[test]
+    fn runs_change_in_place(kind in any_kind(), mut steps in steps(1)) {
+        if matches!(kind, Kind::Set | Kind::Hash) {
+            steps.retain(|step| !matches!(step, Step::Splice { .. }));
+        }
+        edit_in_place(kind, &steps);
+    }
 
     #[test]
     fn lists_are_vectors(steps in steps(4)) {

@@ -88,6 +88,14 @@ impl Sequence {
         self.put_by(patch, element);
     }
 
+    /// Appends `count` packed elements that belong behind all others.
+    pub(super) fn push_packed(&mut self, elements: &[u8], count: u64) {
+        self.plant();
+        if let Some(patch) = self.spot_at(self.len()).as_ref().map(Patch::insert) {
+            self.change(&Patch { new: [elements, &[]], added: count, ..patch });
+        }
+    }
+
     /// Replaces elements from a place on. Only for the order of places.
     pub(crate) fn splice(&mut self, at: usize, remove: usize, new: Elements<'_>) {
         let at = at.min(self.len());
@@ -127,7 +135,7 @@ impl Sequence {
         let mut gardener = Gardener { order: &self.order, bytes: &mut self.bytes };
         match Arc::get_mut(&mut self.root) {
             Some(root) => self.len -= gardener.free(root, parts),
-            None => *self = Sequence::new(self.order.clone()),
+            None => self.clear(),
         }
         !self.root.is_empty()
     }

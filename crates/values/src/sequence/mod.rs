@@ -2,6 +2,7 @@
 //! pointer. Clones share all memory; a change copies what is shared on the path to its leaf. Knows
 //! no commands and no types but the names of their elements.
 
+mod bulk;
 mod change;
 #[cfg(test)]
 mod check;
@@ -20,7 +21,7 @@ use crate::limits::{CHUNK_ENTRIES_MAX, HEIGHT_MAX};
 use crate::run::take_bytes;
 
 pub(crate) use leaf::{allocated, block_bytes};
-pub(crate) use order::{Names, Order};
+pub(crate) use order::{HASH_BITS, Names, Order};
 pub(crate) use read::{LeafElements, Leaves, Position};
 
 /// Elements in order.
@@ -126,6 +127,11 @@ impl Sequence {
         let root = Arc::new(Chunk::new());
         let bytes = chunk_size(&root);
         Sequence { order, root, len: 0, bytes }
+    }
+
+    /// Removes all elements.
+    pub(crate) fn clear(&mut self) {
+        *self = Sequence::new(self.order.clone());
     }
 
     /// Number of elements.

@@ -29,7 +29,7 @@ pub(crate) struct Names {
 
 /// Hashes are cut to 52 bits: clients get them as cursors of scans, and some keep numbers as
 /// doubles.
-const HASH_SHIFT: u32 = 12;
+pub(crate) const HASH_BITS: u32 = 52;
 
 impl Names {
     /// Hashes the names of elements of this type.
@@ -38,7 +38,7 @@ impl Names {
     }
 
     pub(super) fn hash(&self, name: &[u8]) -> u64 {
-        rapidhash_v3_seeded(name, &self.secrets) >> HASH_SHIFT
+        rapidhash_v3_seeded(name, &self.secrets) >> (u64::BITS - HASH_BITS)
     }
 
     #[inline]

@@ -1,5 +1,6 @@
 //! Divides elements among leaves and leaves among chunks.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::leaf::Leaf;
@@ -37,37 +38,43 @@ struct Item<'a> {
     packed: &'a [u8],
 }
 
-/// Puts packed elements into new leaves. The last change was the element at offset `changed`.
+/// Puts packed elements into new leaves. The last change began at offset `changed`.
 pub(super) fn into_leaves(
     order: &Order,
     bytes: &[u8],
     changed: usize,
     mut growth: Growth,
 ) -> Vec<Entry> {
-    let mut items: Vec<Item<'_>> = spans(bytes)
-        .map(|span| Item {
-            mark: order.mark(span.element),
-            from: span.from,
-            packed: &bytes[span.from..span.to],
-        })
-        .collect();
-    if order.is_hash() {
+    let mut items = Vec::with_capacity(spans(bytes).count());
+    items.extend(spans(bytes).map(|span| Item {
+        mark: order.mark(span.element),
+        from: span.from,
+        packed: &bytes[span.from..span.to],
+    }));
+    let mut bytes = Cow::Borrowed(bytes);
+    if order.is_hash() && !items.is_sorted_by_key(|item| item.mark) {
         items.sort_by_key(|item| item.mark);
-        if growth == Growth::Back && items.last().is_none_or(|last| last.from != changed) {
-            growth = Growth::Inside;
-        }
+        let sorted = Vec::with_capacity(bytes.len());
+        bytes = Cow::Owned(items.iter().fold(sorted, |mut sorted, item| {
+            sorted.extend_from_slice(item.packed);
+            sorted
+        }));
+    }
+    if order.is_hash() && growth == Growth::Back && items.last().is_none_or(|it| it.from < changed)
+    {
+        growth = Growth::Inside;
     }
     let max = order.leaf_bytes_for(bytes.len(), items.len());
     let (mut aim, others) = growth.sizes(bytes.len(), max);
-    let mut rest = items.as_slice();
+    let (mut rest, mut start) = (items.as_slice(), 0);
     let mut leaves = Vec::new();
     while let Some(first) = rest.first() {
         let count = count_for_leaf(order, rest, aim);
         let (taken, behind) = rest.split_at(count);
-        let packed: Vec<&[u8]> = taken.iter().map(|item| item.packed).collect();
-        let below = Below::Leaf(Leaf::new(&packed));
+        let end = start + taken.iter().map(|item| item.packed.len()).sum::<usize>();
+        let below = Below::Leaf(Leaf::new(&[&bytes[start..end]]));
         leaves.push(Entry { mark: first.mark, len: count as u64, below });
-        (rest, aim) = (behind, others);
+        (rest, start, aim) = (behind, end, others);
     }
     leaves
 }

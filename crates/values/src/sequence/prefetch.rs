@@ -1,29 +1,60 @@
 //! Prefetches the paths to several elements level by level, so that their cache misses overlap.
 
+use std::hint::black_box;
 use std::ptr;
 
 use super::read::{count_up_to, estimate_up_to};
 use super::{Below, Entry, Order, Sequence};
+use crate::limits::SEARCHES_TOGETHER_MAX;
 
-/// Number of searches that advance together.
-const SEARCHES_MAX: usize = 16;
+/// A way to bring memory into the cache.
+trait Fetch: Copy {
+    fn line<T: Copy>(self, at: &T);
+}
+
+impl<F: Fn(*const u8) + Copy> Fetch for F {
+    fn line<T: Copy>(self, at: &T) {
+        self(ptr::from_ref(at).cast());
+    }
+}
+
+/// Reads the memory. Reads that do not depend on each other overlap as prefetches do.
+#[derive(Clone, Copy)]
+struct Load;
+
+impl Fetch for Load {
+    fn line<T: Copy>(self, at: &T) {
+        black_box(*at);
+    }
+}
 
 impl Sequence {
     /// Passes to `fetch` the addresses that searches for these names will read.
     pub(crate) fn prefetch(&self, names: &[&[u8]], fetch: impl Fn(*const u8) + Copy) {
         let Order::Hash(order) = &self.order else { return };
-        for names in names.chunks(SEARCHES_MAX) {
-            let mut searches = [(0, &self.root[..]); SEARCHES_MAX];
-            let searches = &mut searches[..names.len()];
-            searches.iter_mut().zip(names).for_each(|((hash, _), name)| *hash = order.hash(name));
-            while descend(searches, fetch) {}
+        for names in names.chunks(SEARCHES_TOGETHER_MAX) {
+            self.fetch_paths(names.iter().map(|name| order.hash(name)), fetch);
         }
+    }
+
+    /// Reads the memory that searches for the names of a few elements will need next.
+    pub(crate) fn load_paths(&self, elements: &[&[u8]]) {
+        // A small sequence is in the cache after the first few searches.
+        if self.root.first().is_some_and(|entry| matches!(entry.below, Below::Chunk(_))) {
+            self.fetch_paths(elements.iter().map(|element| self.order.mark(element)), Load);
+        }
+    }
+
+    fn fetch_paths(&self, hashes: impl Iterator<Item = u64>, fetch: impl Fetch) {
+        let mut searches = [(0, &self.root[..]); SEARCHES_TOGETHER_MAX];
+        let len = searches.iter_mut().zip(hashes).map(|((slot, _), hash)| *slot = hash).count();
+        while len > 0 && descend(&mut searches[..len], fetch) {}
     }
 }
 
 /// Moves each search, a hash and its current chunk, one level down. Returns false at the leaves.
-fn descend(searches: &mut [(u64, &[Entry])], fetch: impl Fn(*const u8) + Copy) -> bool {
-    let mut leaves = [&[][..]; SEARCHES_MAX];
+fn descend(searches: &mut [(u64, &[Entry])], fetch: impl Fetch) -> bool {
+    let mut leaves = [&[][..]; SEARCHES_TOGETHER_MAX];
     for ((hash, chunk), leaf) in searches.iter_mut().zip(&mut leaves) {
         let Some(others) = chunk.get(1..) else { return false };
         match &chunk[count_up_to(others, *hash)].below {
@@ -35,16 +66,15 @@ fn descend(searches: &mut [(u64, &[Entry])], fetch: impl Fn(*const u8) + Copy) -
     if leaves[0].is_empty() {
         for (hash, chunk) in searches {
             let likely = estimate_up_to(chunk.get(1..).unwrap_or_default(), *hash);
-            for entry in [likely.saturating_sub(1), likely + 1] {
-                fetch(chunk.as_ptr().wrapping_add(entry).cast());
-            }
+            let entries = [likely.saturating_sub(1), likely + 1].map(|index| chunk.get(index));
+            entries.into_iter().flatten().for_each(|entry| fetch.line(&entry.mark));
         }
         return true;
     }
     // The first lines come first, because only they need a page walk.
     let first_lines = leaves.iter().filter_map(|leaf| leaf.first());
     let other_lines = leaves.iter().flat_map(|leaf| leaf.iter().step_by(64).skip(1));
-    first_lines.chain(other_lines).map(ptr::from_ref).for_each(fetch);
+    first_lines.chain(other_lines).for_each(|byte| fetch.line(byte));
     false
 }
 

@@ -129,6 +129,17 @@ impl Sequence {
         self.spot_of(name)?.element
     }
 
+    /// The hash of a name, in a sequence that is ordered by hash.
+    pub(crate) fn hash_of(&self, name: &[u8]) -> u64 {
+        if let Order::Hash(names) = &self.order { names.hash(name) } else { 0 }
+    }
+
+    /// The elements of the leaf that has all with this hash, in a sequence that is ordered by hash.
+    pub(crate) fn leaf_of(&self, hash: u64) -> impl Iterator<Item = &[u8]> {
+        let elements = self.descend_to_mark(hash).map_or(&[][..], |(_, leaf)| leaf.elements());
+        spans(elements).map(|span| span.element)
+    }
+
     /// Like [`Sequence::find`], and returns where to change it. An empty sequence has no position.
     pub(crate) fn search(&self, name: &[u8]) -> (Option<&[u8]>, Option<Position>) {
         self.spot_of(name).map_or((None, None), |spot| (spot.element, Some(spot.at)))
@@ -214,7 +225,8 @@ impl Sequence {
     /// The elements of a leaf in the order of the sequence.
     pub(crate) fn by_mark<'a>(&self, leaf: LeafElements<'a>) -> Vec<(u64, &'a [u8])> {
         let mark = |element| (self.order.mark(element), element);
-        let mut elements: Vec<_> = leaf.map(mark).collect();
+        let mut elements = Vec::with_capacity(leaf.left);
+        elements.extend(leaf.map(mark));
         if self.order.is_hash() {
             elements.sort_by_key(|(mark, _)| *mark);
         }
@@ -335,6 +347,11 @@ pub(crate) struct LeafElements<'a> {
 impl<'a> LeafElements<'a> {
     pub(crate) fn new(rest: &'a [u8], left: usize) -> LeafElements<'a> {
         LeafElements { rest, left }
+    }
+
+    /// The size of the elements that are left, with their lengths.
+    pub(crate) fn bytes(&self) -> usize {
+        self.rest.len()
     }
 }
 

@@ -2,7 +2,7 @@
 //! own. Every change is a list of edits, which is also what is recorded.
 
 use super::item::{self, Draft, Outside};
-use super::padding::{pad, run_of};
+use super::padding::{pad, resize_run, run_of};
 use super::{Full, Key, LentLarge, Operation, SlotRef, Store};
 use crate::command::Time;
 use crate::command::effect::Effect;
@@ -10,7 +10,9 @@ use crate::engine::Change;
 use crate::engine::export::{Export, export_small};
 use crate::engine::journal::Scope;
 use crate::limits::LARGE_AT_ONCE_BYTES_MAX;
-use values::{Collection, Edit, Edits, Hint, Kind, Large, Packed, decode, stream};
+use values::{
+    Collection, Edit, Edits, Hint, Kind, Large, Packed, decode, each_edit, edit_run, stream,
+};
 
 /// What is known of a key before its collection is changed.
 struct Found {
@@ -80,14 +82,14 @@ impl Store {
     ) -> Result<(), Full> {
         let Some(found) = self.found(key, now) else {
             let mut new = Collection::new(kind, self.larges.seed);
-            each_edit(kind, edits, |edit| new.apply(edit, self.larges.seed));
+            new.apply_all(edits, Hint::default(), self.larges.seed);
             return match new.is_empty() {
                 true => Ok(()),
                 false => self.put_collection(key, new, None, now),
             };
         };
         match found.large {
-            None => self.change_small(key, kind, edits, &found, now),
+            None => self.change_small(key, kind, (edits, hint), &found, now),
             Some(id) => self.change_large(key, kind, (edits, hint), (&found, id), now),
         }
     }
@@ -110,8 +112,7 @@ impl Store {
             }
         }
         let shrunk = self.larges.change(id, |large| {
-            let mut hint = *hint;
-            each_edit(kind, edits, |edit| large.apply_with(edit, std::mem::take(&mut hint)));
+            large.apply_all(edits, *hint);
             (large.is_empty(), large.shrunk())
         });
         if shrunk.0 {
@@ -138,32 +139,51 @@ impl Store {
         &mut self,
         key: &Key<'_>,
         kind: Kind,
-        edits: &[u8],
+        (edits, hint): (&[u8], &Hint),
         found: &Found,
         now: Time,
     ) -> Result<(), Full> {
-        let run = run_of(self.segments.item(self.index.get(&found.at).offset()).value);
         self.cleaning.note_rewrite(now);
-        let mut new = Collection::Small(Packed::from_run(kind, run));
-        let seed = self.larges.seed;
-        each_edit(kind, edits, |edit| new.apply(edit, seed));
-        if new.is_empty() {
-            self.remove(key, now);
-            return Ok(());
-        }
-        match new {
-            Collection::Small(packed) if added_bytes(kind, edits) > 0 => {
-                self.write_small(key, &packed, found, now)?;
+        if !self.change_in_place(key, kind, (edits, hint), &found.at) {
+            let run = run_of(self.segments.item(self.index.get(&found.at).offset()).value);
+            let mut new = Collection::Small(Packed::from_run(kind, run));
+            new.apply_all(edits, *hint, self.larges.seed);
+            match new {
+                _ if new.is_empty() => {
+                    self.remove(key, now);
+                    return Ok(());
+                }
+                Collection::Small(packed) if added_bytes(kind, edits) > 0 => {
+                    self.write_small(key, &packed, found, now)?;
+                }
+                Collection::Small(packed) => {
+                    self.moving_in(|store| store.write_small(key, &packed, found, now))?;
+                }
+                Collection::Large(large) => self.write_large(key, large, found.deadline, now)?,
             }
-            Collection::Small(packed) => {
-                self.moving_in(|store| store.write_small(key, &packed, found, now))?;
-            }
-            Collection::Large(large) => self.write_large(key, large, found.deadline, now)?,
         }
         self.note_fields(key, kind, edits);
         self.log_change(key, kind, edits);
         self.sample(key, Operation::Write, now);
         Ok(())
+    }
+
+    /// Applies a single edit within the item of a small collection, and returns whether it could.
+    fn change_in_place(
+        &mut self,
+        key: &Key<'_>,
+        kind: Kind,
+        (mut edits, hint): (&[u8], &Hint),
+        at: &SlotRef,
+    ) -> bool {
+        let (Ok(Some(edit)), []) = (decode(kind, &mut edits), edits) else { return false };
+        let word = self.index.get(at);
+        let value = item::value_mut(self.segments.bytes_mut(word.offset()));
+        let is_done = resize_run(value, |run, sizes| edit_run(kind, run, (&edit, *hint), sizes));
+        if is_done && self.tracking {
+            self.touch(at, word, key.hash, false);
+        }
+        is_done
     }
 
     /// Stores a collection, replacing whatever the key has.
@@ -456,13 +476,6 @@ fn change_of(kind: Kind, edits: &[u8]) -> Change {
         _ => change = Change::Value,
     });
     change
-}
-
-/// Calls `act` for each edit. They were checked when they were decoded or made.
-pub(super) fn each_edit(kind: Kind, mut edits: &[u8], mut act: impl FnMut(&Edit<'_>)) {
-    while let Ok(Some(edit)) = decode(kind, &mut edits) {
-        act(&edit);
-    }
 }
 
 /// Approximate memory that edits need. The account is corrected afterwards.

@@ -1,14 +1,13 @@
 //! Timers of collections: when a field of a hash expires, and when a blocked client can claim an
 //! entry of a stream. Knows no command.
 
-use super::elements::each_edit;
 use super::{Key, Store};
 use crate::command::Time;
 use crate::engine::Change;
 use crate::limits::{REPLICA_EXPIRY_MS, UPKEEP_ITEMS_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use values::{Edit, Edits, Kind, View, field};
+use values::{Edit, Edits, Kind, View, each_edit, field};
 
 /// When hashes have to be looked at, because a field expires then.
 #[derive(Debug, Default)]

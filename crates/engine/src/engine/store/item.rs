@@ -256,6 +256,12 @@ pub(super) fn kill(bytes: &mut [u8]) {
 /// Marks the item at the start of `bytes` as edited, and returns its value.
 pub(super) fn edit(bytes: &mut [u8]) -> &mut [u8] {
     bytes[0] |= EDITED;
+    value_mut(bytes)
+}
+
+/// The value of the item at the start of `bytes`.
+#[inline]
+pub(super) fn value_mut(bytes: &mut [u8]) -> &mut [u8] {
     let (key_len, at) = varint(bytes, 1);
     let (value_len, at) = varint(bytes, at + key_len);
     &mut bytes[at..at + value_len]

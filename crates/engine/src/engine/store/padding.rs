@@ -2,6 +2,8 @@
 //! exist in memory only. A padded value is a zero, the number of spare bytes, the run, and these
 //! bytes; no other value begins with a zero and goes on, because a run begins with its length.
 
+use std::ops::RangeInclusive;
+
 const HEAD_BYTES: usize = 2;
 const PADDING_BYTES_MAX: usize = HEAD_BYTES + u8::MAX as usize;
 /// A run that has outgrown its item gets up to one spare byte for so many of its own.
@@ -16,6 +18,23 @@ pub(super) fn run_of(value: &[u8]) -> &[u8] {
         [0, spare, rest @ ..] => &rest[..rest.len() - usize::from(*spare)],
         run => run,
     }
+}
+
+/// Lets `edit` change the run within the value of an item, and returns whether it has. It receives
+/// the space for the run with the run's size, and the sizes that the run may have afterwards. It
+/// returns the new size.
+#[inline]
+pub(super) fn resize_run(
+    value: &mut [u8],
+    edit: impl FnOnce((&mut [u8], usize), RangeInclusive<usize>) -> Option<usize>,
+) -> bool {
+    let total = value.len();
+    let [0, spare, space @ ..] = value else {
+        return edit((value, total), total..=total).is_some();
+    };
+    let (most, used) = (space.len(), space.len() - usize::from(*spare));
+    let least = total - (total / (SHRUNK_PART + 1)).min(PADDING_BYTES_MAX);
+    edit((space, used), least..=most).map(|used| *spare = (most - used) as u8).is_some()
 }
 
 /// Pads a run that replaces the value `old`: to the same length if it can, so that the item need

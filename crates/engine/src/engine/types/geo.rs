@@ -1,15 +1,16 @@
 //! Commands on positions, which are the scores of a sorted set.
 
 use super::globe::{Area, Position};
+use super::lookup::NameMap;
+use super::sorted_several::collected;
 use super::{Done, Refusal};
 use crate::command::Args;
 use crate::command::parse::number::float;
-use crate::command::reply::ReplyWriter;
+use crate::command::reply::{ReplyWriter, fixed_text};
 use crate::command::types::{Centre, GeoOp, Search, SearchArgs, Shape};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
-use std::collections::HashMap;
-use values::{Collection, Edit, Edits, Kind, View, member, score_bytes};
+use values::{Edits, Kind, View, member};
 
 /// Executes `op` and writes its reply.
 pub(super) fn execute(at: &mut Target<'_>, op: &GeoOp<'_>, out: &mut dyn ReplyWriter) -> Done {
@@ -40,7 +41,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &GeoOp<'_>, out: &mut dyn ReplyWr
             let view = at.read(kind)?;
             let position = |i| view.score(names.get(i)).map(Position::of_score);
             match position(0).zip(position(1)) {
-                Some((a, b)) => out.bulk(format!("{:.4}", a.distance(b) / unit).as_bytes()),
+                Some((a, b)) => out.bulk(fixed_text::<4>(a.distance(b) / unit).as_bytes()),
                 None => out.null(),
             }
         }
@@ -61,8 +62,9 @@ fn write_position(position: Position, out: &mut dyn ReplyWriter) {
 
 /// Seventeen digits behind the point, without zeros at the end.
 fn coordinate(degrees: f64) -> String {
-    let text = format!("{degrees:.17}");
-    text.trim_end_matches('0').trim_end_matches('.').to_owned()
+    let mut text = fixed_text::<17>(degrees);
+    text.truncate(text.trim_end_matches('0').trim_end_matches('.').len());
+    text
 }
 
 /// GEOADD.
@@ -74,7 +76,7 @@ fn add(
 ) -> Done {
     let (view, mut edits, mut added, mut changed) = (at.look(Kind::Sorted)?, Edits::new(), 0, 0);
     // The scores that this command has set so far: a member may be named twice.
-    let mut known = HashMap::new();
+    let mut known = NameMap::default();
     for i in (0..places.len()).step_by(3) {
         let degrees = |i| float(places.get(i)).unwrap_or(0.0);
         let name = places.get(i + 2);
@@ -167,7 +169,7 @@ fn write(search: &Search<'_>, found: &[Found<'_>], out: &mut dyn ReplyWriter) {
         }
         out.bulk(one.name);
         if search.with_distance {
-            out.bulk(format!("{:.4}", one.metres / search.unit).as_bytes());
+            out.bulk(fixed_text::<4>(one.metres / search.unit).as_bytes());
         }
         if search.with_hash {
             out.integer(one.score as i64);
@@ -187,12 +189,11 @@ pub(super) fn store(
     let Some(search) = args.parse() else { return Ok(()) };
     let (seed, view) = (locked.seed(), locked.look_all(1, Kind::Sorted)?[0]);
     let found = find(view, &search, args)?;
-    let (len, mut result) = (found.len(), Collection::new(Kind::Sorted, seed));
-    for one in &found {
-        let distance = one.metres / search.unit;
-        let score = if search.stores_distance { distance } else { one.score };
-        result.apply(&Edit::Put(&[&score_bytes(score)[..], one.name].concat()), seed);
-    }
+    let members = found.iter().map(|one| match search.stores_distance {
+        true => (one.metres / search.unit, one.name),
+        false => (one.score, one.name),
+    });
+    let (len, result) = (found.len(), collected(seed, members));
     locked.at(0).replace(result)?;
     out.integer(len as i64);
     Ok(())

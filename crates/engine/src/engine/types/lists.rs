@@ -7,6 +7,7 @@ use crate::command::types::{End, FindOp, ListsOp, SeveralLists};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
 use crate::engine::listen::Names;
+use smallvec::SmallVec;
 use std::ops::Range;
 use values::{Edits, Kind, View};
 
@@ -68,8 +69,13 @@ pub(super) fn execute(at: &mut Target<'_>, op: &ListsOp<'_>, out: &mut dyn Reply
             let (len, mut edits) = (at.look(Kind::List)?.len(), Edits::new());
             let kept = places(start, end, len);
             // The tail first, so that the places of the rest stay.
-            edits.cut(kept.end as u64, (len - kept.end) as u64);
-            edits.cut(0, kept.start as u64);
+            if kept.end < len {
+                edits.cut(kept.end as u64, (len - kept.end) as u64);
+            }
+            // A trim that removes nothing still counts as a change.
+            if kept.start > 0 || edits.is_empty() {
+                edits.cut(0, kept.start as u64);
+            }
             at.change(Kind::List, &edits)?;
             out.simple("OK");
         }
@@ -235,7 +241,9 @@ pub(super) fn execute_several(
             let views = locked.look_all(0, Kind::List)?;
             let (len, to_len) = (views[0].len(), views[1].len());
             let place = if from == End::Left { 0 } else { len.saturating_sub(1) };
-            let Some(value) = views[0].get(place).map(<[u8]>::to_vec) else {
+            let value = views[0].get(place).map(SmallVec::<[u8; 64]>::from_slice);
+            drop(views);
+            let Some(value) = value else {
                 out.null();
                 return Ok(());
             };

@@ -4,13 +4,13 @@
 mod bits;
 mod bitwise;
 mod conditional;
-mod difference;
 mod draws;
 mod fields;
 mod geo;
 mod globe;
 mod hashes;
 mod lists;
+mod lookup;
 mod places;
 mod random;
 mod rows;
@@ -37,7 +37,8 @@ use super::repeats::TooManyRepeats;
 use super::{Full, Item};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::{SeveralOp, TypedOp};
-use std::collections::HashSet;
+use lookup::NameSet;
+use smallvec::SmallVec;
 use values::{Collection, Edits, Kind, View};
 
 /// Executes `op` and writes its reply.
@@ -124,7 +125,7 @@ const FEW_NAMES: usize = 16;
 pub(super) struct Given<'a> {
     few: [&'a [u8]; FEW_NAMES],
     len: usize,
-    many: Option<HashSet<&'a [u8]>>,
+    many: Option<NameSet<'a>>,
 }
 
 impl<'a> Given<'a> {
@@ -142,6 +143,9 @@ impl<'a> Given<'a> {
     }
 }
 
+/// The collections of a command's keys. Most commands have few.
+pub(super) type Views<'a> = SmallVec<[View<'a>; 4]>;
+
 /// The result of a command that has written its reply, or nothing.
 pub(super) type Done = Result<(), Refusal>;
 
@@ -155,7 +159,7 @@ fn of_kind(item: Option<Item<'_>>, kind: Kind) -> Result<View<'_>, Refusal> {
 
 impl Locked<'_, '_> {
     /// Reads the collections from key `from` on, without counting accesses.
-    pub(super) fn look_all(&self, from: usize, kind: Kind) -> Result<Vec<View<'_>>, Refusal> {
+    pub(super) fn look_all(&self, from: usize, kind: Kind) -> Result<Views<'_>, Refusal> {
         (from..self.len())
             .map(|i| match self.elements(i) {
                 None => Ok(View::empty(kind)),

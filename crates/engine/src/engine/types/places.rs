@@ -4,7 +4,7 @@ use super::lists;
 use crate::command::parse::number::integer;
 use crate::command::types::{Between, By, LexBound, RangeOp, lex_bound, score_bound};
 use std::ops::Range;
-use values::{View, member};
+use values::{View, member, score_bytes};
 
 /// The places between two bounds, which the parser has checked. Places are counted from the highest
 /// score if `is_back`.
@@ -22,9 +22,12 @@ pub(super) fn places_between(view: View<'_>, between: &Between<'_>, is_back: boo
         By::Score => {
             let ((min, no_min), (max, no_max)) =
                 (score_bound(min).unwrap_or_default(), score_bound(max).unwrap_or_default());
-            let score = |element| member(element).score;
-            let from = view.count_while(|one| score(one) < min || no_min && score(one) == min);
-            (from, view.count_while(|one| score(one) < max || !no_max && score(one) == max))
+            // The next number above the bytes of a score is above all members with that score.
+            let count = |score: f64, is_included: bool| {
+                let bound = u64::from_be_bytes(score_bytes(score)) + u64::from(is_included);
+                view.count_below(&bound.to_be_bytes())
+            };
+            (count(min, no_min), count(max, !no_max))
         }
         By::Lex => {
             let (min, max) =

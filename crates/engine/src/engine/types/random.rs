@@ -1,5 +1,6 @@
 //! Chooses elements at random, from the random number that a command carries.
 
+use super::lookup::NameHasher;
 use std::collections::HashSet;
 
 /// A sequence of random numbers.
@@ -25,7 +26,11 @@ impl Dice {
         if count >= end {
             return (0..end).collect();
         }
-        let (mut seen, mut chosen) = (HashSet::with_capacity(count), Vec::with_capacity(count));
+        if count == 1 {
+            return vec![self.below(end)];
+        }
+        let mut seen = HashSet::with_capacity_and_hasher(count, NameHasher);
+        let mut chosen = Vec::with_capacity(count);
         for top in end - count..end {
             let mut place = self.below(top + 1);
             if !seen.insert(place) {

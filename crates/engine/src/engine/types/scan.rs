@@ -3,7 +3,7 @@
 use super::rows::Row;
 use super::{Done, Refusal};
 use crate::command::Time;
-use crate::command::reply::{ReplyWriter, double_text, errors};
+use crate::command::reply::{ReplyWriter, errors, with_double_text};
 use crate::command::types::ElementScan;
 use crate::engine::glob::Glob;
 use values::{View, field, member};
@@ -29,7 +29,7 @@ pub(super) fn scan(
     });
     matched.map_err(|_| Refusal::Other(errors::COSTLY_PATTERN))?;
     out.array(2);
-    out.bulk(cursor.to_string().as_bytes());
+    out.bulk(itoa::Buffer::new().format(cursor).as_bytes());
     let words = if matches!(row, Row::Field | Row::Scored) { 2 } else { 1 };
     out.array(found.len() * words);
     for element in found {
@@ -37,7 +37,7 @@ pub(super) fn scan(
             Row::Scored => {
                 let member = member(element);
                 out.bulk(member.name);
-                out.bulk(double_text(member.score).as_bytes());
+                with_double_text(member.score, |text| out.bulk(text.as_bytes()));
             }
             _ => row.write(element, out),
         }

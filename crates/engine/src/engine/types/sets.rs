@@ -1,7 +1,7 @@
 //! Commands on sets.
 
-use super::difference::difference;
 use super::draws::{self, Choice};
+use super::lookup::{NameHasher, NameSet, common, difference, union_len};
 use super::random::Dice;
 use super::rows::Row;
 use super::scan::scan;
@@ -10,8 +10,7 @@ use crate::command::reply::ReplyWriter;
 use crate::command::types::{Combine, SetsOp, SeveralSets};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
-use std::collections::HashSet;
-use values::{Collection, Edit, Edits, Kind, View};
+use values::{Collection, Edits, Kind, View};
 
 /// Executes `op` and writes its reply.
 pub(super) fn execute(at: &mut Target<'_>, op: &SetsOp<'_>, out: &mut dyn ReplyWriter) -> Done {
@@ -104,6 +103,7 @@ pub(super) fn execute_several(
                 out.integer(0);
                 return Ok(());
             }
+            drop(views);
             if !locked.are_same(0, 1) {
                 gone.remove(member);
                 if !is_known {
@@ -119,48 +119,37 @@ pub(super) fn execute_several(
         }
         SeveralSets::Combine { how, is_stored } => {
             let views = locked.look_all(usize::from(is_stored), Kind::Set)?;
-            let members = combine(&views, how, usize::MAX);
+            let members = combine(&views, how);
+            drop(views);
             if !is_stored {
                 out.set(members.len());
                 members.iter().for_each(|member| out.bulk(member));
                 return Ok(());
             }
-            let (seed, len) = (locked.seed(), members.len());
-            let mut result = Collection::new(Kind::Set, seed);
-            members.iter().for_each(|member| result.apply(&Edit::Put(member), seed));
+            let (result, len) =
+                (Collection::from_elements(Kind::Set, &members, locked.seed()), members.len());
             locked.at(0).replace(result)?;
             out.integer(len as i64);
         }
         SeveralSets::CountCommon { limit } => {
             let limit = usize::try_from(limit).ok().filter(|limit| *limit > 0);
             let views = locked.look_all(0, Kind::Set)?;
-            let common = combine(&views, Combine::Inter, limit.unwrap_or(usize::MAX));
-            out.integer(common.len() as i64);
+            out.integer(common(&views, limit.unwrap_or(usize::MAX)).count() as i64);
         }
     }
     Ok(())
 }
 
-/// The members of a combination, at most `limit`.
-fn combine<'a>(views: &[View<'a>], how: Combine, limit: usize) -> Vec<&'a [u8]> {
+/// The members of a combination.
+fn combine<'a>(views: &[View<'a>], how: Combine) -> Vec<&'a [u8]> {
     let Some((first, others)) = views.split_first() else { return Vec::new() };
     match how {
-        Combine::Inter => {
-            // A smaller set is more likely to lack a member.
-            let mut larger = views.to_vec();
-            larger.sort_by_key(|view| view.len());
-            let smallest = larger.remove(0);
-            let is_common = |member: &&[u8]| larger.iter().all(|view| view.find(member).is_some());
-            smallest.iter().filter(is_common).take(limit).collect()
-        }
+        Combine::Inter => common(views, usize::MAX).collect(),
         Combine::Diff => difference(*first, others),
         Combine::Union => {
-            let mut seen = HashSet::new();
-            views
-                .iter()
-                .flat_map(|view| view.iter())
-                .filter(|member| seen.insert(*member))
-                .collect()
+            let mut seen = NameSet::with_capacity_and_hasher(union_len(views), NameHasher);
+            let all = views.iter().flat_map(|view| view.iter());
+            all.filter(|member| seen.insert(*member)).collect()
         }
     }
 }

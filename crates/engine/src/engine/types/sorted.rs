@@ -1,6 +1,7 @@
 //! Commands on sorted sets.
 
 use super::draws::{self, Choice};
+use super::lookup::NameMap;
 use super::places::{limited, places_between};
 use super::random::Dice;
 use super::rows::Row;
@@ -12,7 +13,6 @@ use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::{AddHow, RangeOp, SortedOp};
 use crate::engine::execute::Target;
 use crate::engine::listen::Names;
-use std::collections::HashMap;
 use values::{Edits, Kind, View, member};
 
 /// Executes `op` and writes its reply.
@@ -97,7 +97,7 @@ const NAN_SCORE: &str = "ERR resulting score is not a number (NaN)";
 /// ZADD.
 fn add(at: &mut Target<'_>, pairs: Args<'_>, how: AddHow, out: &mut dyn ReplyWriter) -> Done {
     let (view, mut edits) = (at.look(Kind::Sorted)?, Edits::new());
-    let (mut known, mut added, mut changed, mut result) = (HashMap::new(), 0, 0, None);
+    let (mut known, mut added, mut changed, mut result) = (NameMap::default(), 0, 0, None);
     for i in (0..pairs.len()).step_by(2) {
         let name = pairs.get(i + 1);
         let old = known.get(name).copied().or_else(|| Some(member(edits.find(view, name)?).score));

@@ -1,6 +1,6 @@
 //! Commands on several sorted sets. Sets count as sorted sets whose scores are 1.
 
-use super::difference::{difference, name};
+use super::lookup::{Finder, NameHasher, NameMap, common, difference, name, union_len};
 use super::places::{limited, places_between};
 use super::{Done, Refusal, sorted};
 use crate::command::Args;
@@ -8,8 +8,7 @@ use crate::command::parse::number::float;
 use crate::command::reply::ReplyWriter;
 use crate::command::types::{Aggregate, Combine, SeveralSorted};
 use crate::engine::keys::Locked;
-use std::collections::HashMap;
-use values::{Collection, Edit, Kind, View, member, score_bytes};
+use values::{Collection, Edits, Hint, Kind, View, member};
 
 /// Executes `op` and writes its reply.
 pub(super) fn execute(
@@ -22,10 +21,8 @@ pub(super) fn execute(
             let view = locked.look_all(1, Kind::Sorted)?[0];
             let places = limited(places_between(view, &op.between, op.is_back), op);
             let len = places.len();
-            let (seed, mut result) = (locked.seed(), Collection::new(Kind::Sorted, locked.seed()));
-            view.iter_from(places.start).take(len).for_each(|one| {
-                result.apply(&Edit::Put(one), seed);
-            });
+            let elements: Vec<&[u8]> = view.iter_from(places.start).take(len).collect();
+            let result = Collection::from_elements(Kind::Sorted, &elements, locked.seed());
             locked.at(0).replace(result)?;
             out.integer(len as i64);
         }
@@ -36,19 +33,14 @@ pub(super) fn execute(
                 write(&members, with_scores, out);
                 return Ok(());
             }
-            let (result, len) = (collected(locked.seed(), &members), members.len());
+            let (len, result) = (members.len(), collected(locked.seed(), members.into_iter()));
             locked.at(0).replace(result)?;
             out.integer(len as i64);
         }
         SeveralSorted::CountCommon { limit } => {
             let views = inputs(locked, 0)?;
             let limit = usize::try_from(limit).ok().filter(|limit| *limit > 0);
-            let smallest = views.iter().min_by_key(|view| view.len());
-            let names =
-                smallest.into_iter().flat_map(|view| view.iter().map(|one| name(*view, one)));
-            let is_common = |name: &&[u8]| views.iter().all(|view| view.find(name).is_some());
-            let common = names.filter(is_common).take(limit.unwrap_or(usize::MAX));
-            out.integer(common.count() as i64);
+            out.integer(common(&views, limit.unwrap_or(usize::MAX)).count() as i64);
         }
         SeveralSorted::Pop { is_max, count } => {
             for i in 0..locked.len() {
@@ -137,24 +129,31 @@ fn smallest_first<'a>(views: &[View<'a>], weights: Args<'_>) -> Vec<Weighted<'a>
 }
 
 fn union<'a>(inputs: &[Weighted<'a>], aggregate: Aggregate) -> Vec<(f64, &'a [u8])> {
-    let mut scores: HashMap<&'a [u8], f64> = HashMap::new();
+    let len = union_len(inputs.iter().map(|input| &input.view));
+    let mut indexes = NameMap::with_capacity_and_hasher(len, NameHasher);
+    let mut members: Vec<(f64, &'a [u8])> = Vec::with_capacity(len);
     for input in inputs {
         for element in input.view.iter() {
             let new = zero_if_nan(input.score(element, aggregate));
-            let known = scores.entry(name(input.view, element));
-            known.and_modify(|old| *old = joined(*old, new, aggregate)).or_insert(new);
+            let name = name(input.view, element);
+            let index = *indexes.entry(name).or_insert(members.len());
+            match members.get_mut(index) {
+                Some((old, _)) => *old = joined(*old, new, aggregate),
+                None => members.push((new, name)),
+            }
         }
     }
-    scores.into_iter().map(|(name, score)| (score, name)).collect()
+    members
 }
 
 fn intersection<'a>(inputs: &[Weighted<'a>], aggregate: Aggregate) -> Vec<(f64, &'a [u8])> {
     let Some((first, others)) = inputs.split_first() else { return Vec::new() };
+    let mut finders = Finder::all(others.iter().map(|other| other.view), first.view.len());
     let common = |element: &'a [u8]| {
         let name = name(first.view, element);
         let mut score = zero_if_nan(first.score(element, aggregate));
-        for other in others {
-            score = joined(score, other.score(other.view.find(name)?, aggregate), aggregate);
+        for (other, finder) in others.iter().zip(&mut finders) {
+            score = joined(score, other.score(finder.find(name)?, aggregate), aggregate);
         }
         Some((score, name))
     };
@@ -197,10 +196,13 @@ fn write(members: &[(f64, &[u8])], with_scores: bool, out: &mut dyn ReplyWriter)
     }
 }
 
-fn collected(seed: u64, members: &[(f64, &[u8])]) -> Collection {
-    let mut result = Collection::new(Kind::Sorted, seed);
-    for (score, name) in members {
-        result.apply(&Edit::Put(&[&score_bytes(*score)[..], name].concat()), seed);
-    }
+/// A sorted set of these scores and members.
+pub(super) fn collected<'a>(
+    seed: u64,
+    members: impl Iterator<Item = (f64, &'a [u8])>,
+) -> Collection {
+    let (mut result, mut edits) = (Collection::new(Kind::Sorted, seed), Edits::new());
+    members.for_each(|(score, name)| edits.score(name, score));
+    result.apply_all(edits.bytes(), Hint::default(), seed);
     result
 }

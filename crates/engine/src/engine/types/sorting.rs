@@ -1,5 +1,6 @@
 //! SORT. Patterns name other keys, for which all shards are locked.
 
+use super::lookup::name;
 use super::{Done, Refusal};
 use crate::command::parse::number::float;
 use crate::command::reply::ReplyWriter;
@@ -9,7 +10,7 @@ use crate::engine::repeats::Repeats;
 use crate::limits::commands::REPEATED_BYTES_STORED_MAX;
 use std::cmp::Ordering;
 use std::ops::Range;
-use values::{Collection, Edit, Kind, View, member};
+use values::{Collection, Kind, View};
 
 /// An element with what it is sorted by.
 struct Sorted<'a> {
@@ -44,9 +45,8 @@ pub(super) fn sort(
         });
         return Ok(());
     }
-    let (seed, len) = (locked.seed(), rows.len());
-    let mut result = Collection::new(Kind::List, seed);
-    rows.iter().for_each(|row| result.apply(&Edit::Put(row.unwrap_or_default()), seed));
+    let values: Vec<&[u8]> = rows.iter().map(|row| row.unwrap_or_default()).collect();
+    let (len, result) = (rows.len(), Collection::from_elements(Kind::List, &values, locked.seed()));
     locked.at(1).replace(result)?;
     out.integer(len as i64);
     Ok(())
@@ -86,10 +86,6 @@ fn in_stored_order(view: View<'_>, places: Range<usize>, is_back: bool) -> Vec<&
         true => view.iter_back_from(view.len() - places.start).take(count).map(name).collect(),
         false => view.iter_from(places.start).take(count).map(name).collect(),
     }
-}
-
-fn name<'a>(view: View<'_>, element: &'a [u8]) -> &'a [u8] {
-    if view.kind() == Kind::Sorted { member(element).name } else { element }
 }
 
 /// The values of the result: the elements, or what the patterns of GET name for each.

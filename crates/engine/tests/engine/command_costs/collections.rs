@@ -108,3 +108,28 @@ fn a_field_that_is_named_many_times_is_changed_once() {
         Reply::Array(vec![Reply::Integer(100)])
     );
 }
+
+#[test]
+fn an_edit_of_a_small_collection_does_not_copy_it() {
+    let engine = Engine::new(&EngineOptions::default());
+    let pairs: String = (0..100).map(|i| format!("{i:03} member-{i:020} ")).collect();
+    command(&engine, &format!("zadd sorted {pairs}"));
+    command(&engine, &format!("hset hash {pairs}"));
+    // The first removal leaves spare bytes.
+    command(&engine, "hdel hash 007");
+    let (_, baseline) = allocated_by(|| command(&engine, "hlen hash"));
+    for (line, expected) in [
+        ("hset hash 050 short", 0),
+        ("hset hash 007 back", 1),
+        ("hdel hash 008", 1),
+        ("zadd sorted ch 99.5 member-00000000000000000003", 1),
+        ("zadd sorted ch -1 member-00000000000000000098", 1),
+    ] {
+        let (reply, bytes) = allocated_by(|| command(&engine, line));
+        assert_eq!(reply, Reply::Integer(expected), "{line}");
+        assert!(bytes < baseline + 1024, "{line} allocated {bytes} bytes");
+    }
+    assert_eq!(command(&engine, "hmget hash 050 007"), names("short back"));
+    assert_eq!(command(&engine, "zrank sorted member-00000000000000000003"), Reply::Integer(99));
+    assert_eq!(command(&engine, "object encoding sorted"), Reply::bulk("listpack"));
+}

@@ -5,7 +5,7 @@ use super::{is_live, streams};
 use crate::command::Time;
 use crate::limits::{RESTORE_MEMORY_MAX, RESTORE_STEP_BYTES};
 use rdb::{Error, Part};
-use values::{Collection, Edits, Field, Kind, decode};
+use values::{Collection, Edits, Field, Hint, Kind};
 
 /// The value of a payload.
 pub(super) enum Built {
@@ -78,11 +78,9 @@ impl Builder {
 
     fn apply(&mut self) -> Result<(), Error> {
         let Some(Built::Collection(collection)) = &mut self.built else { return Ok(()) };
-        let (kind, mut rest) = (collection.view().kind(), self.edits.bytes());
-        self.applied_bytes += rest.len() as u64;
-        while let Ok(Some(edit)) = decode(kind, &mut rest) {
-            collection.apply(&edit, self.seed);
-        }
+        let kind = collection.view().kind();
+        self.applied_bytes += self.edits.bytes().len() as u64;
+        collection.apply_all(self.edits.bytes(), Hint::default(), self.seed);
         self.edits.clear();
         let view = collection.view();
         let bytes = view.as_large().map_or(0, |large| large.bytes() as u64);

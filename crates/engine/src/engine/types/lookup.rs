@@ -1,0 +1,144 @@
+//! Temporary tables of names, for commands that combine collections or are given many names.
+
+use crate::limits::{LOOKUP_ELEMENTS_PER_SEARCH, LOOKUP_TABLE_ELEMENTS};
+use rapidhash::quality::{RapidHasher, SeedableState};
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
+use values::{Kind, View, member};
+
+pub(super) type NameSet<'a> = HashSet<&'a [u8], NameHasher>;
+pub(super) type NameMap<'a, T> = HashMap<&'a [u8], T, NameHasher>;
+
+/// Several times faster than the standard hasher. Its seed is random too, so that clients cannot
+/// choose names that collide.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct NameHasher;
+
+impl BuildHasher for NameHasher {
+    type Hasher = RapidHasher<'static>;
+
+    #[inline]
+    fn build_hasher(&self) -> RapidHasher<'static> {
+        static STATE: LazyLock<SeedableState<'static>> =
+            LazyLock::new(|| SeedableState::new(RandomState::new().hash_one(())));
+        STATE.build_hasher()
+    }
+}
+
+/// An element of a list or set, or the member in one of a sorted set.
+pub(super) fn name<'a>(view: View<'_>, element: &'a [u8]) -> &'a [u8] {
+    if view.kind() == Kind::Sorted { member(element).name } else { element }
+}
+
+/// Finds many members of a set or sorted set. A search in the collection costs several times as
+/// much as one in a hash table, so it builds a table once the searches have cost a part of that.
+pub(super) struct Finder<'a> {
+    view: View<'a>,
+    /// The number of searches before the table is built.
+    searches_left: usize,
+    table: Option<NameMap<'a, &'a [u8]>>,
+}
+
+impl<'a> Finder<'a> {
+    /// Finders for collections in each of which at most `searches` names are searched. Their tables
+    /// have a limited size in total.
+    pub(super) fn all(views: impl IntoIterator<Item = View<'a>>, searches: usize) -> Vec<Self> {
+        let mut room = *LOOKUP_TABLE_ELEMENTS.end();
+        let finder = |view: View<'a>| {
+            let len = view.len();
+            let is_worth_it = (*LOOKUP_TABLE_ELEMENTS.start()..=room).contains(&len)
+                && len / LOOKUP_ELEMENTS_PER_SEARCH <= searches;
+            room -= if is_worth_it { len } else { 0 };
+            let searches_left =
+                if is_worth_it { len / (8 * LOOKUP_ELEMENTS_PER_SEARCH) } else { usize::MAX };
+            Finder { view, searches_left, table: None }
+        };
+        views.into_iter().map(finder).collect()
+    }
+
+    /// The element with this name.
+    #[inline]
+    pub(super) fn find(&mut self, wanted: &[u8]) -> Option<&'a [u8]> {
+        let view = self.view;
+        if let Some(left) = self.searches_left.checked_sub(1) {
+            self.searches_left = left;
+            return view.find(wanted);
+        }
+        let table = self.table.get_or_insert_with(|| {
+            let mut table = NameMap::with_capacity_and_hasher(view.len(), NameHasher);
+            table.extend(view.iter().map(|element| (name(view, element), element)));
+            table
+        });
+        table.get(wanted).copied()
+    }
+}
+
+/// Estimates the length of a union, as at most twice what it has in any case.
+pub(super) fn union_len<'v, 'a: 'v>(views: impl IntoIterator<Item = &'v View<'a>>) -> usize {
+    let lengths = views.into_iter().map(|view| view.len());
+    let (sum, longest) = lengths.fold((0, 0), |(sum, longest), len| (sum + len, len.max(longest)));
+    sum.min(2 * longest)
+}
+
+/// The elements of the smallest of some sets or sorted sets that all others have too, at most
+/// `limit`.
+pub(super) fn common<'a>(views: &[View<'a>], limit: usize) -> impl Iterator<Item = &'a [u8]> {
+    // A smaller set is more likely to lack a member.
+    let mut views = views.to_vec();
+    views.sort_by_key(|view| view.len());
+    let smallest = views.first().copied().unwrap_or(View::empty(Kind::Set));
+    let mut larger = Finder::all(views.into_iter().skip(1), smallest.len().min(limit));
+    let is_common = move |element: &&[u8]| {
+        larger.iter_mut().all(|other| other.find(name(smallest, element)).is_some())
+    };
+    smallest.iter().filter(is_common).take(limit)
+}
+
+/// The elements of `first` whose names are in none of `others`, in order. Each other input costs
+/// about its own length or that of `first`, whichever is less.
+pub(super) fn difference<'a>(first: View<'a>, others: &[View<'_>]) -> Vec<&'a [u8]> {
+    let (larger, smaller): (Vec<View<'_>>, Vec<_>) =
+        others.iter().partition(|other| other.len() >= first.len());
+    let longest = smaller.iter().map(|other| other.len()).max().unwrap_or(0);
+    let mut excluded = NameSet::with_capacity_and_hasher(longest, NameHasher);
+    for other in smaller {
+        excluded.extend(other.iter().map(|element| name(other, element)));
+    }
+    let mut larger = Finder::all(larger, first.len());
+    let is_alone = |element: &&[u8]| {
+        let name = name(first, element);
+        !excluded.contains(name) && larger.iter_mut().all(|other| other.find(name).is_none())
+    };
+    first.iter().filter(is_alone).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{common, difference, name};
+    use values::{Collection, Kind, score_bytes};
+
+    /// The multiples of `step` below `end`.
+    fn multiples(kind: Kind, step: usize, end: usize) -> Collection {
+        let score = if kind == Kind::Sorted { &score_bytes(1.0)[..] } else { &[] };
+        let element = |number: usize| [score, number.to_string().as_bytes()].concat();
+        let elements: Vec<Vec<u8>> = (0..end).step_by(step).map(element).collect();
+        Collection::from_elements(kind, &elements.iter().map(Vec::as_slice).collect::<Vec<_>>(), 1)
+    }
+
+    #[test]
+    fn results_are_the_same_with_and_without_tables() {
+        for (end, step) in [(30, 2), (600, 2), (9000, 2), (9000, 50), (150_000, 2)] {
+            let (set, sorted) = (multiples(Kind::Set, step, end), multiples(Kind::Sorted, 3, end));
+            let (set, sorted) = (set.view(), sorted.view());
+            let both = end.div_ceil(3 * step);
+            assert_eq!(common(&[set, sorted], usize::MAX).count(), both);
+            assert_eq!(common(&[sorted, set, sorted], 4).count(), 4);
+            for (first, other) in [(set, sorted), (sorted, set)] {
+                let alone = difference(first, &[other]);
+                assert_eq!(alone.len(), first.len() - both);
+                assert!(alone.iter().all(|element| other.find(name(first, element)).is_none()));
+            }
+        }
+    }
+}
