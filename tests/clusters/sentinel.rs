@@ -179,6 +179,25 @@ fn the_sentinel_port_answers_like_a_sentinel() {
 }
 
 #[test]
+fn subcommands_also_have_the_names_that_valkey_uses() {
+    let world = start(&[]);
+    let client = &mut world.nodes[0].connect(SENTINEL);
+    let port = port(&world, 0, STANDALONE);
+    let master = format!("*[name mymaster ip 127.0.0.1 port {port} ");
+    for (command, reply) in [
+        ("SENTINEL GET-PRIMARY-ADDR-BY-NAME mymaster", format!("*[127.0.0.1 {port}]").as_str()),
+        ("SENTINEL get-primary-addr-by-name other", "*-1"),
+        ("SENTINEL PRIMARY mymaster", master.as_str()),
+        ("SENTINEL PRIMARY other", "-ERR No such master"),
+        ("SENTINEL PRIMARY", "-ERR wrong number of arguments for 'sentinel|primary'"),
+        ("SENTINEL PRIMARIES", format!("*[{master}").as_str()),
+        ("SENTINEL HELP", "GET-PRIMARY-ADDR-BY-NAME"),
+    ] {
+        assert_has(&ask(client, command), &[reply]);
+    }
+}
+
+#[test]
 fn an_open_sentinel_port_gives_access_to_nothing_else() {
     let closed = start(&["server.tokens=secret"]);
     let client = &mut closed.nodes[0].connect(SENTINEL);

@@ -16,6 +16,8 @@ const HELP: &[&str] = &[
     "    Check that this node is in contact with a majority of the cluster.",
     "GET-MASTER-ADDR-BY-NAME <master-name>",
     "    Return the host and port of the master with that name.",
+    "GET-PRIMARY-ADDR-BY-NAME <master-name>",
+    "    Another name for GET-MASTER-ADDR-BY-NAME.",
     "INFO-CACHE [<master-name> ...]",
     "    Return the roles of masters and their replicas in the form of INFO.",
     "MASTER <master-name>",
@@ -24,6 +26,10 @@ const HELP: &[&str] = &[
     "    Show the state of all masters in sentinel.masters.",
     "MYID",
     "    Return the ID of this node.",
+    "PRIMARIES",
+    "    Another name for MASTERS.",
+    "PRIMARY <master-name>",
+    "    Another name for MASTER.",
     "REPLICAS <master-name>",
     "    Show the replicas of the master, if its listener has the option replicated.",
     "SENTINELS <master-name>",
@@ -57,9 +63,11 @@ impl Query {
             _ if args.is_empty() => {
                 return Err("ERR wrong number of arguments for 'sentinel' command".into());
             }
-            "get-master-addr-by-name" => (2, Some(Query::Address(named))),
-            "masters" => (1, Some(Query::Masters(masters.to_vec()))),
-            "master" => (2, named.map(Query::Master)),
+            "get-master-addr-by-name" | "get-primary-addr-by-name" => {
+                (2, Some(Query::Address(named)))
+            }
+            "masters" | "primaries" => (1, Some(Query::Masters(masters.to_vec()))),
+            "master" | "primary" => (2, named.map(Query::Master)),
             "sentinels" => (2, named.map(|_| Query::Sentinels)),
             "replicas" | "slaves" => (2, named.map(Query::Replicas)),
             "info-cache" => {
