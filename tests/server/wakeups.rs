@@ -22,6 +22,31 @@ fn all_woken_clients_go_before_the_next_command() {
 }
 
 #[test]
+fn a_pipeline_of_pushes_does_not_cost_a_write_for_each_reply() {
+    let node = Node::start(&[]);
+    let mut waiters: Vec<_> =
+        (1..=20).map(|count| block(&node, count, &["BLPOP", "q", "0"])).collect();
+    let mut producer = node.connect();
+    let before = producer.info("total_writes_processed");
+    producer.send("RPUSH q a\n".repeat(20));
+    producer.expect(":1\r\n".repeat(20));
+    waiters.iter_mut().for_each(|waiter| waiter.expect("*2\r\n$1\r\nq\r\n$1\r\na\r\n"));
+    let writes = producer.info("total_writes_processed") - before;
+    assert!(writes < 30, "{writes} writes");
+}
+
+#[test]
+fn the_reply_to_a_push_does_not_wait_for_what_follows_it() {
+    for rest in ["BLPOP other 0\n", "*2\r\n$3\r\nGET"] {
+        let node = Node::start(&[]);
+        let _waiter = block(&node, 1, &["BLPOP", "q", "0"]);
+        let mut producer = node.connect();
+        producer.send(format!("RPUSH q a\n{rest}"));
+        producer.expect(":1\r\n");
+    }
+}
+
+#[test]
 fn a_chain_of_moves_ends_before_the_next_command() {
     let node = Node::start(&[]);
     let _there = block(&node, 1, &["BRPOPLPUSH", "a", "b", "0"]);

@@ -264,7 +264,9 @@ impl Connection {
             return Break(Pause::Gone);
         }
         let mut desk = worker.desk.borrow_mut();
+        let mut collects_replies = false;
         if self.ready && self.state.rare.parked.is_some() {
+            collects_replies = self.is_feeding();
             self.unpark(&mut desk, &worker)?;
         }
         if self.state.direct.is_some() {
@@ -282,7 +284,7 @@ impl Connection {
             if self.client().has_mail() {
                 self.take_mail(&mut desk, &worker)?;
             }
-            if self.sender.is_behind() {
+            if !std::mem::take(&mut collects_replies) && self.sender.is_behind() {
                 self.send_more(&mut desk, &worker)?;
             }
             if worker.shared.load.is_moving(worker.index)
@@ -311,7 +313,11 @@ impl Connection {
             Sender::release(&self.state);
             return Break(Pause::Woken);
         }
-        if self.sender.send(&mut self.socket, &mut desk.out, &self.state, worker).is_err() {
+        let sent = match self.sender.is_behind() {
+            true => self.sender.flush(&mut self.socket, &self.state, worker),
+            false => self.sender.send(&mut self.socket, &mut desk.out, &self.state, worker),
+        };
+        if sent.is_err() {
             return Break(Pause::Gone);
         }
         if self.sender.is_behind() || self.place.holds() || self.state.session.is_queueing() {

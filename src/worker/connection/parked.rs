@@ -80,6 +80,14 @@ impl Connection {
         self.blocked().inspect(|blocked| blocked.suspend());
     }
 
+    /// Whether it waits for clients that it has woken, in the middle of a pipeline. Its replies so
+    /// far are then sent with the later ones, since otherwise each push would cost a write.
+    pub(super) fn is_feeding(&self) -> bool {
+        let wait = self.state.rare.parked.as_ref().map(|parked| &parked.wait);
+        let can_continue = self.held.is_none() && !self.rest.is_empty() && !self.is_full();
+        matches!(wait, Some(Wait::Woken(_))) && can_continue
+    }
+
     /// The turn of a parked connection. It continues if the wait is over.
     pub(super) fn unpark(&mut self, desk: &mut Desk, worker: &Worker) -> ControlFlow<Pause> {
         let Some(mut parked) = self.state.rare.parked.take() else { return Continue(()) };
