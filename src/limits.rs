@@ -109,7 +109,7 @@ pub const ROUNDS_MAX: usize = 4;
 pub const ROUNDS_NANOS_MAX: u64 = 1_000_000;
 /// Longest wait for the next of such events. It delays the worker's timers.
 pub const EPOLL_WAIT_MS_MAX: u64 = 10;
-/// The same while clients may depend on those timers.
+/// The same while a client may depend on a timer that is due by then.
 pub const EPOLL_WAIT_MS_MIN: u64 = 1;
 /// Rounds of a worker in a cluster that count as load. Keep-alives cause a few even at rest.
 pub const LOAD_REST_ROUNDS: u64 = 32;

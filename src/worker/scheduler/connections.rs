@@ -203,9 +203,10 @@ impl Connections {
         *self.waker.borrow_mut() = Some(waker);
     }
 
-    /// Whether any connection may depend on a timer of the runtime.
-    pub(crate) fn has_waits(&self) -> bool {
-        !self.waiting_tasks.is_empty() || !self.timers.is_empty()
+    /// The earliest monotonic time at which a connection may depend on a timer of the runtime. The
+    /// timers of connections that are away are unknown, so they may be due at any time.
+    pub(crate) fn next_timer(&self) -> Option<u64> {
+        if self.waiting_tasks.is_empty() { self.timers.first() } else { Some(0) }
     }
 
     pub(crate) fn movable_bell(&self) -> Arc<MovableBell> {

@@ -169,8 +169,11 @@ impl EventLoop {
     fn wait_in_epoll(&mut self, worker: &Worker) {
         let millis = match self.may_wait(worker, Activity::WaitingInEpoll) {
             false => 0,
-            true if worker.connections.has_waits() => limits::EPOLL_WAIT_MS_MIN,
-            true => limits::EPOLL_WAIT_MS_MAX,
+            true => worker.connections.next_timer().map_or(limits::EPOLL_WAIT_MS_MAX, |due| {
+                // A timeout that ends before the kernel's next tick has to reprogram a timer.
+                let millis = due.saturating_sub(clock::monotonic_nanos()) / 1_000_000;
+                millis.clamp(limits::EPOLL_WAIT_MS_MIN, limits::EPOLL_WAIT_MS_MAX)
+            }),
         };
         // An interrupted wait has no events.
         let _ = self.poll.get_mut().poll(&mut self.events, Some(Duration::from_millis(millis)));

@@ -27,8 +27,9 @@ pub(crate) struct Timer {
 }
 
 impl Timers {
-    pub(super) fn is_empty(&self) -> bool {
-        self.all.borrow().is_empty()
+    /// When the first timer is due, in monotonic nanoseconds.
+    pub(super) fn first(&self) -> Option<u64> {
+        self.all.borrow().first().map(|(nanos, _)| *nanos)
     }
 
     /// Removes a timer that is due, and returns the index of its connection.
@@ -70,8 +71,8 @@ pub(super) async fn run(worker: Rc<Worker>) {
             worker.connections.call(index);
         }
         // A time that is still ahead stays, since the next short wait would set it again.
-        let first = timers.all.borrow().first().map(|(nanos, _)| *nanos);
-        let next = first.into_iter().chain(timers.set_to.get().filter(|it| *it > now)).min();
+        let next =
+            timers.first().into_iter().chain(timers.set_to.get().filter(|it| *it > now)).min();
         timers.set_to.set(next);
         match next {
             Some(nanos) => {
