@@ -19,6 +19,7 @@ use crate::trace::Tracer;
 use crate::wal::log::Log;
 use crate::worker::{
     Clients, Handshakes, HotKeys, Inboxes, Latency, Load, Mailboxes, Others, Shared, Slowlog,
+    Steering,
 };
 use cluster::node::NodeId;
 use std::sync::Arc;
@@ -86,6 +87,7 @@ pub(super) fn share(
         latency: Latency::new(config.slowlog.latency),
         hot: HotKeys::default(),
         load: Load::new(workers, config.server.elastic),
+        steering: Steering::default(),
         inboxes: Inboxes::new(workers),
         entrances: ports.entrances,
         handshakes: Handshakes::new(ports.transports),

@@ -47,6 +47,7 @@ pub use roles::{acts_as_primary, follow_roles, replicated_database, writable_nod
 pub use scheduler::demand::DemandMeter;
 pub use scheduler::handover::Inboxes;
 pub use scheduler::load::{Elastic, Load};
+pub use scheduler::steering::Steering;
 pub use services::{Copies, DirectForwarder, Forwarder, Later, Messenger, Others};
 pub use session::{Call, Denied, LaterRefusal, Replies, Session, Sessions};
 pub use slowlog::{SlowEntry, SlowRoute, Slowlog};
@@ -109,6 +110,8 @@ pub struct Shared {
     pub hot: HotKeys,
     /// The workers that serve connections.
     pub load: Load,
+    /// Directs new connections to those workers.
+    pub steering: Steering,
     /// Connections in transfer between workers.
     pub inboxes: Inboxes,
     /// The listeners for clients, in order.
@@ -199,17 +202,21 @@ impl Shared {
     /// Sets the number of serving workers according to the load. Connections move with their next
     /// commands. Returns false if an administrator has fixed the number.
     pub fn follow_load(&self, active: usize) -> bool {
-        self.load.follow(active, &self.all_connections())
+        let follows = self.load.follow(active, &self.all_connections());
+        self.steering.follow(&self.load);
+        follows
     }
 
     /// Fixes the number of serving workers for an administrator.
     pub fn hold_workers(&self, active: usize) {
         self.load.hold(active, &self.all_connections());
+        self.steering.follow(&self.load);
     }
 
     /// Lets the load decide again.
     pub fn release_workers(&self) {
         self.load.release(&self.all_connections());
+        self.steering.follow(&self.load);
     }
 }
 

@@ -52,6 +52,9 @@ pub fn check_free(address: SocketAddr) -> io::Result<()> {
 pub(crate) async fn accept_all(worker: Rc<Worker>, listeners: Vec<Acceptor>) {
     let mut tasks = JoinSet::new();
     for (entrance, listener) in (0..).zip(listeners) {
+        if let Some(port) = listener.port().filter(|_| worker.index == 0) {
+            worker.shared.steering.add(port, &worker.shared.load);
+        }
         let listener = Rc::new(listener);
         worker.listeners.add(&listener);
         tasks.spawn_local(accept(worker.clone(), listener, entrance));

@@ -6,13 +6,15 @@
 use super::arrival::Arrival;
 use crate::spare::Accept;
 use crate::worker::{Client, Shared};
-use socket2::SockRef;
+use socket2::Socket;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
 /// The address under which rules and limits count the clients of Unix sockets.
 const UNIX_PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
@@ -28,24 +30,36 @@ pub enum ListeningSocket {
 
 /// A [`ListeningSocket`] in the runtime of a worker.
 #[derive(Debug)]
-pub(crate) enum Acceptor {
-    Tcp(tokio::net::TcpListener),
-    Unix(tokio::net::UnixListener, Arc<str>),
+pub(crate) struct Acceptor {
+    socket: AsyncFd<Arc<Socket>>,
+    /// Present for a Unix socket.
+    path: Option<Arc<str>>,
 }
 
 impl Acceptor {
     /// Registers a socket with the current runtime.
     pub(crate) fn new(socket: ListeningSocket) -> io::Result<Acceptor> {
-        Ok(match socket {
-            ListeningSocket::Tcp(socket) => Acceptor::Tcp(socket.try_into()?),
-            ListeningSocket::Unix(socket, path) => Acceptor::Unix(socket.try_into()?, path),
-        })
+        let (socket, path) = match socket {
+            ListeningSocket::Tcp(socket) => (Arc::new(Socket::from(socket)), None),
+            ListeningSocket::Unix(socket, path) => {
+                (Arc::new(OwnedFd::from(socket).into()), Some(path))
+            }
+        };
+        // SAFETY: the descriptor belongs to `socket`, which lives as long and is never replaced.
+        let socket = unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) };
+        Ok(Acceptor { socket: socket.map_err(|error| error.into_parts().1)?, path })
     }
 
-    /// Accepts a waiting connection without the runtime.
+    /// The socket, if it is a TCP port.
+    pub(crate) fn port(&self) -> Option<&Arc<Socket>> {
+        self.path.is_none().then(|| self.socket.get_ref())
+    }
+
+    /// Accepts a waiting connection. The runtime never learns of it, since the event loop has its
+    /// own epoll.
     pub(crate) fn accept_now(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        let (socket, peer) = SockRef::from(self).accept()?;
-        socket.set_nonblocking(true)?;
+        let flags = libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC;
+        let (socket, peer) = self.socket.get_ref().accept4(flags)?;
         Ok((socket.into(), peer.as_socket().unwrap_or(UNIX_PEER)))
     }
 
@@ -59,7 +73,7 @@ impl Acceptor {
     ) -> Arrival {
         let transport = shared.handshakes.transport(entrance);
         let mut arrival = Arrival::new(stream, peer, entrance, transport);
-        if let Acceptor::Unix(_, path) = self {
+        if let Some(path) = &self.path {
             arrival.local = Some(UNIX_PEER);
             arrival.unix_socket = Some(path.clone());
         }
@@ -69,10 +83,7 @@ impl Acceptor {
 
 impl AsFd for Acceptor {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        match self {
-            Acceptor::Tcp(listener) => listener.as_fd(),
-            Acceptor::Unix(listener, _) => listener.as_fd(),
-        }
+        self.socket.get_ref().as_fd()
     }
 }
 
@@ -80,16 +91,12 @@ impl Accept for Acceptor {
     type Stream = TcpStream;
 
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
-        Poll::Ready(Ok(match self {
-            Acceptor::Tcp(listener) => {
-                let (stream, peer) = ready!(listener.poll_accept(cx))?;
-                (stream.into_std()?, peer)
+        loop {
+            let mut ready = ready!(self.socket.poll_read_ready(cx))?;
+            if let Ok(accepted) = ready.try_io(|_| self.accept_now()) {
+                return Poll::Ready(accepted);
             }
-            Acceptor::Unix(listener, _) => {
-                let (stream, _) = ready!(listener.poll_accept(cx))?;
-                (OwnedFd::from(stream.into_std()?).into(), UNIX_PEER)
-            }
-        }))
+        }
     }
 }
 

@@ -57,6 +57,13 @@ impl Load {
         !self.stuck[worker].load(Ordering::Relaxed)
     }
 
+    /// How many workers, from the first on, should accept connections: the serving ones, or all
+    /// while a script keeps one of those from accepting.
+    pub(crate) fn accepting(&self) -> usize {
+        let active = self.active();
+        if (0..active).all(|worker| self.is_free(worker)) { active } else { self.workers() }
+    }
+
     /// Whether a worker should serve connections. If scripts run on all that usually do, another
     /// one does.
     pub(crate) fn serves(&self, worker: usize) -> bool {

@@ -10,6 +10,7 @@ pub(crate) mod load;
 mod read_ahead;
 pub(crate) mod relief;
 mod signals;
+pub(crate) mod steering;
 pub(crate) mod sweep;
 pub(crate) mod timers;
 pub(crate) mod upkeep;

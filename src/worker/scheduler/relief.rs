@@ -27,6 +27,7 @@ impl Worker {
         let is_running = lateness != Lateness::Over;
         if load.set_stuck(self.index, is_running) {
             status.count_long_script(is_running);
+            self.shared.steering.follow(load);
         }
         let was_busy = self.is_busy.replace(lateness == Lateness::Busy);
         match lateness {
