@@ -7,7 +7,7 @@ use crate::acl::Denial;
 use crate::clock;
 use crate::command::parse::{self, Action, Request};
 use crate::command::reply::errors;
-use crate::command::session::SessionOp;
+use crate::command::session::{SessionOp, TransactionOp};
 use crate::command::spec::{self, CommandId, Flag, Spec};
 use crate::command::{Args, Command, KeyOp};
 use crate::config::Validation;
@@ -65,6 +65,14 @@ impl Plan<'_> {
     #[inline]
     pub(crate) fn is_script(&self) -> bool {
         matches!(self, Plan::Session { op: SessionOp::Run(_), .. })
+    }
+
+    /// Whether it is a command of the session that does not change how later commands are checked,
+    /// so that its batch may continue.
+    #[inline]
+    pub(crate) fn keeps_session(&self) -> bool {
+        use SessionOp::{Run, Transaction};
+        matches!(self, Plan::Session { op: Run(_) | Transaction(TransactionOp::Watch), .. })
     }
 }
 

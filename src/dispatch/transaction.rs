@@ -20,6 +20,7 @@ use crate::engine::{
 use crate::messages::Cause;
 use crate::script::Call;
 use cluster::group_set::GroupSet;
+use smallvec::SmallVec;
 use std::borrow::Cow;
 
 /// The ID of EXEC in the command table.
@@ -110,16 +111,20 @@ impl Dispatch<'_> {
     /// `bytes` of arguments. It needs no queue. `begin` writes the replies before that of EXEC. As
     /// with [`Dispatch::execute_run`], the node must not be observed, nor the caller tracking.
     ///
-    /// Returns false, with nothing done, if the transaction must wait or might be refused.
+    /// Returns false, with nothing done, if the transaction must wait or might be refused, or if a
+    /// watched key has changed. The watches must be those of the selected database.
     #[inline]
     pub(crate) fn execute_simple_transaction(
         &mut self,
-        (plans, mut bytes): (&[Plan<'_>], u64),
+        (plans, watches, mut bytes): (&[Plan<'_>], &[Watch], u64),
         client: &mut dyn ClientSession,
         out: &mut Answer<'_>,
         begin: impl FnOnce(&mut Answer<'_>),
     ) -> bool {
-        if !self.node.scripting.is_idle() && plans.iter().any(|plan| self.is_locked_out(plan)) {
+        let is_locked_out = |plan| self.is_locked_out(plan);
+        if !self.node.scripting.is_idle()
+            && (!watches.is_empty() || plans.iter().any(is_locked_out))
+        {
             return false;
         }
         let commands = plans.iter().map(|plan| match plan {
@@ -134,7 +139,12 @@ impl Dispatch<'_> {
         let groups = commands.clone().map(|(_, key, _)| key.group());
         let (node, when) = (self.node, self.when(writes));
         let _cause = Cause::new(self.caller.id, spec::by_id(EXEC), None).begin();
-        let done = self.engine.transact_on(groups.clone(), when, |transaction| {
+        let watched: SmallVec<[_; 4]> = watches.iter().flat_map(Watch::groups).collect();
+        let locked = groups.clone().chain(watched.iter().copied());
+        let done = self.engine.transact_on(locked, when, |transaction| {
+            if watches.iter().any(|watch| transaction.has_changed(watch)) {
+                return false;
+            }
             let budget = self.reply_budget(out);
             let replies = commands.map(|(_, key, op)| transaction.reply_bytes_max(key, op, bytes));
             if replies.fold(0, u64::saturating_add) > budget.limit.bytes

@@ -115,6 +115,26 @@ fn a_transaction_that_a_watch_ends_has_no_reply() {
 }
 
 #[test]
+fn watches_hold_for_transactions_that_arrive_whole() {
+    let node = Node::start(&["memory.shards=16"]);
+    let (mut client, mut other) = (node.connect(), node.connect());
+    let (exec, queued) = ("MULTI\nSET b 1\nEXEC\n", "+OK\r\n+QUEUED\r\n");
+    let (done, failed) = (format!("{queued}*1\r\n+OK\r\n"), format!("{queued}*-1\r\n"));
+    // The first transaction of a connection is always queued.
+    for _ in 0..3 {
+        client.send(format!("WATCH a\nGET none\n{exec}WATCH a\nSET a 1\n{exec}{exec}"));
+        client.expect(format!("+OK\r\n$-1\r\n{done}+OK\r\n+OK\r\n{failed}{done}"));
+        for (key, reply) in [("c", &done), ("a", &failed)] {
+            client.check(&["WATCH", "a"], "+OK\r\n");
+            other.check(&["SET", key, "2"], "+OK\r\n");
+            client.send(exec);
+            client.expect(reply);
+            assert_eq!(other.info("total_watched_keys"), 0);
+        }
+    }
+}
+
+#[test]
 fn large_values_and_long_replies_are_part_of_a_transaction() {
     let node = Node::start(&["memory.max_memory=64MiB"]);
     let mut client = node.connect();

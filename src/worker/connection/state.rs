@@ -162,7 +162,7 @@ impl ConnectionState {
     #[inline]
     pub(crate) fn pace(&mut self, last: Option<&Plan<'_>>, may_be_whole: bool, no_primary: bool) {
         if let Some(plan @ Plan::Session { .. }) = last
-            && (self.is_checked || !plan.is_script())
+            && (self.is_checked || !plan.keeps_session())
         {
             self.renew();
             if !self.is_checked && may_be_whole {

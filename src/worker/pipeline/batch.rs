@@ -499,8 +499,8 @@ fn recycled<'a>(mut plans: Vec<Plan<'_>>) -> Vec<Plan<'a>> {
     plans.into_iter().filter_map(|_| None).collect()
 }
 
-/// Plans commands in order, up to the first one that may change the session. Scripts do not, nor do
-/// transactions that are there whole.
+/// Plans commands in order, up to the first one that may change the session. Scripts and WATCH do not,
+/// nor do transactions that are there whole.
 #[inline]
 fn make_plans<'a>(
     dispatch: &Dispatch<'_>,
@@ -512,7 +512,7 @@ fn make_plans<'a>(
     let session = &state.session;
     let is_plain = || {
         let is_single = state.is_checked || state.node_flags.is_observed();
-        !is_single && session.transaction.is_none() && session.tracked.is_none()
+        !is_single && session.tracked.is_none()
     };
     // Position of a MULTI whose EXEC has not been found yet.
     let mut begun = None;
@@ -524,7 +524,7 @@ fn make_plans<'a>(
         }
         match (begun, Piece::of(plan)) {
             (None, Piece::Begin) if is_plain() => begun = Some(i),
-            (None, _) if plan.is_script() && is_plain() => {}
+            (None, _) if plan.keeps_session() && is_plain() => {}
             (None, _) => break,
             (Some(_), Piece::Command) => {}
             (Some(_), Piece::End) => begun = None,

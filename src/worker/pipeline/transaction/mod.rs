@@ -75,7 +75,7 @@ impl Transaction {
     /// Whether one like it needs no queue if it arrives at once.
     fn may_be_whole(&self) -> bool {
         let is_plain = |queue: &Queue| !queue.needs_queue && queue.len() + 2 <= BATCH_COMMANDS_MAX;
-        !self.is_watching() && self.queue.as_ref().is_some_and(is_plain)
+        self.queue.as_ref().is_some_and(is_plain)
     }
 
     /// The number of queued commands, after MULTI, and the number of watched keys.

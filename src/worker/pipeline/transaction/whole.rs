@@ -1,13 +1,16 @@
 //! Transactions that arrive whole, as most libraries send them: MULTI, commands on one key each,
 //! and EXEC in one batch. They are executed from their plans, without a queue. Whatever is unusual
-//! about one leaves it to the queue, which gives the same replies.
+//! about one, such as a watched key that has changed, leaves it to the queue, which gives the same
+//! replies.
 
+use super::Transaction;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{SessionOp, TransactionOp};
 use crate::dispatch::Plan;
 use crate::worker::pipeline::batch::Commands;
 use crate::worker::pipeline::execute::Batch;
 use crate::worker::session::Session;
+use cluster::slot::Slot;
 
 /// What a plan is to a transaction that may arrive whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,16 +56,40 @@ impl Batch<'_> {
         {
             return None;
         }
+        let slot = queued.first().and_then(slot);
+        if session.transaction.as_ref().is_some_and(|it| !self.are_watches_here(it, session, slot))
+        {
+            return None;
+        }
+        let transaction = session.transaction.take();
+        let watches = transaction.as_ref().map_or(&[][..], |it| &it.keys.watches);
         let (client, out) = (&mut self.worker.client(session), &mut self.answer);
-        let work = (queued, commands.bytes(end));
+        let work = (queued, watches, commands.bytes(end));
         let is_done = self.dispatch.execute_simple_transaction(work, client, out, |out| {
             out.simple("OK");
             queued.iter().for_each(|_| out.raw(b"+QUEUED\r\n"));
         });
-        is_done.then_some(())?;
+        if !is_done {
+            session.transaction = transaction;
+            return None;
+        }
         self.count(multi);
         self.count(exec);
         self.last.may_be_whole = true;
         Some(end + 1)
+    }
+
+    /// Whether this node can check a connection's watches together with commands on this slot.
+    fn are_watches_here(
+        &self,
+        transaction: &Transaction,
+        session: &Session,
+        slot: Option<Slot>,
+    ) -> bool {
+        let Transaction { keys, watched, .. } = transaction;
+        let is_primary = |it| Some(it) == slot && self.dispatch.route_slot(true, it).is_none();
+        keys.tickets.is_empty()
+            && keys.watches.iter().all(|watch| watch.database() == session.database)
+            && watched.is_none_or(is_primary)
     }
 }
