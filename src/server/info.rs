@@ -13,7 +13,7 @@ use super::stats::hit_ratio;
 use crate::metrics::{Detail, KeyspaceFacts, METRICS, Reading};
 use persistence::persistence;
 use replication::replication;
-use text::Text;
+use text::{Hundredths, Text, human};
 
 /// A section of INFO.
 struct Section {
@@ -163,20 +163,6 @@ fn wanted<'n>(names: impl Iterator<Item = &'n [u8]>) -> [bool; SECTIONS.len()] {
     if any { wanted } else { SECTIONS.map(|section| section.is_default) }
 }
 
-/// Formats a number of bytes for people, as Redis does.
-fn human(bytes: u64) -> String {
-    let (mut size, mut unit) = (bytes as f64, 0);
-    while size >= 1024.0 && unit < 5 {
-        size /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 {
-        format!("{bytes}B")
-    } else {
-        format!("{size:.2}{}", ["", "K", "M", "G", "T", "P"][unit])
-    }
-}
-
 /// `a / b`, or 0 if that is undefined.
 fn ratio(a: f64, b: f64) -> f64 {
     if b > 0.0 { a / b } else { 0.0 }
@@ -229,16 +215,11 @@ fn clients(text: &mut Text, reading: &Reading) {
 
 fn memory(text: &mut Text, reading: &Reading) {
     let (used, dataset) = (reading.sum(|s| s.used_bytes), reading.dataset_bytes());
-    let percent =
-        |part: u64, whole: u64| format!("{:.2}%", ratio(part as f64 * 100.0, whole as f64));
+    let percent = |part: u64, whole: u64| Hundredths(ratio(part as f64 * 100.0, whole as f64), "%");
     // Tools divide by these, which are never 0 in Redis.
-    let nonzero = |text: &mut Text, name: &str, bytes: u64| {
-        text.field(name, bytes.max(1));
-        text.field(&format!("{name}_human"), human(bytes.max(1)));
-    };
-    nonzero(text, "used_memory", used);
+    text.bytes("used_memory", used.max(1));
     text.fields(reading, "used_memory_rss+");
-    nonzero(text, "used_memory_peak", reading.memory_peak_bytes);
+    text.bytes("used_memory_peak", reading.memory_peak_bytes.max(1));
     text.field("used_memory_peak_perc", percent(used, reading.memory_peak_bytes));
     text.fields(reading, "used_memory_overhead used_memory_startup:0 used_memory_dataset");
     text.field("used_memory_dataset_perc", percent(dataset, used));
@@ -272,15 +253,13 @@ fn script_memory(text: &mut Text, reading: &Reading) {
     text.field("used_memory_vm_functions", scripts.function_runtime_bytes);
     text.fields(reading, "used_memory_vm_total+");
     text.field("used_memory_functions", scripts.library_bytes);
-    let sources = scripts.script_bytes + scripts.library_bytes;
-    text.field("used_memory_scripts", sources);
-    text.field("used_memory_scripts_human", human(sources));
+    text.bytes("used_memory_scripts", scripts.script_bytes + scripts.library_bytes);
 }
 
 fn fragmentation(text: &mut Text, reading: &Reading, used: u64) {
     let (resident, allocated) = (reading.process.resident_bytes, reading.allocated_bytes());
-    let over = |part: u64| (i128::from(resident) - i128::from(part)).to_string();
-    let times = |part: u64| format!("{:.2}", ratio(resident as f64, part as f64));
+    let over = |part: u64| resident.wrapping_sub(part).cast_signed();
+    let times = |part: u64| Hundredths(ratio(resident as f64, part as f64), "");
     text.field("allocator_frag_ratio", times(allocated));
     text.field("allocator_frag_bytes", over(allocated));
     text.fields(reading, "allocator_rss_ratio:1.00 allocator_rss_bytes:0");
@@ -291,7 +270,7 @@ fn fragmentation(text: &mut Text, reading: &Reading, used: u64) {
 
 fn stats(text: &mut Text, reading: &Reading) {
     let rates = &reading.rates;
-    let kib = |bytes: f64| format!("{:.2}", bytes / 1024.0);
+    let kib = |bytes: f64| Hundredths(bytes / 1024.0, "");
     text.fields(reading, "total_connections_received total_commands_processed");
     text.field("instantaneous_ops_per_sec", rates.ops_per_sec.round());
     text.fields(
@@ -509,9 +488,12 @@ mod tests {
     fn sizes_read_as_in_redis() {
         let cases = [(0, "0B"), (1023, "1023B"), (1024, "1.00K"), (943 * 1024 + 112, "943.11K")];
         for (bytes, text) in cases {
-            assert_eq!(human(bytes), text);
+            assert_eq!(human(bytes).to_string(), text);
         }
-        assert_eq!(human(25_276_510_208), "23.54G");
-        assert_eq!(human(u64::MAX), "16384.00P");
+        assert_eq!(human(25_276_510_208).to_string(), "23.54G");
+        assert_eq!(human(u64::MAX).to_string(), "16384.00P");
+        for bytes in 1024..20_000 {
+            assert_eq!(human(bytes).to_string(), format!("{:.2}K", bytes as f64 / 1024.0));
+        }
     }
 }

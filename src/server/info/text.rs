@@ -1,13 +1,34 @@
 //! Writes the lines of INFO.
 
-use super::human;
 use crate::metrics::{Metric, Number, Reading};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fmt::{Display, Write};
+use std::fmt::{self, Display, Write};
 
 /// The text under construction. Lines end in CR LF, and an empty line separates sections.
 pub(super) struct Text(pub(super) String);
+
+/// A number that is not negative, shown with two decimals and a unit. It uses integers, since
+/// formatting a float with a precision is slow.
+pub(super) struct Hundredths(pub(super) f64, pub(super) &'static str);
+
+impl Display for Hundredths {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let hundredths = (self.0 * 100.0).round_ties_even() as u64;
+        write!(f, "{}.{:02}{}", hundredths / 100, hundredths % 100, self.1)
+    }
+}
+
+/// Formats a number of bytes for people, as Redis does.
+pub(super) fn human(bytes: u64) -> impl Display {
+    fmt::from_fn(move |f| match (bytes.max(1).ilog2() / 10).min(5) {
+        0 => write!(f, "{bytes}B"),
+        power => {
+            let unit = ["K", "M", "G", "T", "P"][power as usize - 1];
+            Hundredths(bytes as f64 / (1_u64 << (10 * power)) as f64, unit).fmt(f)
+        }
+    })
+}
 
 /// A word in a list of fields.
 enum Field {
@@ -46,6 +67,17 @@ impl Text {
         self.line(value);
     }
 
+    /// Appends a number of bytes, and the same in readable form.
+    pub(super) fn bytes(&mut self, name: &str, bytes: u64) {
+        self.whole(name, bytes);
+        self.0.extend([name, "_human:"]);
+        self.line(human(bytes));
+    }
+
+    fn whole(&mut self, name: &str, number: u64) {
+        self.0.extend([name, ":", itoa::Buffer::new().format(number), "\r\n"]);
+    }
+
     /// Appends fields in order: metrics by the names in their table, and constants such as `hz:10`
     /// that parsers expect. A `+` after a name adds its number of bytes in readable form.
     pub(super) fn fields(&mut self, reading: &Reading, fields: &'static str) {
@@ -61,12 +93,8 @@ impl Text {
             Field::Constant(line) => self.0.extend([line, "\r\n"]),
             Field::Metric { name, metric, is_readable_too } => match metric.number(reading) {
                 Number::Real(number) => self.field(name, number),
-                Number::Whole(number) => {
-                    self.0.extend([name, ":", itoa::Buffer::new().format(number), "\r\n"]);
-                    if is_readable_too {
-                        self.0.extend([name, "_human:", &human(number), "\r\n"]);
-                    }
-                }
+                Number::Whole(number) if is_readable_too => self.bytes(name, number),
+                Number::Whole(number) => self.whole(name, number),
             },
         }
     }
