@@ -29,8 +29,6 @@ mod runtimes;
 mod scripting;
 #[cfg(feature = "scripts")]
 mod shared;
-#[cfg(feature = "scripts")]
-mod tokens;
 
 #[cfg(not(feature = "scripts"))]
 pub(crate) use absent::library_check;

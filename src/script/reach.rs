@@ -1,9 +1,9 @@
 //! Decides from its source whether a script uses no keys other than KEYS. If so, only their shards
 //! are locked; a script that builds key names locks all shards.
 
-use super::tokens::Token::{self, Assignment, Name, Number, Symbol};
-use super::tokens::tokens;
 use crate::command::spec::{self, KeyFlag, KeySpec};
+use scripts::Token::{self, Assignment, Name, Number, Symbol};
+use scripts::tokens;
 
 /// Whether each command of the script names its keys as `KEYS[1]`. Errs on the side of no.
 pub(super) fn uses_only_keys(source: &[u8]) -> bool {

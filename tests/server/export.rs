@@ -143,6 +143,7 @@ fn exactly_the_libraries_that_redis_cannot_compile_are_left_out() {
         local continue, type = 1e-3, .5; continue = 0xB - -type ^ 2|a.b[1], a = a:f'x'{}(...), #a|\
         repeat local b until b|function a.b:c(d, ...) return; end|do (a)() end|\
         if a then elseif not a then if a then end else end if a ~= 1 then end|\
+        return '\\x41\\z \\u'|return 'a\\z\n b'|\
         for k, v in a do break end|return {1; b = 2, [a] = {}, a == 1, function() end,}";
     let Some(program) = Redis::reference() else { return };
     let (redis, (_node, address, mut source)) =
@@ -158,12 +159,10 @@ fn exactly_the_libraries_that_redis_cannot_compile_are_left_out() {
         source.get_with::<()>("FUNCTION LOAD", &[library(n, body).as_bytes()]);
         redis.client().run(&["FUNCTION", "LOAD", &library(n, body)]);
     }
-    // Redis compiles this one, but as another string.
-    source.get_with::<()>("FUNCTION LOAD", &[library(99, "return '\\x41'").as_bytes()]);
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("dump.rdb");
     run(&format!("export --rdb {} -a {address}", file.display()))
-        .expect(1, &["not exported: function library 'l0': line 3", "'l99'", "libraries: 13"]);
-    assert_eq!(redis.connect().info("number_of_libraries"), 13);
-    assert_eq!(load(&program, &file, "").1.info("number_of_libraries"), 13);
+        .expect(1, &["not exported: function library 'l0': line 3", "libraries: 14"]);
+    assert_eq!(redis.connect().info("number_of_libraries"), 14);
+    assert_eq!(load(&program, &file, "").1.info("number_of_libraries"), 14);
 }

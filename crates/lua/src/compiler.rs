@@ -10,6 +10,7 @@ use memchr::memmem;
 use mlua::Error;
 use mlua::chunk::Compiler;
 
+use crate::dialect::translate;
 use crate::limits::{FOLDED_CONCATENATIONS_MAX, SOURCE_BYTES_MAX};
 
 /// Luau's optimisation levels. The next one also inlines functions and unrolls loops.
@@ -24,7 +25,8 @@ pub(crate) fn compile(text: &[u8], name: &str) -> Result<Vec<u8>, String> {
     if text.len() > SOURCE_BYTES_MAX {
         return Err(format!("{name}: longer than {SOURCE_BYTES_MAX} bytes"));
     }
-    let text = without_directives(text);
+    let text = translate(text);
+    let text = without_directives(&text);
     let code = level(&text).and_then(|level| compile_at(level, &text));
     code.map_err(|message| format!("{name}:{message}"))
 }
@@ -61,7 +63,9 @@ fn check_only_quoted(character: u8, text: &[u8]) -> Result<(), String> {
 }
 
 fn compile_at(level: u8, text: &[u8]) -> Result<Vec<u8>, String> {
-    Compiler::new().set_optimization_level(level).compile(text).map_err(|error| match error {
+    // Inlined, this function would be Luau's, which takes a base.
+    let compiler = Compiler::new().add_disabled_builtin("math.log");
+    compiler.set_optimization_level(level).compile(text).map_err(|error| match error {
         Error::SyntaxError { message, .. } => message,
         other => format!(" {other}"),
     })

@@ -11,10 +11,12 @@ use mlua::{
 
 use crate::compiler::compile;
 use crate::functions::register;
-use crate::libraries::{function, json, msgpack, random, structs, text};
-use crate::limits::VALUES_MAX;
+use crate::libraries::{bits, json, math, msgpack, structs, text};
+use crate::limits::{QUICK_SORT_BYTES_MAX, SORTED_VALUE_BYTES};
 use crate::script::Sha1;
-use crate::stack::{Entry, FullInterrupt, command_function, with_host};
+use crate::stack::{
+    self, Entry, FullInterrupt, Native, Outcome, Shared, command_function, library, with_host,
+};
 use crate::state::State;
 
 /// How many bytes of a text that `loadstring` compiled name it in errors.
@@ -31,7 +33,7 @@ pub(crate) struct Environment {
 
 impl Environment {
     pub(crate) fn new(state: &Rc<State>) -> mlua::Result<Self> {
-        let libraries = StdLib::COROUTINE | StdLib::TABLE | StdLib::STRING | StdLib::BIT;
+        let libraries = StdLib::COROUTINE | StdLib::TABLE | StdLib::STRING;
         let lua = Lua::new_with(libraries | StdLib::MATH | StdLib::DEBUG, LuaOptions::default())?;
         lua.globals().set_safeenv(true);
         let native = native(&lua, state)?;
@@ -65,31 +67,47 @@ impl Environment {
     }
 }
 
-/// The functions that the prelude calls.
+/// Functions that only the prelude calls.
+static HELPERS: [Native; 2] = [
+    Native(c"sha1hex", |call| {
+        Ok(call.push_string(Sha1::of(call.string(0)?).to_string().as_bytes()).into())
+    }),
+    Native(c"is_quick_to_sort", |call| {
+        let stack::Value::Table(table) = call.value(0) else { return Ok(Outcome::Return) };
+        let size = |value: stack::Value<'_>| match value {
+            stack::Value::String(text) => SORTED_VALUE_BYTES + text.len(),
+            _ => SORTED_VALUE_BYTES,
+        };
+        let mut sizes = (1..).take(table.len()).map(|index| table.element(index, size));
+        let left = sizes.try_fold(QUICK_SORT_BYTES_MAX, usize::checked_sub);
+        Ok(call.push_boolean(left.is_some()).into())
+    }),
+];
+
+/// What the prelude builds the globals from.
 fn native(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
-    let native = lua.create_table()?;
+    let native = library(lua, &HELPERS, Shared::Nothing)?;
     native.raw_set("null", Value::NULL)?;
-    native.raw_set("values_max", VALUES_MAX)?;
-    native.raw_set("shared_json", json::library(lua, state, &state.json)?)?;
-    let shared = Rc::clone(state);
-    let new_json =
-        lua.create_function(move |lua, ()| json::library(lua, &shared, &Rc::default()))?;
-    native.raw_set("json", new_json)?;
-    native.raw_set("msgpack", msgpack::library(lua, state)?)?;
-    native.raw_set("struct", structs::library(lua, state)?)?;
-    native.raw_set("random", random::library(lua, state)?)?;
-    text::add(lua, state, &native)?;
+    for (name, functions) in [
+        ("bit", &bits::FUNCTIONS[..]),
+        ("json", &json::FUNCTIONS),
+        ("math", &math::FUNCTIONS),
+        ("msgpack", &msgpack::FUNCTIONS),
+        ("struct", &structs::FUNCTIONS),
+    ] {
+        native.raw_set(name, library(lua, functions, Shared::Nothing)?)?;
+    }
+    let builtins = lua.globals().raw_get("string")?;
+    native.raw_set("string", library(lua, &text::FUNCTIONS, Shared::Builtins(&builtins))?)?;
+    let new_json = |lua: &Lua, ()| library(lua, &json::FUNCTIONS, Shared::JsonSettings);
+    native.raw_set("new_json", lua.create_function(new_json)?)?;
     add_host(lua, state, &native)?;
-    let sha1hex = function(lua, state, "sha1hex", |lua, args| {
-        let text = args.string(lua, 0)?;
-        let name = Sha1::of(&text.as_bytes()).to_string();
-        Ok(MultiValue::from_iter([Value::String(lua.create_string(name)?)]))
-    })?;
-    native.raw_set("sha1hex", sha1hex)?;
     let shared = Rc::clone(state);
-    let register =
-        function(lua, state, "register_function", move |lua, args| register(lua, &shared, &args))?;
-    native.raw_set("register_function", register)?;
+    // It returns what is wrong, if anything.
+    let register = move |lua: &Lua, args: Variadic<Value>| {
+        Ok(register(lua, &shared, &args).err().map(|failure| failure.0))
+    };
+    native.raw_set("register_function", lua.create_function(register)?)?;
     let shared = Rc::clone(state);
     let is_loading = move |_: &Lua, ()| Ok(shared.registration.borrow().is_some());
     native.raw_set("is_loading", lua.create_function(is_loading)?)?;

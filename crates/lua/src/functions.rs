@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mlua::{Lua, MultiValue, RegistryKey, Table, Value};
+use mlua::{Lua, RegistryKey, Table, Value};
 
 use crate::compiler::compile;
 use crate::header::{self, Flags};
-use crate::libraries::{Answer, Args};
+use crate::libraries::Answer;
 use crate::limits::{FUNCTION_OVERHEAD_BYTES, REGISTRATION_BYTES_MAX};
 use crate::state::State;
 
@@ -70,23 +70,23 @@ pub(crate) struct Registration {
 }
 
 /// `redis.register_function`, with a name and a function or with a table of both and more.
-pub(crate) fn register(lua: &Lua, state: &State, args: &Args) -> Answer {
+pub(crate) fn register(lua: &Lua, state: &State, args: &[Value]) -> Answer<()> {
     let mut registration = state.registration.borrow_mut();
     let Some(registration) = registration.as_mut() else {
         let text = "redis.register_function can only be called on FUNCTION LOAD command";
         return Err(text.into());
     };
-    let (function, code) = match (args.len(), args.value(0)) {
-        (1, Value::Table(table)) => named(lua, table)?,
-        (1, _) => {
+    let (function, code) = match args {
+        [Value::Table(table)] => named(lua, table)?,
+        [_] => {
             let text = "calling redis.register_function with a single argument is only \
                         applicable to Lua table (representing named arguments).";
             return Err(text.into());
         }
-        (2, name) => {
+        [name, code] => {
             let name = text(lua, name)
                 .ok_or("first argument to redis.register_function must be a string")?;
-            let Value::Function(code) = args.value(1) else {
+            let Value::Function(code) = code else {
                 return Err("second argument to redis.register_function must be a function".into());
             };
             (checked(&name, None, Flags::default())?, code.clone())
@@ -102,7 +102,7 @@ pub(crate) fn register(lua: &Lua, state: &State, args: &Args) -> Answer {
     registration.bytes += function.bytes();
     let code = lua.create_registry_value(code)?;
     registration.functions.insert(function.name.clone(), (function, code));
-    Ok(MultiValue::new())
+    Ok(())
 }
 
 /// A function from named arguments.

@@ -31,6 +31,7 @@ compile_error!("a stopped script would end the process: build with panic = \"unw
 mod budget;
 mod cache;
 mod compiler;
+mod dialect;
 mod environment;
 mod functions;
 mod header;
@@ -43,6 +44,7 @@ mod runtime;
 mod script;
 mod stack;
 mod state;
+mod tokens;
 
 pub use cache::{Origin, Scripts};
 pub use functions::{Function, Library};
@@ -54,3 +56,4 @@ pub use limits::{
 };
 pub use runtime::Runtime;
 pub use script::{Script, Sha1};
+pub use tokens::{Token, tokens};

@@ -8,9 +8,11 @@ pub const RUN_BYTES_MAX: usize = 64 << 20;
 /// Growth of a runtime after which it reports its memory and adjusts its allocator's limit.
 pub(crate) const MEMORY_CHECK_BYTES: usize = 1 << 20;
 
-/// Most arguments and results of a function written in Rust, as in Lua 5.1. They are held on Rust's
-/// heap, outside the memory limit.
+/// Most results of a function of `cmsgpack` or `struct`, as in Lua 5.1.
 pub(crate) const VALUES_MAX: usize = 8000;
+
+/// Largest buffer for the output of `cjson`, `cmsgpack` and `struct` that a runtime keeps.
+pub(crate) const OUTPUT_BYTES_KEPT_MAX: usize = 64 << 10;
 
 /// Longest message of an error that ends a run. The rest is cut off.
 pub(crate) const ERROR_BYTES_MAX: usize = 1 << 20;
@@ -51,9 +53,18 @@ pub(crate) const GARBAGE_BYTES_MIN: usize = 256 << 10;
 /// Most keys and arguments after which their tables are used again: emptying long ones takes long.
 pub(crate) const LISTS_KEPT_MAX: usize = 256;
 
-/// Length of a text times that of a pattern or of a part to look for, from which functions of
-/// `string` use slower code that can be interrupted, or refuse. It is a few milliseconds' work.
+/// Length of a text times that of a long repeated set, from which functions of `string` refuse a
+/// pattern. It is a few milliseconds' work.
 pub(crate) const SEARCH_STEPS_MAX: usize = 1 << 24;
+
+/// Total size of a table's values up to which `table.sort` compares them without a function that
+/// can be interrupted, …
+pub(crate) const QUICK_SORT_BYTES_MAX: usize = 1 << 20;
+/// … where each value counts this much more than its length.
+pub(crate) const SORTED_VALUE_BYTES: usize = 32;
+
+/// Longest result of `string.format` that is written without Luau's general code.
+pub(crate) const FORMATTED_BYTES_MAX: usize = 256;
 
 /// Longest repeated set, as in `[a-z]+`, that a pattern may apply to a string of any length. It is
 /// enough to list every printable ASCII character.

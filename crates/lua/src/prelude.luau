@@ -1,6 +1,5 @@
 -- The global table of scripts. It is built once per runtime and then frozen; only KEYS and ARGV
--- differ from run to run. `native` holds the functions written in Rust, which return true and
--- their results, or false and what is wrong (libraries/mod.rs).
+-- differ from run to run. `native` holds the functions written in Rust (environment.rs).
 --
 -- This file is compiled without lines, so errors are placed in the script that calls it.
 local native = ...
@@ -8,7 +7,7 @@ local native = ...
 local error, type, tostring, select, pairs = error, type, tostring, select, pairs
 local rawget, rawpcall, rawxpcall = rawget, pcall, xpcall
 local info = debug.info
-local find, format, gsub, sub = string.find, string.format, string.gsub, string.sub
+local byte, find, gsub, sub = string.byte, string.find, string.gsub, string.sub
 local concat, freeze, isfrozen = table.concat, table.freeze, table.isfrozen
 
 -- Errors ------------------------------------------------------------------------------------
@@ -33,35 +32,9 @@ local function readable(problem)
     return problem
 end
 
-local function checked(ok, ...)
-    if ok then
-        return ...
-    end
-    error((...), 3)
-end
-
-local values_max = native.values_max
-
--- Makes a function of Rust one for scripts. Its mistakes are raised where it is called.
-local function exported(f)
-    return function(...)
-        if select("#", ...) > values_max then
-            error("stack overflow (too many arguments)", 2)
-        end
-        return checked(f(...))
-    end
-end
-
 -- Raises an error as commands do: a table with its text, without a place.
 local function refuse(text)
     error({ err = "ERR " .. text }, 0)
-end
-
-local function answered(ok, ...)
-    if ok then
-        return ...
-    end
-    refuse((...))
 end
 
 -- What `pcall` returns. Of errors of commands it is the text.
@@ -96,7 +69,7 @@ local function report(problem)
     local text
     if type(problem) == "table" then
         text = rawget(problem, "err")
-        text = if type(text) == "string" then text else "ERR the script raised a table without 'err'"
+        text = if type(text) == "string" then text else "ERR unknown error"
     else
         text = "ERR " .. tostring(problem)
     end
@@ -143,7 +116,10 @@ local redis = {
         if select("#", ...) > 2 then
             refuse("wrong number of arguments to redis.register_function")
         end
-        return answered(native.register_function(...))
+        local problem = native.register_function(...)
+        if problem then
+            refuse(problem)
+        end
     end,
 }
 
@@ -153,7 +129,7 @@ function redis.sha1hex(...)
     end
     -- Other values, such as the `false` of a missing key, count as the empty string.
     local text = ...
-    return answered(native.sha1hex(if type(text) == "string" or type(text) == "number" then text else ""))
+    return native.sha1hex(if type(text) == "string" or type(text) == "number" then text else "")
 end
 
 function redis.error_reply(...)
@@ -161,7 +137,12 @@ function redis.error_reply(...)
     if select("#", ...) ~= 1 or type(text) ~= "string" then
         return { err = "ERR wrong number or type of arguments" }
     end
-    text = gsub(gsub(text, "^%-", ""), "[\r\n]+$", "")
+    -- Removes line ends at the end, and a minus at the start.
+    local last = #text
+    while byte(text, last) == 10 or byte(text, last) == 13 do
+        last -= 1
+    end
+    text = sub(text, if byte(text) == 45 then 2 else 1, last)
     return { err = if find(text, " ", 1, true) then text else "ERR " .. text }
 end
 
@@ -247,90 +228,27 @@ setmetatable(redis, freeze({
 
 -- Libraries ----------------------------------------------------------------------------------
 
-local function exported_all(functions, library)
-    for name, f in functions do
-        library[name] = exported(f)
+local function extended(library, fields)
+    for name, value in fields do
+        library[name] = value
     end
     return library
 end
 
 -- `cjson`. Each that `new` returns has settings of its own.
-local function json(functions)
-    local library = exported_all(functions, { _NAME = "cjson", _VERSION = "2.1.0" })
-    library.null = native.null
+local function json(library)
     library.new = function()
-        return json(native.json())
+        return json(native.new_json())
     end
-    return library
+    return extended(library, { _NAME = "cjson", _VERSION = "2.1.0", null = native.null })
 end
 
-local cmsgpack = exported_all(native.msgpack, {
+local cmsgpack = extended(native.msgpack, {
     _NAME = "cmsgpack",
     _VERSION = "lua-cmsgpack 0.4.0",
     _COPYRIGHT = "Copyright (C) 2012, Salvatore Sanfilippo",
     _DESCRIPTION = "MessagePack C implementation for Lua",
 })
-
--- An integer of 32 bits with a sign, as Lua's `bit` returns it.
-local function signed(value)
-    return if value >= 0x80000000 then value - 0x100000000 else value
-end
-
--- The 32 bits that Lua's `bit` takes from a number: it adds 2^52 + 2^51 and keeps the low bits of
--- the sum's mantissa. That rounds fractions to even, and from 2^51 on it is not the number modulo
--- 2^32. Hash functions in scripts depend on both.
-local function whole(value)
-    local number = if type(value) == "string" then tonumber(value) else value
-    if type(number) ~= "number" or number % 1 == 0 and math.abs(number) < 2 ^ 51 then
-        return value
-    elseif number - number ~= 0 then
-        return 0
-    end
-    return math.abs((math.frexp(number + (2 ^ 52 + 2 ^ 51)))) * 2 ^ 53 % 2 ^ 32
-end
-
--- Makes a function of `bit32` one of `bit`.
-local function combined(f)
-    return function(a, b, ...)
-        if b == nil then
-            return signed(f(whole(a)))
-        elseif select("#", ...) == 0 then
-            return signed(f(whole(a), whole(b)))
-        end
-        local value = f(whole(a), whole(b))
-        for index = 1, select("#", ...) do
-            value = f(value, whole((select(index, ...))))
-        end
-        return signed(value)
-    end
-end
-
--- The same of one that shifts. Only the low five bits of the distance count.
-local function shifted(f)
-    return function(value, distance)
-        return signed(f(whole(value), bit32.band(whole(distance), 31)))
-    end
-end
-
-local bit = {
-    tobit = combined(bit32.band),
-    bnot = combined(bit32.bnot),
-    band = combined(bit32.band),
-    bor = combined(bit32.bor),
-    bxor = combined(bit32.bxor),
-    bswap = combined(bit32.byteswap),
-    lshift = shifted(bit32.lshift),
-    rshift = shifted(bit32.rshift),
-    arshift = shifted(bit32.arshift),
-    rol = shifted(bit32.lrotate),
-    ror = shifted(bit32.rrotate),
-}
-
-function bit.tohex(value, digits)
-    digits = if digits == nil then 8 else bit.tobit(digits)
-    local text = format(if digits < 0 then "%08X" else "%08x", bit32.band(whole(value)))
-    return sub(text, 9 - math.min(math.abs(digits), 8))
-end
 
 -- Lua 5.1 ------------------------------------------------------------------------------------
 
@@ -343,80 +261,9 @@ local function taken(library, names)
     return copy
 end
 
-local string = taken(string, {
-    "byte", "char", "find", "format", "gmatch", "gsub", "len", "lower", "match", "rep", "reverse",
-    "sub", "upper",
-})
-
--- A position in a string. Lua takes 64 bits of it, Luau only 32.
-local function position(value)
-    local number = if type(value) == "string" then tonumber(value) else value
-    return if type(number) == "number" then math.clamp(number, -2 ^ 30, 2 ^ 30) else value
-end
-
--- Luau compiles `string.sub` and `string.byte` inline for positions within the string.
-for _, name in { "sub", "byte" } do
-    local slice = string[name]
-    string[name] = function(text, first, last)
-        return slice(text, position(first), position(last))
-    end
-end
-
--- Where a search starts. Beyond the end of the string Lua 5.1 still matches an empty pattern.
-local function start(text, init)
-    init = position(init)
-    return if type(init) == "number" and type(text) == "string" then math.min(init, #text + 1) else init
-end
-
--- Whether a search may take so long that it has to be one which can be interrupted.
-local function long(text, pattern)
-    return type(text) == "string" and type(pattern) == "string"
-        and #text * #pattern > native.search_steps_max
-end
-
-local rawfind = string.find
-function string.find(text, pattern, init, plain)
-    init = init and start(text, init)
-    if not long(text, pattern) then
-        return rawfind(text, pattern, init, plain)
-    elseif plain or not rawfind(pattern, "[%^%$%*%+%?%.%(%)%[%]%%%-]") then
-        return checked(native.find(text, pattern, init))
-    end
-    checked(native.check_pattern(text, pattern))
-    return rawfind(text, pattern, init)
-end
-
-local rawmatch = string.match
-function string.match(text, pattern, init)
-    if long(text, pattern) then
-        checked(native.check_pattern(text, pattern))
-    end
-    return rawmatch(text, pattern, init and start(text, init))
-end
-
-for _, name in { "gmatch", "gsub" } do
-    local search = string[name]
-    string[name] = function(text, pattern, ...)
-        if long(text, pattern) then
-            checked(native.check_pattern(text, pattern))
-        end
-        return search(text, pattern, ...)
-    end
-end
+local string = taken(string, { "char", "len", "lower", "rep", "reverse", "upper" })
+extended(string, native.string)
 string.gfind = string.gmatch
-
--- In a replacement, Lua takes any character after `%` as itself, and Luau only another `%`.
-local function unescaped(character)
-    return if find(character, "[%d%%]") then nil else character
-end
-
-local replace = string.gsub
-function string.gsub(text, pattern, replacement, ...)
-    if type(replacement) == "string" and find(replacement, "%%[^%d%%]") then
-        replacement = gsub(replacement, "%%(.)", unescaped)
-    end
-    return replace(text, pattern, replacement, ...)
-end
 
 local table = taken(table, {
     "concat", "foreach", "foreachi", "getn", "insert", "maxn", "remove", "sort",
@@ -428,7 +275,7 @@ local function less(a, b)
     return a < b
 end
 function table.sort(values, compare)
-    return rawsort(values, compare or less)
+    return rawsort(values, compare or if native.is_quick_to_sort(values) then nil else less)
 end
 
 function table.setn()
@@ -437,11 +284,11 @@ end
 
 local math = taken(math, {
     "abs", "acos", "asin", "atan", "atan2", "ceil", "cos", "cosh", "deg", "exp", "floor", "fmod",
-    "frexp", "huge", "ldexp", "log", "log10", "max", "min", "modf", "pi", "pow", "rad", "sin",
+    "frexp", "huge", "ldexp", "log10", "max", "min", "modf", "pi", "pow", "rad", "sin",
     "sinh", "sqrt", "tan", "tanh",
 })
 math.mod = math.fmod
-exported_all(native.random, math)
+extended(math, native.math)
 
 local rawresume = coroutine.resume
 local function resumed(ok, problem, ...)
@@ -485,8 +332,8 @@ end
 local globals = {
     _VERSION = "Lua 5.1",
     assert = assert,
-    bit = bit,
-    cjson = json(native.shared_json),
+    bit = native.bit,
+    cjson = json(native.json),
     cmsgpack = cmsgpack,
     collectgarbage = collectgarbage,
     coroutine = coroutine,
@@ -513,7 +360,7 @@ local globals = {
     server = redis,
     setmetatable = setmetatable,
     string = string,
-    struct = exported_all(native.struct, {}),
+    struct = native.struct,
     table = table,
     tonumber = tonumber,
     tostring = tostring,

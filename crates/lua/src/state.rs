@@ -2,14 +2,14 @@
 
 use std::cell::{Cell, RefCell};
 use std::ops::ControlFlow;
-use std::rc::Rc;
 
 use mlua::{Error, Lua, Result};
 
 use crate::budget::Budget;
 use crate::functions::Registration;
+use crate::libraries::Answer;
 use crate::libraries::json::Settings;
-use crate::libraries::random::Random;
+use crate::libraries::math::Random;
 use crate::limits::STEPS_UNCHECKED_MAX;
 
 /// Shared by a runtime and its functions. What a script changes here is reset before each run.
@@ -24,7 +24,9 @@ pub(crate) struct State {
     /// In which version of RESP commands reply to the script.
     pub(crate) resp: Cell<u8>,
     pub(crate) random: Cell<Random>,
-    pub(crate) json: Rc<Cell<Settings>>,
+    pub(crate) json: Cell<Settings>,
+    /// An empty buffer for the functions that return a string.
+    pub(crate) output: Cell<Vec<u8>>,
     text_bytes_max: usize,
     /// What the host has added to the limits of this run.
     extra_bytes: Cell<usize>,
@@ -46,7 +48,8 @@ impl State {
             budget,
             resp: Cell::new(2),
             random: Cell::default(),
-            json: Rc::default(),
+            json: Cell::default(),
+            output: Cell::default(),
             text_bytes_max,
             extra_bytes: Cell::new(0),
             registration: RefCell::new(None),
@@ -91,16 +94,16 @@ impl State {
 
     /// Fails when the run has to stop, and notes where the script is.
     pub(crate) fn interrupt(&self, lua: &Lua) -> Result<()> {
-        let result = self.check();
-        if result.is_err() && self.place.borrow().is_none() {
+        let Some(reason) = self.reason_to_stop() else { return Ok(()) };
+        if self.place.borrow().is_none() {
             self.place.replace(place(lua));
         }
-        result
+        Err(Error::external(Stopped(reason)))
     }
 
-    /// Fails when the run has to stop.
-    pub(crate) fn check(&self) -> Result<()> {
-        self.reason_to_stop().map_or(Ok(()), |reason| Err(Error::external(Stopped(reason))))
+    /// Fails when the run has to stop. If the script catches that, the next interrupt fails again.
+    pub(crate) fn check(&self) -> Answer<()> {
+        self.reason_to_stop().map_or(Ok(()), |reason| Err(reason.into()))
     }
 
     fn reason_to_stop(&self) -> Option<&'static str> {
@@ -113,16 +116,17 @@ impl State {
     }
 
     /// [`check`](Self::check) now and then, for each element that a function of ours works on.
-    pub(crate) fn step(&self) -> Result<()> {
-        let steps = self.steps.get().wrapping_add(1);
-        self.steps.set(steps);
-        if steps.is_multiple_of(STEPS_UNCHECKED_MAX) { self.check() } else { Ok(()) }
+    #[inline]
+    pub(crate) fn step(&self) -> Answer<()> {
+        if self.count_step() { self.check() } else { Ok(()) }
     }
 
-    /// A [`step`](Self::step) that creates a value, and so also checks the memory limit.
-    pub(crate) fn allocating_step(&self, lua: &Lua) -> Result<()> {
-        self.budget.check(lua)?;
-        self.step()
+    /// Counts a step, and returns whether it is time for a check.
+    #[inline]
+    pub(crate) fn count_step(&self) -> bool {
+        let steps = self.steps.get().wrapping_add(1);
+        self.steps.set(steps);
+        steps.is_multiple_of(STEPS_UNCHECKED_MAX)
     }
 }
 

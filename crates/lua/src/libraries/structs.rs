@@ -1,29 +1,19 @@
 //! `struct`: values as the bytes that C programs use.
 
-use std::rc::Rc;
-
-use mlua::{Lua, MultiValue, Table, Value};
-
-use super::{Answer, Args, function};
+use super::Answer;
 use crate::limits::VALUES_MAX;
-use crate::state::State;
+use crate::stack::{Call, Native, Outcome};
 
 /// Longest integer, in bytes.
 const INTEGER_BYTES_MAX: usize = 32;
 /// Alignment that `!` sets.
 const NATIVE_ALIGN: usize = 8;
 
-/// The functions of the library.
-pub(crate) fn library(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
-    let library = lua.create_table()?;
-    type Work = fn(&Lua, &State, &Args) -> Answer;
-    for (name, work) in [("pack", pack as Work), ("unpack", unpack), ("size", size)] {
-        let shared = Rc::clone(state);
-        let work = function(lua, state, name, move |lua, args| work(lua, &shared, &args))?;
-        library.raw_set(name, work)?;
-    }
-    Ok(library)
-}
+pub(crate) static FUNCTIONS: [Native; 3] = [
+    Native(c"pack", |call| Ok(call.push_written(|out| pack(call, out))?.into())),
+    Native(c"unpack", unpack),
+    Native(c"size", size),
+];
 
 /// What a letter of a format stands for.
 #[derive(Clone, Copy, PartialEq)]
@@ -62,16 +52,16 @@ impl Item {
 
 /// Reads a format letter by letter.
 struct Format<'a> {
-    state: &'a State,
-    args: &'a Args,
+    call: &'a Call<'a>,
     rest: &'a [u8],
     big_endian: bool,
     align: usize,
 }
 
 impl<'a> Format<'a> {
-    fn new(state: &'a State, args: &'a Args, text: &'a [u8]) -> Self {
-        Self { state, args, rest: text, big_endian: false, align: 1 }
+    /// The format in the first argument.
+    fn new(call: &'a Call<'a>) -> Answer<Self> {
+        Ok(Self { call, rest: call.string(0)?, big_endian: false, align: 1 })
     }
 
     /// A number in the format, or `default`.
@@ -82,7 +72,8 @@ impl<'a> Format<'a> {
         if digits.is_empty() {
             return Ok(default);
         }
-        let number = std::str::from_utf8(digits).ok().and_then(|digits| digits.parse::<i32>().ok());
+        let append = |sum: i32, digit: &u8| sum.checked_mul(10)?.checked_add((digit - b'0').into());
+        let number = digits.iter().try_fold(0, append);
         Ok(number.ok_or("integral size overflow")? as usize)
     }
 
@@ -98,7 +89,7 @@ impl<'a> Format<'a> {
     /// The next item, with the padding that aligns it at `at`.
     fn next(&mut self, at: usize) -> Answer<Option<(Item, usize)>> {
         while let Some((letter, rest)) = self.rest.split_first() {
-            self.state.step()?;
+            self.call.allocating_step()?;
             self.rest = rest;
             let item = match letter {
                 b'b' | b'B' => Item::Integer { bytes: 1, signed: *letter == b'b' },
@@ -137,7 +128,7 @@ impl<'a> Format<'a> {
             }
             other => {
                 let what = format!("invalid format option '{}'", char::from(other));
-                return Err(self.args.bad(0, &what));
+                return Err(self.call.bad(0, &what));
             }
         }
         Ok(())
@@ -151,28 +142,22 @@ impl<'a> Format<'a> {
     }
 }
 
-fn pack(lua: &Lua, state: &State, args: &Args) -> Answer {
-    let format = args.string(lua, 0)?;
-    let format = format.as_bytes();
-    let mut format = Format::new(state, args, &format);
-    let mut out = Vec::new();
+fn pack(call: &Call<'_>, out: &mut Vec<u8>) -> Answer<()> {
+    let mut format = Format::new(call)?;
     let mut index = 1;
     while let Some((item, padding)) = format.next(out.len())? {
-        // One item can be a long string.
-        state.check()?;
         out.resize(out.len() + padding, 0);
         let start = out.len();
         match item {
             Item::Integer { bytes, .. } => {
-                let number = args.number(lua, index)?;
+                let number = call.number(index)?;
                 let number = if number < 0.0 { number as i64 as u64 } else { number as u64 };
-                out.extend((0..bytes).map(|at| *number.to_le_bytes().get(at).unwrap_or(&0)));
+                out.extend_from_slice(&number.to_le_bytes());
+                out.resize(start + bytes, 0);
             }
-            Item::Float => {
-                out.extend_from_slice(&(args.number(lua, index)? as f32).to_le_bytes());
-            }
-            Item::Double => out.extend_from_slice(&args.number(lua, index)?.to_le_bytes()),
-            Item::Text | Item::Chars(_) => chars(lua, &format, index, item, &mut out)?,
+            Item::Float => out.extend_from_slice(&(call.number(index)? as f32).to_le_bytes()),
+            Item::Double => out.extend_from_slice(&call.number(index)?.to_le_bytes()),
+            Item::Text | Item::Chars(_) => chars(call, index, item, out)?,
             Item::Padding => {
                 out.push(0);
                 continue;
@@ -183,31 +168,24 @@ fn pack(lua: &Lua, state: &State, args: &Args) -> Answer {
         }
         index += 1;
     }
-    check_length(state, out.len())?;
-    Ok(MultiValue::from_iter([Value::String(lua.create_string(out)?)]))
+    check_length(call, out.len())
 }
 
-fn check_length(state: &State, bytes: usize) -> Answer<()> {
-    if bytes > state.text_bytes_max() { Err("the result is too long".into()) } else { Ok(()) }
+fn check_length(call: &Call<'_>, bytes: usize) -> Answer<()> {
+    if bytes > call.state.text_bytes_max() { Err("the result is too long".into()) } else { Ok(()) }
 }
 
 /// Appends the string at `index` as `item` says.
-fn chars(
-    lua: &Lua,
-    format: &Format<'_>,
-    index: usize,
-    item: Item,
-    out: &mut Vec<u8>,
-) -> Answer<()> {
-    let Format { state, args, .. } = format;
-    let text = args.string(lua, index)?;
-    let text = text.as_bytes();
+fn chars(call: &Call<'_>, index: usize, item: Item, out: &mut Vec<u8>) -> Answer<()> {
+    // The string can be long.
+    call.state.check()?;
+    let text = call.string(index)?;
     let length = match item {
         Item::Chars(length) if length > 0 => length,
         _ => text.len(),
     };
-    let text = text.get(..length).ok_or_else(|| args.bad(index, "string too short"))?;
-    check_length(state, out.len() + length)?;
+    let text = text.get(..length).ok_or_else(|| call.bad(index, "string too short"))?;
+    check_length(call, out.len() + length)?;
     out.extend_from_slice(text);
     if item == Item::Text {
         out.push(0);
@@ -215,84 +193,72 @@ fn chars(
     Ok(())
 }
 
-fn unpack(lua: &Lua, state: &State, args: &Args) -> Answer {
-    let format = args.string(lua, 0)?;
-    let format = format.as_bytes();
-    let data = args.string(lua, 1)?;
-    let data = data.as_bytes();
-    let position = args.integer_or(lua, 2, 1)?;
+fn unpack(call: &Call<'_>) -> Answer<Outcome> {
+    let (mut format, data) = (Format::new(call)?, call.string(1)?);
+    let position = call.integer_or(2, 1)?;
     if position < 1 {
-        return Err(args.bad(2, "offset must be 1 or greater"));
+        return Err(call.bad(2, "offset must be 1 or greater"));
     }
-    let mut at = position as usize - 1;
-    let mut format = Format::new(state, args, &format);
-    let mut values = MultiValue::new();
+    let (mut at, mut count) = (position as usize - 1, 0);
+    // The last number is pushed only when it is clear that it is not the length of a `c0`.
+    let mut last: Option<f64> = None;
+    let push = |number: Option<f64>| number.map(|number| call.push_number(number));
     while let Some((item, padding)) = format.next(at)? {
         at = at.saturating_add(padding);
         let rest = data.get(at..).unwrap_or_default();
         let length = match item {
-            Item::Text => {
-                let end = rest.iter().position(|byte| *byte == 0);
-                end.ok_or("unfinished string in data")?
+            Item::Text => memchr::memchr(0, rest).ok_or("unfinished string in data")?,
+            Item::Chars(0) => {
+                let length = last.take().filter(|length| *length >= 0.0);
+                length.ok_or("format 'c0' needs a previous size")? as usize
             }
-            Item::Chars(0) => match values.pop_back() {
-                Some(Value::Integer(length)) if length >= 0 => length as usize,
-                Some(Value::Number(length)) if length >= 0.0 => length as usize,
-                _ => return Err("format 'c0' needs a previous size".into()),
-            },
             other => other.bytes().unwrap_or(0),
         };
-        let bytes = rest.get(..length).ok_or_else(|| args.bad(1, "data string too short"))?;
+        let bytes = rest.get(..length).ok_or_else(|| call.bad(1, "data string too short"))?;
         at += length + usize::from(item == Item::Text);
-        if let Some(value) = value(lua, &format, item, bytes)? {
-            if values.len() >= VALUES_MAX {
-                return Err("stack overflow (too many results)".into());
-            }
-            state.allocating_step(lua)?;
-            values.push_back(value);
+        count += usize::from(!matches!(item, Item::Padding | Item::Chars(0)));
+        if count > VALUES_MAX {
+            return Err("stack overflow (too many results)".into());
+        }
+        if item.aligned() {
+            push(last.replace(number(&format, item, bytes)));
+        } else if item != Item::Padding {
+            push(last.take());
+            call.push_string(bytes);
+            call.check_memory();
         }
     }
-    values.push_back(Value::Number(at as f64 + 1.0));
-    Ok(values)
+    push(last);
+    Ok(call.push_number(at as f64 + 1.0).into())
 }
 
-/// What `bytes` hold.
-fn value(lua: &Lua, format: &Format<'_>, item: Item, bytes: &[u8]) -> Answer<Option<Value>> {
-    let mut low = [0; 8];
-    if item.aligned() {
-        let mut ordered = bytes.to_vec();
-        format.order(&mut ordered);
-        let length = ordered.len().min(8);
-        low[..length].copy_from_slice(&ordered[..length]);
-    }
-    Ok(Some(match item {
-        Item::Integer { bytes, signed } => {
+/// The number that `bytes` hold. Only the lowest eight count.
+fn number(format: &Format<'_>, item: Item, bytes: &[u8]) -> f64 {
+    let append = |bits: u64, byte: &u8| bits << 8 | u64::from(*byte);
+    let bits = match format.big_endian {
+        true => bytes.iter().fold(0, append),
+        false => bytes.iter().rfold(0, append),
+    };
+    match item {
+        Item::Integer { bytes, signed: true } => {
             let shift = 64 - 8 * bytes.clamp(1, 8);
-            let number = u64::from_le_bytes(low);
-            let extended = (number << shift) as i64 >> shift;
-            Value::Number(if signed { extended as f64 } else { number as f64 })
+            ((bits << shift) as i64 >> shift) as f64
         }
-        Item::Float => {
-            let [a, b, c, d, ..] = low;
-            Value::Number(f64::from(f32::from_le_bytes([a, b, c, d])))
-        }
-        Item::Double => Value::Number(f64::from_le_bytes(low)),
-        Item::Text | Item::Chars(_) => Value::String(lua.create_string(bytes)?),
-        Item::Padding => return Ok(None),
-    }))
+        Item::Float => f64::from(f32::from_bits(bits as u32)),
+        Item::Double => f64::from_bits(bits),
+        _ => bits as f64,
+    }
 }
 
-fn size(lua: &Lua, state: &State, args: &Args) -> Answer {
-    let text = args.string(lua, 0)?;
-    let text = text.as_bytes();
-    let mut format = Format::new(state, args, &text);
+fn size(call: &Call<'_>) -> Answer<Outcome> {
+    let mut format = Format::new(call)?;
     let mut bytes = 0usize;
     while let Some((item, padding)) = format.next(bytes)? {
         let length = item.bytes().ok_or_else(|| {
             let option = if item == Item::Text { "s" } else { "c0" };
-            args.bad(0, &format!("option '{option}' has no fixed size"))
+            call.bad(0, &format!("option '{option}' has no fixed size"))
         })?;
         bytes = bytes.saturating_add(padding + length);
     }
-    Ok(MultiValue::from_iter([Value::Number(bytes as f64)]))
+    Ok(call.push_number(bytes as f64).into())
 }

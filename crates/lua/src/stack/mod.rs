@@ -1,10 +1,13 @@
-//! The hot path of a run on Luau's own stack: its start and end, `redis.call`, and the interrupt.
-//! All unsafe code of this crate is in this module. Under a memory limit, mlua's safe functions
-//! make a protected call for every value; these run within a single one. Luau raises errors as C++
-//! exceptions, which unwind through these functions and drop what they own.
+//! The hot path of a run on Luau's own stack: its start and end, `redis.call`, the libraries, and
+//! the interrupt. All unsafe code of this crate is in this module. Under a memory limit, mlua's
+//! safe functions make a protected call for every value; these run within a single one. Luau raises
+//! errors as C++ exceptions, which unwind through these functions and drop what they own.
 
+mod digits;
+mod native;
 mod push;
 mod read;
+mod value;
 
 use std::cell::{Cell, RefCell};
 use std::ffi::c_int;
@@ -17,6 +20,9 @@ use crate::budget::limit_allocator;
 use crate::environment::Environment;
 use crate::host::{Host, Reply};
 use crate::state::State;
+
+pub(crate) use native::{Call, Native, NewTable, Outcome, Pushed, Shared, library};
+pub(crate) use value::{Table, Value};
 
 const NO_ARGUMENTS: &str = "ERR Please specify at least one argument for this redis lib call";
 const BAD_ARGUMENT: &str = "ERR Lua redis lib command arguments must be strings or integers";
@@ -202,14 +208,14 @@ unsafe extern "C-unwind" fn interrupt(lua: *mut lua_State, phase: c_int) {
 /// mlua's interrupt, which overwrites the local variables of the running function.
 ///
 /// # Safety
-/// Only the interrupt may call it, with the thread that is running.
+/// Only the interrupt or a function of C may call it, with the thread that is running.
 #[cold]
 unsafe fn check_memory(thread: *mut lua_State, lua: &Lua, state: &State) {
     limit_allocator(lua, 0);
     let is_exceeded = state.budget.check(lua).is_err();
     limit_allocator(lua, state.budget.ceiling());
     if is_exceeded {
-        // SAFETY: an interrupt may raise errors, and this makes space for the message.
+        // SAFETY: the caller may raise errors, and this makes space for the message.
         unsafe {
             ffi::lua_rawcheckstack(thread, 1);
             ffi::lua_pushstring_(thread, c"not enough memory".as_ptr());

@@ -61,25 +61,23 @@ impl Stack {
         }
     }
 
-    fn push_number(&self, number: f64) {
+    pub(super) fn push_number(&self, number: f64) {
         // SAFETY: there is a free slot.
         unsafe { ffi::lua_pushnumber(self.0, number) }
     }
 
-    fn push_boolean(&self, value: bool) {
+    pub(super) fn push_boolean(&self, value: bool) {
         // SAFETY: there is a free slot.
         unsafe { ffi::lua_pushboolean(self.0, value.into()) }
     }
 
-    fn push_string(&self, text: &[u8]) {
+    pub(super) fn push_string(&self, text: &[u8]) {
         // SAFETY: there is a free slot, and Luau copies the bytes.
         unsafe { ffi::lua_pushlstring_(self.0, text.as_ptr().cast(), text.len()) }
     }
 
     pub(super) fn push_digits(&self, number: f64) {
-        let mut text = Vec::new();
-        number::argument(number, &mut text);
-        self.push_string(&text);
+        self.push_string(&number::argument(number));
     }
 
     pub(super) fn push_strings(&self, strings: &[&[u8]]) {
@@ -128,7 +126,7 @@ impl Stack {
     }
 
     /// Pushes a table with one field.
-    fn push_field(&self, name: &CStr, push: impl FnOnce()) {
+    pub(super) fn push_field(&self, name: &CStr, push: impl FnOnce()) {
         // SAFETY: the new table is below the value.
         unsafe {
             ffi::lua_createtable(self.0, 0, 1);

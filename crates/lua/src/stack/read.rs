@@ -1,131 +1,12 @@
 //! Turns the value of a script into a reply, and the report of its error into a failure. Raises no
 //! error while the runtime has no limit on memory, so it needs no protected call.
 
-use std::ffi::{CStr, c_int};
-
-use mlua::ffi;
-
-use super::{Failure, LEVEL_SLOTS, Stack};
+use super::{Failure, Stack, Table, Value};
 use crate::host::Reply;
 use crate::limits::{DEPTH_MAX, ERROR_BYTES_MAX};
 use crate::state::State;
 
 const TOO_DEEP: &str = "ERR reached lua stack limit";
-
-/// A value on a stack, which stays there while this exists.
-#[derive(Clone, Copy)]
-enum Value<'s> {
-    Nil,
-    Boolean(bool),
-    Number(f64),
-    Integer(i64),
-    String(&'s [u8]),
-    Table(Table<'s>),
-    Other,
-}
-
-/// A table on a stack.
-#[derive(Clone, Copy)]
-struct Table<'s> {
-    stack: &'s Stack,
-    /// Its position from the bottom.
-    slot: c_int,
-}
-
-impl Stack {
-    /// Shows the value on top.
-    fn look<T>(&self, at: impl FnOnce(Value<'_>) -> T) -> T {
-        self.look_at(-1, at)
-    }
-
-    /// Shows a value, counted from the top. It cannot outlive `at`, which removes none.
-    fn look_at<T>(&self, slot: c_int, at: impl FnOnce(Value<'_>) -> T) -> T {
-        let lua = self.0;
-        // SAFETY: the slot exists and is read as its type. Strings do not move.
-        at(unsafe {
-            match ffi::lua_type(lua, slot) {
-                ffi::LUA_TNIL => Value::Nil,
-                ffi::LUA_TBOOLEAN => Value::Boolean(ffi::lua_toboolean(lua, slot) != 0),
-                ffi::LUA_TNUMBER => Value::Number(ffi::lua_tonumber(lua, slot)),
-                ffi::LUA_TINTEGER => {
-                    Value::Integer(ffi::lua_tointeger64(lua, slot, std::ptr::null_mut()))
-                }
-                ffi::LUA_TSTRING => {
-                    let mut len = 0;
-                    let start = ffi::lua_tolstring(lua, slot, &raw mut len);
-                    Value::String(std::slice::from_raw_parts(start.cast(), len))
-                }
-                ffi::LUA_TTABLE => {
-                    Value::Table(Table { stack: self, slot: ffi::lua_absindex(lua, slot) })
-                }
-                _ => Value::Other,
-            }
-        })
-    }
-
-    /// Shows the value on top and removes it.
-    fn take<T>(&self, at: impl FnOnce(Value<'_>) -> T) -> T {
-        let seen = self.look(at);
-        // SAFETY: the value is on top again.
-        unsafe { ffi::lua_pop(self.0, 1) };
-        seen
-    }
-
-    /// Makes space for what is read from a table; false if there is none.
-    fn reserve(&self) -> bool {
-        // SAFETY: this reports a failure instead of raising it.
-        unsafe { ffi::lua_checkstack(self.0, LEVEL_SLOTS) != 0 }
-    }
-}
-
-/// These need the space of [`Stack::reserve`].
-impl Table<'_> {
-    fn field<T>(self, name: &CStr, at: impl FnOnce(Value<'_>) -> T) -> T {
-        // SAFETY: the slot holds a table, and there is a free one.
-        unsafe { ffi::lua_rawgetfield(self.stack.0, self.slot, name.as_ptr()) };
-        self.stack.take(at)
-    }
-
-    /// Shows a field if it is a string.
-    fn string<T>(self, name: &CStr, at: impl FnOnce(&[u8]) -> T) -> Option<T> {
-        self.field(
-            name,
-            |value| if let Value::String(text) = value { Some(at(text)) } else { None },
-        )
-    }
-
-    /// Shows a field if it is a table.
-    fn table<T>(self, name: &CStr, at: impl FnOnce(Table<'_>) -> T) -> Option<T> {
-        self.field(
-            name,
-            |value| if let Value::Table(table) = value { Some(at(table)) } else { None },
-        )
-    }
-
-    fn element<T>(self, index: c_int, at: impl FnOnce(Value<'_>) -> T) -> T {
-        // SAFETY: the slot holds a table, and there is a free one.
-        unsafe { ffi::lua_rawgeti_(self.stack.0, self.slot, index) };
-        self.stack.take(at)
-    }
-
-    /// Shows keys with their values until `visit` returns false.
-    fn pairs(self, mut visit: impl FnMut(Value<'_>, Value<'_>) -> bool) {
-        let (stack, mut next) = (self.stack, 0);
-        loop {
-            // SAFETY: the slot holds a table, and there are two free ones.
-            next = unsafe { ffi::lua_rawiter(stack.0, self.slot, next) };
-            if next < 0 {
-                return;
-            }
-            let goes_on = stack.look_at(-2, |key| stack.look(|value| visit(key, value)));
-            // SAFETY: key and value are on top again.
-            unsafe { ffi::lua_pop(stack.0, 2) };
-            if !goes_on {
-                return;
-            }
-        }
-    }
-}
 
 /// The reply that the value on top stands for. It is incomplete if the run was stopped meanwhile.
 pub(super) fn reply(stack: &Stack, state: &State) -> Reply {
@@ -175,13 +56,11 @@ impl Reader<'_> {
             Value::Number(number) => Reply::Integer(integer(number)),
             Value::Boolean(value) if self.state.resp.get() == 3 => Reply::Boolean(value),
             Value::Boolean(true) => Reply::Integer(1),
-            Value::Table(table) if depth >= DEPTH_MAX || !table.stack.reserve() => {
-                Reply::error(TOO_DEEP)
-            }
+            Value::Table(table) if depth >= DEPTH_MAX || !table.reserve() => Reply::error(TOO_DEEP),
             Value::Table(table) => {
                 self.special(table, depth).unwrap_or_else(|| self.array(table, depth))
             }
-            Value::Boolean(false) | Value::Nil | Value::Other => Reply::Null,
+            _ => Reply::Null,
         }
     }
 
@@ -223,18 +102,18 @@ impl Reader<'_> {
 
     fn map(&mut self, table: Table<'_>, depth: usize) -> Reply {
         let mut pairs = Vec::new();
-        table.pairs(|key, value| {
+        let _ = table.pairs(|key, value| {
             pairs.push((self.reply(key, depth + 1), self.reply(value, depth + 1)));
-            self.bytes_left.is_some()
+            self.bytes_left.map(drop).ok_or(())
         });
         Reply::Map(pairs)
     }
 
     fn set(&mut self, table: Table<'_>, depth: usize) -> Reply {
         let mut values = Vec::new();
-        table.pairs(|key, _| {
+        let _ = table.keys(|key| {
             values.push(self.reply(key, depth + 1));
-            self.bytes_left.is_some()
+            self.bytes_left.map(drop).ok_or(())
         });
         Reply::Set(values)
     }

@@ -72,7 +72,6 @@ fn native_functions_allocate_in_proportion_to_the_limit() {
         ("cjson.encode({[string.rep('\\1', 7e6)] = 1})", "too long"),
         ("local s = string.rep('x', 7e6) cmsgpack.pack(s, s)", "too long"),
         ("local s = string.rep('x', 7e6) struct.pack('c0c0', s, s)", "too long"),
-        ("cmsgpack.pack(string.byte(string.rep('x', 1e5), 1, -1))", "too many arguments"),
         ("cjson.decode('[' .. string.rep('[],', 1e6) .. '1]')", "not enough memory"),
         ("cmsgpack.unpack('\\221\\0\\45\\198\\192' .. string.rep('\\144', 3e6))", "not enough"),
         ("error(select(2, loadstring('+', string.rep('\\255', 7e6))))", "Expected"),

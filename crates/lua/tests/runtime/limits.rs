@@ -83,7 +83,7 @@ fn endless_scripts_are_stopped() {
         let reply = shown(&eval(&mut runtime, &mut Memory::default(), script, &[], &[]));
         let used = cpu_ms() - before;
         let is_stopped = reply.starts_with("-ERR Script killed by user")
-            || reply.starts_with("-ERR pattern too complex");
+            || reply.starts_with("-ERR user_script:1: pattern too complex");
         assert!(is_stopped, "{script}: {reply}");
         assert!(used < RUN_MS_MAX + LATE_MS_MAX, "{script}: stopped after {used} ms");
     }

@@ -1,18 +1,17 @@
 //! Reads JSON as a value. It is as lenient as lua-cjson: control characters may stand in strings,
 //! and numbers may have leading zeros.
 
-use mlua::{Lua, Table, Value};
-
 use super::{ARRAY_MARK, NESTING_MAX, Settings};
 use crate::libraries::{Answer, Failure};
-use crate::state::State;
+use crate::stack::{Call, NewTable, Pushed};
 
-/// The value that `text` describes.
-pub(super) fn decode(lua: &Lua, state: &State, settings: Settings, text: &[u8]) -> Answer<Value> {
+/// Pushes the value that `text` describes.
+pub(super) fn decode(call: &Call<'_>, text: &[u8]) -> Answer<Pushed> {
     if text.len() >= 2 && (text[0] == 0 || text[1] == 0) {
         return Err("JSON parser does not support UTF-16 or UTF-32".into());
     }
-    let mut decoder = Decoder { lua, state, settings, text, at: 0 };
+    let settings = call.json_settings().get();
+    let mut decoder = Decoder { call, settings, text, at: 0, unescaped: Vec::new() };
     let first = decoder.token();
     let value = decoder.value(first, 0)?;
     match decoder.token() {
@@ -26,7 +25,8 @@ enum Token {
     ObjectEnd,
     ArrayBegin,
     ArrayEnd,
-    String(Vec<u8>),
+    /// It has been pushed.
+    String(Pushed),
     Number(f64),
     Boolean(bool),
     Null,
@@ -63,24 +63,26 @@ fn unexpected(expected: &str, (at, token): &Placed) -> Failure {
 }
 
 struct Decoder<'a> {
-    lua: &'a Lua,
-    state: &'a State,
+    call: &'a Call<'a>,
     settings: Settings,
     text: &'a [u8],
     at: usize,
+    /// The current string, if it has escapes.
+    unescaped: Vec<u8>,
 }
 
 impl Decoder<'_> {
-    /// The value that begins with `token`, inside `depth` others.
-    fn value(&mut self, token: Placed, depth: u32) -> Answer<Value> {
-        self.state.allocating_step(self.lua)?;
+    /// Pushes the value that begins with `token`, inside `depth` others.
+    fn value(&mut self, token: Placed, depth: u32) -> Answer<Pushed> {
+        let call = self.call;
+        call.allocating_step()?;
         Ok(match token.1 {
-            Token::String(text) => Value::String(self.lua.create_string(text)?),
-            Token::Number(number) => Value::Number(number),
-            Token::Boolean(value) => Value::Boolean(value),
-            Token::Null => Value::NULL,
-            Token::ObjectBegin => Value::Table(self.object(depth + 1)?),
-            Token::ArrayBegin => Value::Table(self.array(depth + 1)?),
+            Token::String(pushed) => pushed,
+            Token::Number(number) => call.push_number(number),
+            Token::Boolean(value) => call.push_boolean(value),
+            Token::Null => call.push_null(),
+            Token::ObjectBegin => call.push_table(|table| self.object(table, depth + 1))?,
+            Token::ArrayBegin => call.push_table(|table| self.array(table, depth + 1))?,
             _ => return Err(unexpected("value", &token)),
         })
     }
@@ -93,12 +95,11 @@ impl Decoder<'_> {
         Err(format!("Found too many nested data structures ({depth}) at character {at}").into())
     }
 
-    fn object(&mut self, depth: u32) -> Answer<Table> {
+    fn object(&mut self, table: &NewTable<'_>, depth: u32) -> Answer<()> {
         self.descend(depth)?;
-        let table = self.lua.create_table()?;
         let mut token = self.token();
         if matches!(token.1, Token::ObjectEnd) {
-            return Ok(table);
+            return Ok(());
         }
         loop {
             let Token::String(key) = token.1 else {
@@ -110,39 +111,37 @@ impl Decoder<'_> {
             }
             let first = self.token();
             let value = self.value(first, depth)?;
-            table.raw_set(self.lua.create_string(key)?, value)?;
+            table.set(key, value);
             match self.token() {
-                (_, Token::ObjectEnd) => return Ok(table),
+                (_, Token::ObjectEnd) => return Ok(()),
                 (_, Token::Comma) => token = self.token(),
                 other => return Err(unexpected("comma or object end", &other)),
             }
         }
     }
 
-    fn array(&mut self, depth: u32) -> Answer<Table> {
+    fn array(&mut self, table: &NewTable<'_>, depth: u32) -> Answer<()> {
         self.descend(depth)?;
-        let table = self.lua.create_table()?;
         if self.settings.mark_arrays {
-            let mark = self.lua.create_table_from([(ARRAY_MARK, true)])?;
-            mark.set_readonly(true);
-            table.set_metatable(Some(mark))?;
+            table.mark(ARRAY_MARK);
         }
         let mut token = self.token();
         if matches!(token.1, Token::ArrayEnd) {
-            return Ok(table);
+            return Ok(());
         }
         for index in 1.. {
             let value = self.value(token, depth)?;
-            table.raw_set(index, value)?;
+            table.set_element(index, value);
             match self.token() {
                 (_, Token::ArrayEnd) => break,
                 (_, Token::Comma) => token = self.token(),
                 other => return Err(unexpected("comma or array end", &other)),
             }
         }
-        Ok(table)
+        Ok(())
     }
 
+    #[inline(always)]
     fn token(&mut self) -> Placed {
         let rest = &self.text[self.at..];
         let blank = |byte: &u8| matches!(byte, b' ' | b'\t' | b'\n' | b'\r');
@@ -198,25 +197,38 @@ impl Decoder<'_> {
     fn string(&mut self) -> Placed {
         let start = self.at;
         let mut at = start + 1;
-        let mut value = Vec::new();
+        self.unescaped.clear();
         loop {
             let rest = &self.text[at..];
-            let plain = rest.iter().position(|byte| matches!(byte, b'"' | b'\\'));
+            let plain = plain_length(rest);
             let Some(plain) = plain else {
                 return (self.text.len(), Token::Error("unexpected end of string"));
             };
-            value.extend_from_slice(&rest[..plain]);
             at += plain;
-            if self.text[at] == b'"' {
-                self.at = at + 1;
-                return (start, Token::String(value));
+            let is_end = self.text[at] == b'"';
+            let mut value = &rest[..plain];
+            if !is_end || !self.unescaped.is_empty() {
+                self.unescaped.extend_from_slice(value);
+                value = &self.unescaped;
             }
-            match escape(&self.text[at + 1..], &mut value) {
+            if is_end {
+                self.at = at + 1;
+                return (start, Token::String(self.call.push_string(value)));
+            }
+            match escape(&self.text[at + 1..], &mut self.unescaped) {
                 Ok(length) => at += 1 + length,
                 Err(what) => return (at, Token::Error(what)),
             }
         }
     }
+}
+
+/// The number of bytes before the next quote or backslash.
+fn plain_length(text: &[u8]) -> Option<usize> {
+    // Most strings end before a vectorised search has paid for its start.
+    let (head, tail) = text.split_at(text.len().min(16));
+    let near = head.iter().position(|byte| matches!(byte, b'"' | b'\\'));
+    near.or_else(|| Some(head.len() + memchr::memchr2(b'"', b'\\', tail)?))
 }
 
 /// Appends what an escape means, of which `text` follows the backslash, and returns its length.
@@ -273,6 +285,9 @@ fn number(text: &[u8]) -> Option<(f64, usize)> {
     let sign = usize::from(text.first() == Some(&b'-'));
     let rest = &text[sign..];
     let signed = |value: f64| if sign == 1 { -value } else { value };
+    if let Some((value, length)) = short_decimal(rest) {
+        return Some((signed(value), sign + length));
+    }
     for (word, value) in
         [(&b"infinity"[..], f64::INFINITY), (b"inf", f64::INFINITY), (b"nan", f64::NAN)]
     {
@@ -289,6 +304,24 @@ fn number(text: &[u8]) -> Option<(f64, usize)> {
     let length = decimal_length(rest)?;
     let value: f64 = std::str::from_utf8(&rest[..length]).ok()?.parse().ok()?;
     Some((signed(value), sign + length))
+}
+
+/// A number of at most 15 digits without sign or exponent, and its length. Its digits and the power
+/// of ten are exact as floats, so their quotient is rounded correctly.
+fn short_decimal(text: &[u8]) -> Option<(f64, usize)> {
+    let (mut digits, mut scale, mut has_point) = (0_i64, 1_i64, false);
+    for at in 0..16 {
+        match text.get(at) {
+            Some(digit @ b'0'..=b'9') => {
+                digits = 10 * digits + i64::from(digit - b'0');
+                scale *= if has_point { 10 } else { 1 };
+            }
+            Some(b'.') if !has_point && at > 0 => has_point = true,
+            Some(b'e' | b'E' | b'x' | b'X') => return None,
+            _ => return (at > 0).then(|| (digits as f64 / scale as f64, at)),
+        }
+    }
+    None
 }
 
 /// The length of a decimal number without a sign.

@@ -1,24 +1,31 @@
 //! Writes a value as JSON.
 
-use mlua::{Table, Value};
-
 use super::{ARRAY_MARK, Invalid, NESTING_MAX, Settings};
 use crate::libraries::{Answer, Failure};
 use crate::limits::STEP_BYTES_MAX;
 use crate::number;
+use crate::stack::{Call, Table, Value};
 use crate::state::State;
 
-/// `value` as JSON.
-pub(super) fn encode(state: &State, settings: Settings, value: &Value) -> Answer<Vec<u8>> {
-    let mut encoder = Encoder { state, settings, out: Vec::new() };
-    encoder.value(value, 0)?;
-    Ok(encoder.out)
+/// Appends the first argument as JSON.
+pub(super) fn encode(call: &Call<'_>, out: &mut Vec<u8>) -> Answer<()> {
+    Encoder { state: call.state, settings: call.json_settings().get(), out }.value(call.value(0), 0)
 }
+
+/// Whether a byte is escaped in strings.
+static IS_ESCAPED: [bool; 256] = {
+    let (mut table, mut byte) = ([false; 256], 0);
+    while byte < 128 {
+        table[byte] = matches!(byte as u8, 0..=31 | b'"' | b'\\' | b'/' | 127);
+        byte += 1;
+    }
+    table
+};
 
 struct Encoder<'a> {
     state: &'a State,
     settings: Settings,
-    out: Vec<u8>,
+    out: &'a mut Vec<u8>,
 }
 
 impl Encoder<'_> {
@@ -32,23 +39,22 @@ impl Encoder<'_> {
     }
 
     /// Appends a value that is inside `depth` others.
-    fn value(&mut self, value: &Value, depth: u32) -> Answer<()> {
+    fn value(&mut self, value: Value<'_>, depth: u32) -> Answer<()> {
         self.step()?;
         match value {
-            Value::String(text) => self.string(&text.as_bytes())?,
-            Value::Integer(number) => self.number(*number as f64)?,
-            Value::Number(number) => self.number(*number)?,
+            Value::String(text) => self.string(text)?,
+            Value::Integer(number) => self.number(number as f64)?,
+            Value::Number(number) => self.number(number)?,
             Value::Boolean(true) => self.out.extend_from_slice(b"true"),
             Value::Boolean(false) => self.out.extend_from_slice(b"false"),
-            Value::Nil => self.out.extend_from_slice(b"null"),
-            value if value.is_null() => self.out.extend_from_slice(b"null"),
+            Value::Nil | Value::Null => self.out.extend_from_slice(b"null"),
             Value::Table(table) => self.table(table, depth + 1)?,
             other => return Err(unsupported(other, "type not supported")),
         }
         Ok(())
     }
 
-    fn table(&mut self, table: &Table, depth: u32) -> Answer<()> {
+    fn table(&mut self, table: Table<'_>, depth: u32) -> Answer<()> {
         let depth_max = self.settings.encode_depth_max.min(i64::from(NESTING_MAX));
         if i64::from(depth) > depth_max {
             return Err(format!("Cannot serialise, excessive nesting ({depth})").into());
@@ -60,22 +66,18 @@ impl Encoder<'_> {
     }
 
     /// The last index of a table that is written as an array.
-    fn array_length(&self, table: &Table) -> Answer<Option<usize>> {
-        if let Some(metatable) = table.metatable()
-            && metatable.raw_get::<bool>(ARRAY_MARK)?
-        {
-            return Ok(Some(table.raw_len()));
+    fn array_length(&self, table: Table<'_>) -> Answer<Option<usize>> {
+        if table.is_marked(ARRAY_MARK) {
+            return Ok(Some(table.len()));
         }
         let (mut last, mut count) = (0i64, 0i64);
-        for pair in table.pairs::<Value, Value>() {
-            self.state.step()?;
-            let index = match pair?.0 {
-                Value::Integer(index) if index > 0 => index,
-                Value::Number(index) if index > 0.0 && index.fract() == 0.0 => index as i64,
-                _ => return Ok(None),
-            };
-            last = last.max(index);
+        let indexes = table.keys(|key| {
+            last = last.max(key.as_index().ok_or(None)?);
             count += 1;
+            self.state.step().map_err(Some)
+        });
+        if let Err(failure) = indexes {
+            return failure.map_or(Ok(None), Err);
         }
         let Settings { sparse_ratio, sparse_safe, sparse_convert, .. } = self.settings;
         let sparse = sparse_ratio > 0 && last > count.saturating_mul(sparse_ratio);
@@ -86,44 +88,44 @@ impl Encoder<'_> {
         Ok((last > 0).then_some(last as usize))
     }
 
-    fn array(&mut self, table: &Table, length: usize, depth: u32) -> Answer<()> {
+    fn array(&mut self, table: Table<'_>, length: usize, depth: u32) -> Answer<()> {
         self.out.push(b'[');
-        for index in 1..=length {
+        for index in (1..=i32::MAX).take(length) {
             if index > 1 {
                 self.out.push(b',');
             }
-            self.value(&table.raw_get(index)?, depth)?;
+            table.element(index, |value| self.value(value, depth))?;
         }
         self.out.push(b']');
         Ok(())
     }
 
-    fn object(&mut self, table: &Table, depth: u32) -> Answer<()> {
+    fn object(&mut self, table: Table<'_>, depth: u32) -> Answer<()> {
         self.out.push(b'{');
-        for (count, pair) in table.pairs::<Value, Value>().enumerate() {
-            let (key, value) = pair?;
-            if count > 0 {
+        let start = self.out.len();
+        table.pairs(|key, value| {
+            if self.out.len() > start {
                 self.out.push(b',');
             }
-            match &key {
-                Value::String(text) => self.string(&text.as_bytes())?,
+            match key {
+                Value::String(text) => self.string(text)?,
                 Value::Integer(_) | Value::Number(_) => {
                     self.out.push(b'"');
-                    self.value(&key, depth)?;
+                    self.value(key, depth)?;
                     self.out.push(b'"');
                 }
                 other => return Err(unsupported(other, "table key must be a number or string")),
             }
             self.out.push(b':');
-            self.value(&value, depth)?;
-        }
+            self.value(value, depth)
+        })?;
         self.out.push(b'}');
         Ok(())
     }
 
     fn number(&mut self, number: f64) -> Answer<()> {
         if number.is_finite() || self.settings.encode_invalid == Invalid::Write {
-            number::general(number, self.settings.precision, &mut self.out);
+            self.out.extend_from_slice(&number::general(number, self.settings.precision as usize));
         } else if self.settings.encode_invalid == Invalid::Null {
             self.out.extend_from_slice(b"null");
         } else {
@@ -145,7 +147,7 @@ impl Encoder<'_> {
     fn escape(&mut self, text: &[u8]) {
         let mut start = 0;
         for (at, byte) in text.iter().enumerate() {
-            if !matches!(byte, 0..=31 | b'"' | b'\\' | b'/' | 127) {
+            if !IS_ESCAPED[usize::from(*byte)] {
                 continue;
             }
             self.out.extend_from_slice(&text[start..at]);
@@ -170,6 +172,6 @@ impl Encoder<'_> {
     }
 }
 
-fn unsupported(value: &Value, why: &str) -> Failure {
+fn unsupported(value: Value<'_>, why: &str) -> Failure {
     format!("Cannot serialise {}: {why}", value.type_name()).into()
 }

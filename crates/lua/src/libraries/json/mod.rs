@@ -3,19 +3,20 @@
 mod decode;
 mod encode;
 
-use std::cell::Cell;
-use std::rc::Rc;
+use std::ffi::CStr;
+use std::ops::RangeInclusive;
 
-use mlua::{IntoLuaMulti, Lua, Table, Value};
-
-use super::{Answer, Args, function};
-use crate::state::State;
+use super::Answer;
+use crate::stack::{Call, Native, Outcome, Pushed, Value};
 
 /// How deep JSON may be nested, whatever a script sets.
 const NESTING_MAX: u32 = 1000;
 
+/// The highest value of a numeric setting.
+const SETTING_MAX: i64 = i32::MAX as i64;
+
 /// The field of a metatable that marks its table as an array, even if that is empty.
-const ARRAY_MARK: &str = "__is_cjson_array";
+const ARRAY_MARK: &CStr = c"__is_cjson_array";
 
 /// What a script can set. Each run begins with the defaults.
 #[derive(Clone, Copy)]
@@ -29,7 +30,7 @@ pub(crate) struct Settings {
     encode_depth_max: i64,
     decode_depth_max: i64,
     /// Significant digits of numbers.
-    precision: usize,
+    precision: i64,
     encode_invalid: Invalid,
     /// Whether infinity, NaN and hexadecimal numbers are read.
     decode_invalid: bool,
@@ -63,122 +64,93 @@ impl Default for Settings {
     }
 }
 
-type Shared = Rc<Cell<Settings>>;
-
-/// The functions of the library, with settings of their own.
-pub(crate) fn library(lua: &Lua, state: &Rc<State>, settings: &Shared) -> mlua::Result<Table> {
-    let library = lua.create_table()?;
-    let (shared, own) = (Rc::clone(state), Rc::clone(settings));
-    let encode = function(lua, state, "encode", move |lua, args| {
-        one_argument(&args)?;
-        let text = encode::encode(&shared, own.get(), args.value(0))?;
-        Ok(lua.create_string(text)?.into_lua_multi(lua)?)
-    })?;
-    library.raw_set("encode", encode)?;
-    let (shared, own) = (Rc::clone(state), Rc::clone(settings));
-    let decode = function(lua, state, "decode", move |lua, args| {
-        one_argument(&args)?;
-        let text = args.string(lua, 0)?;
-        let value = decode::decode(lua, &shared, own.get(), &text.as_bytes())?;
-        Ok(value.into_lua_multi(lua)?)
-    })?;
-    library.raw_set("decode", decode)?;
-    for (name, set) in SETTERS {
-        let own = Rc::clone(settings);
-        let setter = function(lua, state, name, move |lua, args| {
-            let mut settings = own.get();
-            let values = set(lua, &args, &mut settings)?;
-            own.set(settings);
-            Ok(values.into_iter().collect())
-        })?;
-        library.raw_set(name, setter)?;
-    }
-    Ok(library)
-}
-
-fn one_argument(args: &Args) -> Answer<()> {
-    if args.len() == 1 { Ok(()) } else { Err(args.bad(0, "expected 1 argument")) }
-}
-
-/// Sets what the arguments say, if any, and returns what is set then.
-type Set = fn(&Lua, &Args, &mut Settings) -> Answer<Vec<Value>>;
-
-const SETTERS: [(&str, Set); 8] = [
-    ("encode_sparse_array", |lua, args, settings| {
-        set_bool(args, &mut settings.sparse_convert)?;
-        set_integer(lua, args, 1, 0..=i64::from(i32::MAX), &mut settings.sparse_ratio)?;
-        set_integer(lua, args, 2, 0..=i64::from(i32::MAX), &mut settings.sparse_safe)?;
-        Ok(vec![
-            Value::Boolean(settings.sparse_convert),
-            Value::Number(settings.sparse_ratio as f64),
-            Value::Number(settings.sparse_safe as f64),
-        ])
+pub(crate) static FUNCTIONS: [Native; 10] = [
+    Native(c"encode", |call| {
+        one_argument(call)?;
+        Ok(call.push_written(|out| encode::encode(call, out))?.into())
     }),
-    ("encode_max_depth", |lua, args, settings| {
-        set_integer(lua, args, 0, 1..=i64::from(i32::MAX), &mut settings.encode_depth_max)?;
-        Ok(vec![Value::Number(settings.encode_depth_max as f64)])
+    Native(c"decode", |call| {
+        one_argument(call)?;
+        let value = decode::decode(call, call.string(0)?)?;
+        call.check_memory();
+        Ok(value.into())
     }),
-    ("decode_max_depth", |lua, args, settings| {
-        set_integer(lua, args, 0, 1..=i64::from(i32::MAX), &mut settings.decode_depth_max)?;
-        Ok(vec![Value::Number(settings.decode_depth_max as f64)])
+    Native(c"encode_sparse_array", |call| {
+        configure(call, |settings| {
+            set_bool(call, &mut settings.sparse_convert)?;
+            set_integer(call, 1, 0..=SETTING_MAX, &mut settings.sparse_ratio)?;
+            set_integer(call, 2, 0..=SETTING_MAX, &mut settings.sparse_safe)
+        })
     }),
-    ("encode_number_precision", |lua, args, settings| {
-        let mut precision = settings.precision as i64;
-        set_integer(lua, args, 0, 1..=14, &mut precision)?;
-        settings.precision = precision as usize;
-        Ok(vec![Value::Number(precision as f64)])
+    Native(c"encode_max_depth", |call| {
+        configure(call, |it| set_integer(call, 0, 1..=SETTING_MAX, &mut it.encode_depth_max))
     }),
-    ("encode_invalid_numbers", |lua, args, settings| {
-        let null = matches!(args.value(0), Value::String(text) if *text == "null");
-        if null {
-            settings.encode_invalid = Invalid::Null;
-        } else if !args.value(0).is_nil() {
-            let mut write = false;
-            set_bool(args, &mut write)?;
-            settings.encode_invalid = if write { Invalid::Write } else { Invalid::Refuse };
-        }
-        Ok(vec![match settings.encode_invalid {
-            Invalid::Null => Value::String(lua.create_string("null")?),
-            other => Value::Boolean(other == Invalid::Write),
-        }])
+    Native(c"decode_max_depth", |call| {
+        configure(call, |it| set_integer(call, 0, 1..=SETTING_MAX, &mut it.decode_depth_max))
     }),
-    ("decode_invalid_numbers", |_, args, settings| {
-        set_bool(args, &mut settings.decode_invalid)?;
-        Ok(vec![Value::Boolean(settings.decode_invalid)])
+    Native(c"encode_number_precision", |call| {
+        configure(call, |it| set_integer(call, 0, 1..=14, &mut it.precision))
     }),
-    ("decode_array_with_array_mt", |_, args, settings| {
-        set_bool(args, &mut settings.mark_arrays)?;
-        Ok(vec![Value::Boolean(settings.mark_arrays)])
+    Native(c"encode_invalid_numbers", |call| {
+        configure(call, |it| set_invalid(call, &mut it.encode_invalid))
     }),
-    ("encode_keep_buffer", |_, args, settings| {
-        set_bool(args, &mut settings.keep_buffer)?;
-        Ok(vec![Value::Boolean(settings.keep_buffer)])
+    Native(c"decode_invalid_numbers", |call| {
+        configure(call, |it| set_bool(call, &mut it.decode_invalid))
     }),
+    Native(c"decode_array_with_array_mt", |call| {
+        configure(call, |it| set_bool(call, &mut it.mark_arrays))
+    }),
+    Native(c"encode_keep_buffer", |call| configure(call, |it| set_bool(call, &mut it.keep_buffer))),
 ];
 
-fn set_bool(args: &Args, setting: &mut bool) -> Answer<()> {
-    match args.value(0) {
+fn one_argument(call: &Call<'_>) -> Answer<()> {
+    if call.len() == 1 { Ok(()) } else { Err(call.bad(0, "expected 1 argument")) }
+}
+
+/// Changes the settings, unless `set` fails. It pushes the values that they have then.
+fn configure(
+    call: &Call<'_>,
+    set: impl FnOnce(&mut Settings) -> Answer<Pushed>,
+) -> Answer<Outcome> {
+    let mut settings = call.json_settings().get();
+    let values = set(&mut settings)?;
+    call.json_settings().set(settings);
+    Ok(values.into())
+}
+
+fn set_bool(call: &Call<'_>, setting: &mut bool) -> Answer<Pushed> {
+    match call.value(0) {
         Value::Nil => {}
-        Value::Boolean(value) => *setting = *value,
-        Value::String(text) if *text == "on" => *setting = true,
-        Value::String(text) if *text == "off" => *setting = false,
-        _ => return Err(args.bad(0, "boolean expected")),
+        Value::Boolean(value) => *setting = value,
+        Value::String(b"on") => *setting = true,
+        Value::String(b"off") => *setting = false,
+        _ => return Err(call.bad(0, "boolean expected")),
     }
-    Ok(())
+    Ok(call.push_boolean(*setting))
+}
+
+fn set_invalid(call: &Call<'_>, setting: &mut Invalid) -> Answer<Pushed> {
+    if let (Value::String(b"null"), _) | (Value::Nil, Invalid::Null) = (call.value(0), *setting) {
+        *setting = Invalid::Null;
+        return Ok(call.push_string(b"null"));
+    }
+    let mut writes = *setting == Invalid::Write;
+    let pushed = set_bool(call, &mut writes)?;
+    *setting = if writes { Invalid::Write } else { Invalid::Refuse };
+    Ok(pushed)
 }
 
 fn set_integer(
-    lua: &Lua,
-    args: &Args,
+    call: &Call<'_>,
     index: usize,
-    range: std::ops::RangeInclusive<i64>,
+    range: RangeInclusive<i64>,
     setting: &mut i64,
-) -> Answer<()> {
-    let value = args.integer_or(lua, index, *setting)?;
+) -> Answer<Pushed> {
+    let value = call.integer_or(index, *setting)?;
     if !range.contains(&value) {
         let (low, high) = range.into_inner();
-        return Err(args.bad(index, &format!("expected integer between {low} and {high}")));
+        return Err(call.bad(index, &format!("expected integer between {low} and {high}")));
     }
     *setting = value;
-    Ok(())
+    Ok(call.push_number(value as f64))
 }

@@ -1,36 +1,32 @@
 //! Writes values as MessagePack, each in its shortest form.
 
-use mlua::{Table, Value};
-
 use crate::libraries::Answer;
+use crate::stack::{Call, Table, Value};
 use crate::state::State;
 
 /// Tables inside so many others become nil.
 const NESTING_MAX: u32 = 16;
 
-/// All `values`, one behind the other.
-pub(super) fn pack<'a>(state: &State, values: impl Iterator<Item = &'a Value>) -> Answer<Vec<u8>> {
-    let mut packer = Packer { state, out: Vec::new() };
-    for value in values {
-        packer.value(value, 0)?;
-    }
-    Ok(packer.out)
+/// Appends all arguments, one behind the other.
+pub(super) fn pack(call: &Call<'_>, out: &mut Vec<u8>) -> Answer<()> {
+    let mut packer = Packer { state: call.state, out };
+    (0..call.len()).try_for_each(|index| packer.value(call.value(index), 0))
 }
 
 struct Packer<'a> {
     state: &'a State,
-    out: Vec<u8>,
+    out: &'a mut Vec<u8>,
 }
 
 impl Packer<'_> {
-    fn value(&mut self, value: &Value, depth: u32) -> Answer<()> {
+    fn value(&mut self, value: Value<'_>, depth: u32) -> Answer<()> {
         self.state.step()?;
         self.check_length(0)?;
         match value {
-            Value::String(text) => self.string(&text.as_bytes())?,
-            Value::Boolean(value) => self.out.push(if *value { 0xC3 } else { 0xC2 }),
-            Value::Integer(number) => self.integer(*number),
-            Value::Number(number) => self.number(*number),
+            Value::String(text) => self.string(text)?,
+            Value::Boolean(value) => self.out.push(if value { 0xC3 } else { 0xC2 }),
+            Value::Integer(number) => self.integer(number),
+            Value::Number(number) => self.number(number),
             Value::Table(table) if depth < NESTING_MAX => self.table(table, depth + 1)?,
             _ => self.out.push(0xC0),
         }
@@ -69,7 +65,7 @@ impl Packer<'_> {
 
     fn number(&mut self, number: f64) {
         const WHOLE_MAX: f64 = (1u64 << 63) as f64;
-        if number.fract() == 0.0 && (-WHOLE_MAX..WHOLE_MAX).contains(&number) {
+        if (number as i64) as f64 == number && number < WHOLE_MAX {
             return self.integer(number as i64);
         }
         let short = number as f32;
@@ -99,15 +95,15 @@ impl Packer<'_> {
         self.out.extend_from_slice(&bytes[8 - length..]);
     }
 
-    fn table(&mut self, table: &Table, depth: u32) -> Answer<()> {
+    fn table(&mut self, table: Table<'_>, depth: u32) -> Answer<()> {
         let (count, is_array) = self.shape(table)?;
         if is_array {
             match count {
                 0..16 => self.out.push(0x90 | count as u8),
                 _ => self.length(0xDC, count),
             }
-            for index in 1..=count {
-                self.value(&table.raw_get(index)?, depth)?;
+            for index in (1..).take(count) {
+                table.element(index, |value| self.value(value, depth))?;
             }
             return Ok(());
         }
@@ -115,25 +111,23 @@ impl Packer<'_> {
             0..16 => self.out.push(0x80 | count as u8),
             _ => self.length(0xDE, count),
         }
-        for pair in table.pairs::<Value, Value>() {
-            let (key, value) = pair?;
-            self.value(&key, depth)?;
-            self.value(&value, depth)?;
-        }
-        Ok(())
+        table.pairs(|key, value| {
+            self.value(key, depth)?;
+            self.value(value, depth)
+        })
     }
 
     /// How many values a table has, and whether their keys are 1 to that number.
-    fn shape(&self, table: &Table) -> Answer<(usize, bool)> {
+    fn shape(&self, table: Table<'_>) -> Answer<(usize, bool)> {
         let (mut count, mut last, mut whole) = (0, 0, true);
-        for pair in table.pairs::<Value, Value>() {
-            self.state.step()?;
+        table.keys(|key| {
             count += 1;
-            match pair?.0 {
-                Value::Integer(index) if index > 0 => last = last.max(index as usize),
-                _ => whole = false,
+            match key.as_index() {
+                Some(index) => last = last.max(index as usize),
+                None => whole = false,
             }
-        }
+            self.state.step()
+        })?;
         Ok((count, whole && last == count))
     }
 }

@@ -1,51 +1,49 @@
 //! Reads values from MessagePack.
 
-use mlua::{Lua, Table, Value};
-
 use crate::libraries::Answer;
 use crate::limits::DEPTH_MAX;
-use crate::state::State;
+use crate::stack::{Call, Pushed};
 
-/// Takes a value from the front of `text`. It is inside `depth` others.
-pub(super) fn value(lua: &Lua, state: &State, text: &mut &[u8], depth: usize) -> Answer<Value> {
-    state.allocating_step(lua)?;
+/// Takes a value from the front of `text` and pushes it. It is inside `depth` others.
+pub(super) fn value(call: &Call<'_>, text: &mut &[u8], depth: usize) -> Answer<Pushed> {
+    call.allocating_step()?;
     if depth > DEPTH_MAX {
         return Err("Bad data format in input.".into());
     }
     let [code] = take(text)?;
     Ok(match code {
-        0x00..=0x7F => Value::Integer(i64::from(code)),
-        0xE0..=0xFF => Value::Integer(i64::from(code as i8)),
-        0x80..=0x8F => map(lua, state, text, usize::from(code & 15), depth)?,
-        0x90..=0x9F => array(lua, state, text, usize::from(code & 15), depth)?,
-        0xA0..=0xBF => string(lua, text, usize::from(code & 31))?,
-        0xC0 => Value::Nil,
-        0xC2 | 0xC3 => Value::Boolean(code == 0xC3),
-        0xCA => Value::Number(f64::from(f32::from_be_bytes(take(text)?))),
-        0xCB => Value::Number(f64::from_be_bytes(take(text)?)),
-        0xCC => Value::Integer(i64::from(u8::from_be_bytes(take(text)?))),
-        0xCD => Value::Integer(i64::from(u16::from_be_bytes(take(text)?))),
-        0xCE => Value::Integer(i64::from(u32::from_be_bytes(take(text)?))),
-        0xCF => Value::Number(u64::from_be_bytes(take(text)?) as f64),
-        0xD0 => Value::Integer(i64::from(i8::from_be_bytes(take(text)?))),
-        0xD1 => Value::Integer(i64::from(i16::from_be_bytes(take(text)?))),
-        0xD2 => Value::Integer(i64::from(i32::from_be_bytes(take(text)?))),
-        0xD3 => Value::Integer(i64::from_be_bytes(take(text)?)),
+        0x00..=0x7F => call.push_number(f64::from(code)),
+        0xE0..=0xFF => call.push_number(f64::from(code as i8)),
+        0x80..=0x8F => map(call, text, usize::from(code & 15), depth)?,
+        0x90..=0x9F => array(call, text, usize::from(code & 15), depth)?,
+        0xA0..=0xBF => string(call, text, usize::from(code & 31))?,
+        0xC0 => call.push_nil(),
+        0xC2 | 0xC3 => call.push_boolean(code == 0xC3),
+        0xCA => call.push_number(f64::from(f32::from_be_bytes(take(text)?))),
+        0xCB => call.push_number(f64::from_be_bytes(take(text)?)),
+        0xCC => call.push_number(f64::from(u8::from_be_bytes(take(text)?))),
+        0xCD => call.push_number(f64::from(u16::from_be_bytes(take(text)?))),
+        0xCE => call.push_number(f64::from(u32::from_be_bytes(take(text)?))),
+        0xCF => call.push_number(u64::from_be_bytes(take(text)?) as f64),
+        0xD0 => call.push_number(f64::from(i8::from_be_bytes(take(text)?))),
+        0xD1 => call.push_number(f64::from(i16::from_be_bytes(take(text)?))),
+        0xD2 => call.push_number(f64::from(i32::from_be_bytes(take(text)?))),
+        0xD3 => call.push_number(i64::from_be_bytes(take(text)?) as f64),
         0xD9 => {
             let length = u8::from_be_bytes(take(text)?);
-            string(lua, text, usize::from(length))?
+            string(call, text, usize::from(length))?
         }
         0xDA | 0xDB => {
             let length = length(text, code == 0xDB)?;
-            string(lua, text, length)?
+            string(call, text, length)?
         }
         0xDC | 0xDD => {
             let count = length(text, code == 0xDD)?;
-            array(lua, state, text, count, depth)?
+            array(call, text, count, depth)?
         }
         0xDE | 0xDF => {
             let count = length(text, code == 0xDF)?;
-            map(lua, state, text, count, depth)?
+            map(call, text, count, depth)?
         }
         0xC1 | 0xC4..=0xC9 | 0xD4..=0xD8 => return Err("Bad data format in input.".into()),
     })
@@ -66,30 +64,34 @@ fn length(text: &mut &[u8], long: bool) -> Answer<usize> {
     })
 }
 
-fn string(lua: &Lua, text: &mut &[u8], length: usize) -> Answer<Value> {
+fn string(call: &Call<'_>, text: &mut &[u8], length: usize) -> Answer<Pushed> {
     let (string, rest) = text.split_at_checked(length).ok_or("Missing bytes in input.")?;
     *text = rest;
-    Ok(Value::String(lua.create_string(string)?))
+    Ok(call.push_string(string))
 }
 
 /// An array. Its table grows as values arrive, whatever `count` announces.
-fn array(lua: &Lua, state: &State, text: &mut &[u8], count: usize, depth: usize) -> Answer<Value> {
-    let table: Table = lua.create_table()?;
-    for index in 1..=count {
-        table.raw_set(index, value(lua, state, text, depth + 1)?)?;
-    }
-    Ok(Value::Table(table))
+fn array(call: &Call<'_>, text: &mut &[u8], count: usize, depth: usize) -> Answer<Pushed> {
+    call.push_table(|table| {
+        // The input ends long before the index could overflow.
+        for index in (1..).take(count) {
+            table.set_element(index, value(call, text, depth + 1)?);
+        }
+        Ok(())
+    })
 }
 
-fn map(lua: &Lua, state: &State, text: &mut &[u8], count: usize, depth: usize) -> Answer<Value> {
-    let table: Table = lua.create_table()?;
-    for _ in 0..count {
-        let key = value(lua, state, text, depth + 1)?;
-        let value = value(lua, state, text, depth + 1)?;
-        if key.is_nil() || matches!(key, Value::Number(number) if number.is_nan()) {
-            return Err("Bad data format in input.".into());
+fn map(call: &Call<'_>, text: &mut &[u8], count: usize, depth: usize) -> Answer<Pushed> {
+    call.push_table(|table| {
+        for _ in 0..count {
+            let key = value(call, text, depth + 1)?;
+            let is_key = call.is_key(&key);
+            let value = value(call, text, depth + 1)?;
+            if !is_key {
+                return Err("Bad data format in input.".into());
+            }
+            table.set(key, value);
         }
-        table.raw_set(key, value)?;
-    }
-    Ok(Value::Table(table))
+        Ok(())
+    })
 }

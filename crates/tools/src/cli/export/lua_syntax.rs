@@ -1,7 +1,7 @@
 //! Checks that a function library is also Lua 5.1, which Redis and Valkey run. Pure.
 //!
-//! A node has compiled the library as Luau, so only what Luau adds has to be found: its syntax,
-//! its escapes and its higher limits. The grammar is that of the Lua 5.1 manual, section 8.
+//! A node has compiled the library as Luau, so only what Luau adds has to be found: its syntax
+//! and its higher limits. The grammar is that of the Lua 5.1 manual, section 8.
 
 use memchr::memmem;
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ const SYNTAX: &str = "has syntax that only Luau accepts";
 
 type Parsed<T = ()> = Result<T, &'static str>;
 
-/// The error names the first line that Lua 5.1 refuses or reads differently.
+/// The error names the first line that Lua 5.1 refuses.
 pub(super) fn check(code: &[u8]) -> Result<(), String> {
     // The first line names the library.
     let rest = &code[span(code, |byte| byte != b'\n')..];
@@ -94,10 +94,9 @@ fn quoted_string(text: &[u8]) -> Parsed<usize> {
     let mut at = 1;
     loop {
         at += match text[at..] {
-            [] => return Err(SYNTAX),
-            [b'\\', b'x' | b'z' | b'u', ..] => {
-                return Err("has \\x, \\z or \\u in a string, which only Luau reads as an escape");
-            }
+            // Luau lets a string continue on the next line after `\z`.
+            [] | [b'\n' | b'\r', ..] => return Err(SYNTAX),
+            [b'\\', b'\r', b'\n', ..] => 3,
             [b'\\', _, ..] => 2,
             [byte, ..] if byte == text[0] => return Ok(at + 1),
             _ => 1,

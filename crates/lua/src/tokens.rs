@@ -1,15 +1,20 @@
 //! Splits Lua source into tokens, in enough detail to tell code from strings and comments.
 
+use std::ops::Range;
+
 /// A token of Lua.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Token<'a> {
+pub enum Token<'a> {
     /// An identifier or a keyword.
     Name(&'a [u8]),
+    /// A number.
     Number,
     /// A string literal without its quotes. Escapes are not resolved.
     String(&'a [u8]),
     /// `=`, or one of Luau's compound assignments such as `..=`.
     Assignment,
+    /// `...`.
+    Ellipsis,
     /// An operator of several characters.
     Operator,
     /// Any other character.
@@ -18,12 +23,17 @@ pub(super) enum Token<'a> {
 
 /// The tokens of a script. `None` if a string or comment is not closed, or if the script has an
 /// interpolated string, which can contain code.
-pub(super) fn tokens(mut source: &[u8]) -> Option<Vec<Token<'_>>> {
-    let mut tokens = Vec::new();
-    while !source.is_empty() {
-        let (token, length) = next(source)?;
-        tokens.extend(token);
-        source = &source[length..];
+pub fn tokens(source: &[u8]) -> Option<Vec<Token<'_>>> {
+    Some(placed_tokens(source)?.into_iter().map(|(token, _)| token).collect())
+}
+
+/// The same, with the place of each token.
+pub(crate) fn placed_tokens(source: &[u8]) -> Option<Vec<(Token<'_>, Range<usize>)>> {
+    let (mut tokens, mut at) = (Vec::new(), 0);
+    while at < source.len() {
+        let (token, length) = next(&source[at..])?;
+        tokens.extend(token.map(|token| (token, at..at + length)));
+        at += length;
     }
     Some(tokens)
 }
@@ -47,7 +57,7 @@ fn next(text: &[u8]) -> Option<(Option<Token<'_>>, usize)> {
         }
         [b'.', b'.', b'=', ..] | [b'/', b'/', b'=', ..] => (Token::Assignment, 3),
         [b'+' | b'-' | b'*' | b'/' | b'%' | b'^', b'=', ..] => (Token::Assignment, 2),
-        [b'.', b'.', b'.', ..] => (Token::Operator, 3),
+        [b'.', b'.', b'.', ..] => (Token::Ellipsis, 3),
         [b'=' | b'~' | b'<' | b'>', b'=', ..] | [b'.', b'.', ..] => (Token::Operator, 2),
         [b'=', ..] => (Token::Assignment, 1),
         _ => (Token::Symbol(text[0]), 1),
