@@ -44,3 +44,9 @@ pub const LIBRARIES_MAX: usize = 1024;
 pub const LIBRARIES_BYTES_MAX: usize = 16 << 20;
 /// Most bytes of a `redis.log` message that are logged.
 pub const SCRIPT_LOG_BYTES_MAX: usize = 4096;
+/// Most elements for which space is reserved before a command writes its reply to a script.
+pub const SCRIPT_RESERVED_VALUES_MAX: usize = 1024;
+/// Most words of a running function's command that FUNCTION STATS shows.
+pub const FUNCTION_STATS_WORDS_MAX: usize = 8;
+/// Most bytes that it shows of each.
+pub const FUNCTION_STATS_WORD_BYTES_MAX: usize = 128;

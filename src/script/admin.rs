@@ -114,8 +114,8 @@ impl Scripting {
                 out.bulk(b"name");
                 out.bulk(what.name.as_bytes());
                 out.bulk(b"command");
-                out.array(what.words.len());
-                what.words.iter().for_each(|word| out.bulk(word));
+                out.array(what.words().len());
+                what.words().for_each(|word| out.bulk(word));
                 out.bulk(b"duration_ms");
                 out.integer(time.as_millis() as i64);
             }

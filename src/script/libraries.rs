@@ -1,5 +1,6 @@
 //! The libraries of functions that a node has, in memory and in a file.
 
+use super::callbacks::use_only_keys;
 use super::host::log_line;
 use super::payload::{self, Policy};
 use crate::clock;
@@ -27,6 +28,8 @@ pub(super) struct Libraries {
 #[derive(Debug, Default)]
 struct Kept {
     libraries: Shelf,
+    /// Their functions, sorted by [`folded`] name.
+    functions: Vec<Arc<Found>>,
     /// Digests of the names of the last [`LIBRARIES_MAX`] libraries that were removed.
     removed: VecDeque<Sha1>,
     /// `None` if they are kept in memory only.
@@ -36,11 +39,46 @@ struct Kept {
 /// Libraries by their names.
 pub(super) type Shelf = BTreeMap<String, Arc<Library>>;
 
-/// A function that was looked up.
+/// A function with its library.
+#[derive(Debug)]
 pub(super) struct Found {
     pub(super) library: Arc<Library>,
     pub(super) name: String,
     pub(super) flags: Flags,
+    /// Whether it is known to use only the keys that it is called with.
+    pub(super) is_modest: bool,
+}
+
+/// A name in a form in which case does not matter.
+fn folded(name: &[u8]) -> impl Iterator<Item = u8> {
+    name.iter().map(u8::to_ascii_lowercase)
+}
+
+impl Kept {
+    fn find(&self, name: &[u8]) -> Option<&Arc<Found>> {
+        let is_before = |found: &Arc<Found>| folded(found.name.as_bytes()).lt(folded(name));
+        let found = self.functions.get(self.functions.partition_point(is_before))?;
+        found.name.as_bytes().eq_ignore_ascii_case(name).then_some(found)
+    }
+
+    /// Replaces the libraries, and returns the old ones.
+    fn replace(&mut self, libraries: Shelf) -> Shelf {
+        let mut functions = std::mem::take(&mut self.functions);
+        let has = |shelf: &Shelf, library: &Arc<Library>| {
+            shelf.get(&library.name).is_some_and(|known| Arc::ptr_eq(known, library))
+        };
+        functions.retain(|found| has(&libraries, &found.library));
+        for library in libraries.values().filter(|library| !has(&self.libraries, library)) {
+            let is_modest = use_only_keys(&library.source);
+            functions.extend(library.functions.iter().map(|function| {
+                let (name, flags) = (function.name.clone(), function.flags);
+                Arc::new(Found { library: library.clone(), name, flags, is_modest })
+            }));
+        }
+        functions.sort_by(|a, b| folded(a.name.as_bytes()).cmp(folded(b.name.as_bytes())));
+        self.functions = functions;
+        std::mem::replace(&mut self.libraries, libraries)
+    }
 }
 
 impl Libraries {
@@ -53,20 +91,15 @@ impl Libraries {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(format!("cannot read {FILE}: {error}")),
         };
-        kept.libraries = payload::restore(&payload, &Shelf::new(), Policy::Append)
+        let libraries = payload::restore(&payload, &Shelf::new(), Policy::Append)
             .map_err(|text| format!("cannot load {FILE}: {text}"))?;
+        kept.replace(libraries);
         Ok(())
     }
 
     /// The function with this name, in which case does not matter.
-    pub(super) fn find(&self, name: &[u8]) -> Option<Found> {
-        let kept = self.kept.read();
-        kept.libraries.values().find_map(|library| {
-            let mut functions = library.functions.iter();
-            let function = functions.find(|f| f.name.as_bytes().eq_ignore_ascii_case(name))?;
-            let (name, flags) = (function.name.clone(), function.flags);
-            Some(Found { library: library.clone(), name, flags })
-        })
+    pub(super) fn find(&self, name: &[u8]) -> Option<Arc<Found>> {
+        self.kept.read().find(name).cloned()
     }
 
     /// All libraries, as they are now.
@@ -92,7 +125,7 @@ impl Libraries {
             save(folder, &libraries)
                 .map_err(|error| format!("ERR cannot save the function libraries: {error}"))?;
         }
-        for name in std::mem::replace(&mut kept.libraries, libraries).keys() {
+        for name in kept.replace(libraries).keys() {
             if !kept.libraries.contains_key(name) {
                 kept.removed.push_front(Sha1::of(name.as_bytes()));
             }

@@ -6,6 +6,8 @@ mod absent;
 #[cfg(feature = "scripts")]
 mod admin;
 #[cfg(feature = "scripts")]
+mod callbacks;
+#[cfg(feature = "scripts")]
 mod edit;
 #[cfg(feature = "scripts")]
 mod host;

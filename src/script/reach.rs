@@ -7,26 +7,31 @@ use scripts::tokens;
 
 /// Whether each command of the script names its keys as `KEYS[1]`. Errs on the side of no.
 pub(super) fn uses_only_keys(source: &[u8]) -> bool {
-    let Some(tokens) = tokens(source) else { return false };
+    tokens(source).is_some_and(|tokens| is_confined(&tokens, Some(b"KEYS")))
+}
+
+/// Whether the code takes all keys from the table with this name, and cannot change that table.
+/// Without a name, whether it uses no keys.
+pub(super) fn is_confined(tokens: &[Token<'_>], keys: Option<&[u8]>) -> bool {
     let is_understood = |at: usize| match (tokens[..at].last(), tokens[at], &tokens[at + 1..]) {
         // A field that has the name of a global.
         (Some(Symbol(b'.' | b':')), ..) => true,
         // `_G` contains the API too, and code that is compiled at run time can do anything.
         (_, Name(b"_G" | b"load" | b"loadstring"), _) => false,
-        (_, Name(b"redis" | b"server"), rest) => is_harmless(rest),
-        (before, Name(b"KEYS"), rest) => {
+        (_, Name(b"redis" | b"server"), rest) => is_harmless(rest, keys),
+        (before, Name(name), rest) if Some(name) == keys => {
             before == Some(&Symbol(b'#')) || rest.first() == Some(&Symbol(b'['))
         }
         _ => true,
     };
-    (0..tokens.len()).all(is_understood) && !assigns_to_keys(&tokens)
+    (0..tokens.len()).all(is_understood) && !assigns_to_keys(tokens, keys)
 }
 
 /// Whether these tokens, which follow `redis`, use no key or only KEYS.
-fn is_harmless(rest: &[Token<'_>]) -> bool {
+fn is_harmless(rest: &[Token<'_>], keys: Option<&[u8]>) -> bool {
     match rest {
         [Symbol(b'.'), Name(b"call" | b"pcall"), Symbol(b'('), args @ ..] => {
-            names_only_keys(args).unwrap_or(false)
+            names_only_keys(args, keys).unwrap_or(false)
         }
         [Symbol(b'.'), Name(name), ..] => !matches!(*name, b"call" | b"pcall"),
         _ => false,
@@ -34,7 +39,7 @@ fn is_harmless(rest: &[Token<'_>]) -> bool {
 }
 
 /// Whether the arguments of a call are the name of a command, and `KEYS[1]` for each key.
-fn names_only_keys(args: &[Token<'_>]) -> Option<bool> {
+fn names_only_keys(args: &[Token<'_>], table: Option<&[u8]>) -> Option<bool> {
     let [Token::String(name), rest @ ..] = args else { return None };
     let spec = spec::lookup(name)?;
     let [keys] = spec.key_specs else {
@@ -44,10 +49,10 @@ fn names_only_keys(args: &[Token<'_>]) -> Option<bool> {
     if keys.flags.contains(&KeyFlag::Incomplete) {
         return None;
     }
-    let mut rest = after_key(rest)?;
+    let mut rest = after_key(rest, table?)?;
     // Where all arguments are keys, each has to be one of KEYS.
     while last != 0 && rest.first() == Some(&Symbol(b',')) {
-        rest = after_key(rest)?;
+        rest = after_key(rest, table?)?;
     }
     Some(ends_argument(rest))
 }
@@ -57,12 +62,15 @@ fn ends_argument(rest: &[Token<'_>]) -> bool {
 }
 
 /// What follows `, KEYS[1]` at the start of the tokens.
-fn after_key<'t, 's>(tokens: &'t [Token<'s>]) -> Option<&'t [Token<'s>]> {
-    tokens.strip_prefix(&[Symbol(b','), Name(b"KEYS"), Symbol(b'['), Number, Symbol(b']')])
+fn after_key<'t, 's>(tokens: &'t [Token<'s>], keys: &[u8]) -> Option<&'t [Token<'s>]> {
+    let [Symbol(b','), Name(name), Symbol(b'['), Number, Symbol(b']'), rest @ ..] = tokens else {
+        return None;
+    };
+    (*name == keys).then_some(rest)
 }
 
 /// Whether an element of KEYS is among the targets of an assignment, as in `KEYS[1], other = …`.
-fn assigns_to_keys(tokens: &[Token<'_>]) -> bool {
+fn assigns_to_keys(tokens: &[Token<'_>], keys: Option<&[u8]>) -> bool {
     // Whether the current list of expressions includes KEYS, and the same outside each bracket.
     let (mut has_keys, mut outer) = (false, Vec::new());
     for (at, token) in tokens.iter().enumerate() {
@@ -71,7 +79,7 @@ fn assigns_to_keys(tokens: &[Token<'_>]) -> bool {
             Name(name) => {
                 let continues_list =
                     matches!(tokens[..at].last(), Some(Symbol(b',' | b'.' | b':')));
-                has_keys = *name == b"KEYS" || has_keys && continues_list;
+                has_keys = Some(*name) == keys || has_keys && continues_list;
             }
             Symbol(b'(' | b'[' | b'{') => outer.push(std::mem::take(&mut has_keys)),
             Symbol(b')' | b']' | b'}') => has_keys = outer.pop().unwrap_or(false),

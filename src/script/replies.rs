@@ -3,7 +3,7 @@
 
 use super::CallReply;
 use crate::command::reply::{ReplyWriter, double_text};
-use crate::limits::SCRIPT_REPLY_BYTES_MAX;
+use crate::limits::{SCRIPT_REPLY_BYTES_MAX, SCRIPT_RESERVED_VALUES_MAX};
 use bytes::Bytes;
 use scripts::Reply;
 
@@ -73,7 +73,8 @@ impl Collector {
     }
 
     fn begin(&mut self, kind: Kind, want: usize) {
-        let open = Open { kind, want, values: Vec::new() };
+        let open =
+            Open { kind, want, values: Vec::with_capacity(want.min(SCRIPT_RESERVED_VALUES_MAX)) };
         if want == 0 {
             self.add(0, || open.close());
         } else {

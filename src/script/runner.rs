@@ -5,7 +5,7 @@ use super::host::{RunHost, Scratch};
 use super::libraries::Found;
 use super::recent::{Ready, Recent};
 use super::replies;
-use super::running::{Run, TOO_LONG, What};
+use super::running::{Run, TOO_LONG};
 use super::runtimes::Runtimes;
 use super::{Call, Commands, Lateness, ScriptRun, Scripting};
 use crate::clock;
@@ -38,7 +38,7 @@ type Words<'a> = SmallVec<[&'a [u8]; 8]>;
 /// What a call runs.
 enum Program {
     Script(Rc<Ready>),
-    Function(Found),
+    Function(Arc<Found>),
 }
 
 impl Program {
@@ -65,7 +65,10 @@ impl Program {
 
     /// Whether it is known to use only KEYS.
     fn is_modest(&self) -> bool {
-        matches!(self, Program::Script(ready) if ready.is_modest())
+        match self {
+            Program::Script(ready) => ready.is_modest(),
+            Program::Function(found) => found.is_modest,
+        }
     }
 }
 
@@ -299,7 +302,11 @@ impl Started<'_> {
         {
             return (Reply::error(NO_MEMORY), false, false);
         }
-        run.begin(self.what(), since, transaction.is_admitted());
+        let function = match self.program {
+            Program::Script(_) => None,
+            Program::Function(found) => Some((&*found.name, self.call.args)),
+        };
+        run.begin(function, since, transaction.is_admitted());
         let mut scratch = self.runner.scratch.borrow_mut();
         let state = ScriptRun {
             transaction,
@@ -318,8 +325,8 @@ impl Started<'_> {
             (Some(runtime), Program::Script(ready)) => {
                 runtime.eval(&mut host, &ready.script, self.keys, self.rest)
             }
-            (Some(runtime), Program::Function(Found { library, name, .. })) => {
-                runtime.call(&mut host, library, name, self.keys, self.rest)
+            (Some(runtime), Program::Function(found)) => {
+                runtime.call(&mut host, &found.library, &found.name, self.keys, self.rest)
             }
         };
         let (wrote, was_outside) = (host.run.has_written(), host.run.needs_other_shards);
@@ -330,18 +337,6 @@ impl Started<'_> {
             self.runner.recent.borrow_mut().went_outside(ready);
         }
         (reply, wrote, was_outside)
-    }
-
-    /// What others may learn about the run, if it is that of a function.
-    fn what(&self) -> Option<What> {
-        match self.program {
-            Program::Script(_) => None,
-            Program::Function(found) => {
-                let words =
-                    self.call.args.iter().take(8).map(|word| word[..word.len().min(128)].to_vec());
-                Some(What { name: found.name.clone(), words: words.collect() })
-            }
-        }
     }
 }
 

@@ -4,7 +4,11 @@
 
 use super::Lateness;
 use crate::clock;
-use crate::limits::{SCRIPT_GRACE_MS_MIN, SCRIPT_LONG_MS, SCRIPT_RELIEF_MS};
+use crate::command::Args;
+use crate::limits::{
+    FUNCTION_STATS_WORD_BYTES_MAX, FUNCTION_STATS_WORDS_MAX, SCRIPT_GRACE_MS_MIN, SCRIPT_LONG_MS,
+    SCRIPT_RELIEF_MS,
+};
 use parking_lot::Mutex;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -56,7 +60,28 @@ pub(super) struct Run {
 #[derive(Clone, Debug, Default)]
 pub(super) struct What {
     pub(super) name: String,
-    pub(super) words: Vec<Vec<u8>>,
+    /// The words, one behind the other, and their lengths.
+    bytes: Vec<u8>,
+    lengths: Vec<usize>,
+}
+
+impl What {
+    /// Describes another run in the same memory.
+    fn set(&mut self, name: &str, args: Args<'_>) {
+        name.clone_into(&mut self.name);
+        self.bytes.clear();
+        self.lengths.clear();
+        for word in args.iter().take(FUNCTION_STATS_WORDS_MAX) {
+            let length = word.len().min(FUNCTION_STATS_WORD_BYTES_MAX);
+            self.bytes.extend_from_slice(&word[..length]);
+            self.lengths.push(length);
+        }
+    }
+
+    pub(super) fn words(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        let mut rest = &self.bytes[..];
+        self.lengths.iter().map(move |length| rest.split_off(..*length).unwrap_or_default())
+    }
 }
 
 /// Why a run cannot be killed.
@@ -155,12 +180,12 @@ impl Running {
 }
 
 impl Run {
-    /// A run begins whose time counts since `since` in monotonic nanoseconds; `function` if it is
-    /// that of a function.
-    pub(super) fn begin(&self, function: Option<What>, since: u64, is_admitted: bool) {
+    /// A run begins whose time counts since `since` in monotonic nanoseconds; `function` has the
+    /// name and the command if it is that of a function.
+    pub(super) fn begin(&self, function: Option<(&str, Args<'_>)>, since: u64, is_admitted: bool) {
         let is_function = function.is_some();
-        if let Some(what) = function {
-            *self.what.lock() = what;
+        if let Some((name, args)) = function {
+            self.what.lock().set(name, args);
         }
         self.killed.store(false, Ordering::Relaxed);
         self.wrote.store(false, Ordering::Relaxed);

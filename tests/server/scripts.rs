@@ -376,6 +376,24 @@ fn only_clients_that_need_its_shards_wait_for_a_long_script() {
 }
 
 #[test]
+fn a_function_that_names_only_its_keys_locks_only_their_shards() {
+    let node = Node::start(&["server.workers=2", "memory.shards=16", "server.script_time=1h"]);
+    let [mut client, mut other] = [(); 2].map(|()| node.connect());
+    let library = "#!lua name=a\nredis.register_function('spin', function(keys) \
+                   redis.call('PUBLISH', 'begun', 'x') \
+                   while true do redis.call('GET', keys[1]) end end)";
+    client.check(&["FUNCTION", "LOAD", library], &bulk("a"));
+    other.check(&["SUBSCRIBE", "begun"], "*3\r\n$9\r\nsubscribe\r\n$5\r\nbegun\r\n:1\r\n");
+    client.send_command(&["FCALL", "spin", "1", "a"]);
+    other.skip(7);
+    other.check(&["RESET"], "+RESET\r\n");
+    // The keys `a` and `b` are in different shards.
+    other.check(&["INCR", "b"], ":1\r\n");
+    other.check(&["FUNCTION", "KILL"], "+OK\r\n");
+    assert!(client.line().contains("killed by user"));
+}
+
+#[test]
 fn a_script_that_writes_without_end_takes_bounded_memory() {
     let script = "local s = ('x'):rep(1e6) \
                   for i = 1, 600 do redis.call('SET', 'key' .. i, s) end return 1";
