@@ -352,7 +352,7 @@ impl<'a> Words<'a> {
 /// Copies a value to a buffer of the engine, after `before` bytes of other values. `None` if there
 /// is not enough free memory, in which case storing it makes space.
 fn stored_as_it_is(engine: &Engine, bytes: &[u8], before: u64, now: Time) -> Option<Bytes> {
-    let mut buffer = engine.buffer(bytes.len())?;
+    let mut buffer = engine.incoming_buffer(bytes.len())?;
     if !engine.claim(&mut buffer, bytes.len(), before, now) {
         return None;
     }

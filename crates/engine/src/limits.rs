@@ -166,6 +166,10 @@ const _: () = assert!(cluster::replication::RESTORE_OVERDRAFT_PART < OVERDRAFT_P
 /// Values outside of the shards may take this part of the memory limit. A single value may take all
 /// of it.
 pub const LOOSE_PART: u64 = 2;
+/// Pages of dropped large values that are retained for the next ones, at most …
+pub const RETAINED_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// … and at most this part of the memory limit, as far as it is free.
+pub const RETAINED_PART: u64 = 16;
 /// Space for values larger than this part of the limit is made before their shard is locked.
 pub const RESERVATION_PART: u64 = 128;
 /// From this length on, APPEND and SETRANGE assemble the new value before they lock the shard.

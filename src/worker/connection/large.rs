@@ -18,7 +18,7 @@ impl Connection {
         let (big, taken) = if hopeless || decoder.is_refused() {
             Big::skip(payload, len)
         } else {
-            let Some(buffer) = engine.buffer(len) else { return Break(Pause::NoMemory) };
+            let Some(buffer) = engine.incoming_buffer(len) else { return Break(Pause::NoMemory) };
             let before = decoder.shared_bytes() as u64;
             Big::begin(engine, payload, buffer, before, clock::now())
         };

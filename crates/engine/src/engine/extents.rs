@@ -1,16 +1,18 @@
-//! The node's memory for large values: buffers of whole pages that return to the system as soon as
-//! they are dropped. Resident memory is therefore what is in use, rounded up to pages; a general
-//! allocator, with its size classes and retained pages, needed up to 1.43 times as much. Does not
-//! interpret the values.
+//! The node's memory for large values: buffers of whole pages that return to the system when they
+//! are dropped, except for a few that are `retained`. Resident memory is therefore what is in use,
+//! rounded up to pages; a general allocator, with its size classes, needed up to 1.43 times as
+//! much. Does not interpret the values.
 
 mod editable;
 mod free;
+mod retained;
 
 pub(super) use editable::Editable;
 
 use bytes::Bytes;
 use free::FreeExtents;
 use parking_lot::Mutex;
+use retained::Retained;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -22,6 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const REGION_BYTES: usize = 64 * 1024 * 1024;
 /// Longer buffers get a mapping of their own, so that regions are used efficiently.
 const CUT_BYTES_MAX: usize = REGION_BYTES / 4;
+const _: () = assert!(crate::limits::RETAINED_BYTES_MAX <= CUT_BYTES_MAX);
 /// Smallest page size assumed.
 const PAGE_BYTES_MIN: usize = 4096;
 
@@ -37,6 +40,8 @@ pub(super) struct Extents {
     kept_bytes: AtomicU64,
     /// Size of the values that were removed from shards but are not dropped yet.
     leaving_bytes: AtomicU64,
+    /// Size of the retained pages. It changes only while `inner` is locked.
+    retained_bytes: AtomicU64,
     inner: Mutex<Inner>,
 }
 
@@ -46,6 +51,7 @@ struct Inner {
     mappings: BTreeMap<usize, Mapping>,
     /// Free parts of the regions, whose pages are not resident.
     free: FreeExtents,
+    retained: Retained,
 }
 
 #[derive(Debug)]
@@ -62,8 +68,10 @@ unsafe impl Send for Mapping {}
 pub struct BigBuffer {
     start: NonNull<u8>,
     len: usize,
-    /// The length that was allocated. What lies behind `len` is untouched, and takes no memory.
+    /// The length that was allocated. What lies behind `len` is not in use.
     capacity: usize,
+    /// Whether the pages were retained, and may therefore contain old bytes.
+    is_reused: bool,
     /// Claimed bytes in whole pages.
     claimed: u64,
     extents: Arc<Extents>,
@@ -90,21 +98,47 @@ impl Extents {
             incoming_bytes: AtomicU64::new(0),
             kept_bytes: AtomicU64::new(0),
             leaving_bytes: AtomicU64::new(0),
+            retained_bytes: AtomicU64::new(0),
             inner: Mutex::default(),
         })
     }
 
     /// Allocates a buffer of `len` bytes; `None` if the system has no address space left.
     pub(super) fn buffer(self: &Arc<Extents>, len: usize) -> Option<BigBuffer> {
-        let start = self.take(self.resident(len)?)?;
-        Some(BigBuffer { start, len, capacity: len, claimed: 0, extents: self.clone() })
+        let mut buffer = self.allocate(0, len)?;
+        buffer.extend_with_zeros(len);
+        Some(buffer)
+    }
+
+    /// Like [`Extents::buffer`], with arbitrary contents. Each part must be claimed and then
+    /// overwritten.
+    pub(super) fn incoming_buffer(self: &Arc<Extents>, len: usize) -> Option<BigBuffer> {
+        self.allocate(len, len)
+    }
+
+    /// Allocates a value, all of whose bytes `fill` must overwrite; `None` if the system has no
+    /// address space left.
+    pub(super) fn filled(
+        self: &Arc<Extents>,
+        len: usize,
+        fill: impl FnOnce(&mut [u8]),
+    ) -> Option<Bytes> {
+        let mut buffer = self.allocate(len, len)?;
+        buffer.occupy(len);
+        fill(&mut buffer);
+        Some(buffer.freeze())
+    }
+
+    fn allocate(self: &Arc<Extents>, len: usize, capacity: usize) -> Option<BigBuffer> {
+        let bytes = self.resident(capacity)?;
+        let reused = self.reuse(bytes);
+        let (start, is_reused) = (reused.or_else(|| self.take(bytes))?, reused.is_some());
+        Some(BigBuffer { start, len, capacity, is_reused, claimed: 0, extents: self.clone() })
     }
 
     /// Allocates a value with these bytes; `None` if the system has no address space left.
     pub(super) fn copy(self: &Arc<Extents>, bytes: &[u8]) -> Option<Bytes> {
-        let mut buffer = self.buffer(bytes.len())?;
-        buffer.copy_from_slice(bytes);
-        Some(buffer.freeze())
+        self.filled(bytes.len(), |buffer| buffer.copy_from_slice(bytes))
     }
 
     /// Whether this is a value from this memory, either whole or from the start of one of its
@@ -180,7 +214,7 @@ impl Extents {
 
     /// Releases what `take` returned. The system call is made without the lock; until then nobody
     /// else can receive these addresses.
-    fn give(&self, start: NonNull<u8>, bytes: usize) {
+    fn release(&self, start: NonNull<u8>, bytes: usize) {
         let at = start.addr().get();
         if bytes > CUT_BYTES_MAX {
             self.inner.lock().mappings.remove(&at);
@@ -189,12 +223,7 @@ impl Extents {
             return;
         }
         // SAFETY: whole pages of a region, whose only user gives them back.
-        let left = unsafe { libc::madvise(start.as_ptr().cast(), bytes, libc::MADV_DONTNEED) };
-        if left != 0 {
-            // Locked pages stay; but the next user is to find zeros.
-            // SAFETY: as above.
-            unsafe { start.write_bytes(0, bytes) };
-        }
+        unsafe { discard(start, bytes) };
         self.inner.lock().give(at, bytes);
     }
 }
@@ -211,9 +240,15 @@ impl Inner {
 
     fn cut(&mut self, bytes: usize) -> Option<NonNull<u8>> {
         let at = self.free.take(bytes)?;
-        let (start, region) = self.mapping(at)?;
-        // SAFETY: what is free lies in a region, and this is the one it lies in.
-        Some(unsafe { region.start.add(at - start) })
+        Some(self.pointer(at))
+    }
+
+    /// The pointer for an address in a region.
+    fn pointer(&self, at: usize) -> NonNull<u8> {
+        let region = self.mapping(at).filter(|(start, region)| at < start + region.bytes);
+        let Some((start, region)) = region else { unreachable!("an address outside the regions") };
+        // SAFETY: the address lies in this region.
+        unsafe { region.start.add(at - start) }
     }
 
     /// Regions may be adjacent, but an extent never spans two of them.
@@ -238,6 +273,18 @@ impl BigBuffer {
         Bytes::from_owner(self.frozen())
     }
 
+    /// Lengthens the buffer within its capacity.
+    fn extend_with_zeros(&mut self, len: usize) {
+        assert!(len <= self.capacity, "a buffer cannot outgrow its addresses");
+        let old = std::mem::replace(&mut self.len, len);
+        if self.is_reused {
+            if old.next_multiple_of(self.extents.page_bytes) < len {
+                self.occupy(len);
+            }
+            self[old..].fill(0);
+        }
+    }
+
     fn frozen(mut self) -> Frozen {
         let bytes = self.extents.value_bytes_of(self.len);
         self.extents.value_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -255,6 +302,7 @@ impl BigBuffer {
         let bytes = if filled == 0 { 0 } else { self.extents.value_bytes_of(filled) };
         let more = bytes > self.claimed;
         if more {
+            self.occupy(filled);
             self.set_claimed(bytes);
         }
         more
@@ -301,8 +349,10 @@ impl fmt::Debug for BigBuffer {
 impl Drop for BigBuffer {
     fn drop(&mut self) {
         self.set_claimed(0);
-        if let Some(bytes) = self.extents.resident(self.capacity) {
-            self.extents.give(self.start, bytes);
+        if let Some(bytes) = self.extents.resident(self.capacity)
+            && !self.extents.retain(self.start.addr().get(), bytes)
+        {
+            self.extents.release(self.start, bytes);
         }
     }
 }
@@ -318,6 +368,19 @@ impl Drop for Frozen {
         let extents = &self.0.extents;
         let bytes = extents.value_bytes_of(self.0.len);
         extents.value_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+}
+
+/// Returns pages to the system. They read as zeros afterwards.
+///
+/// # Safety
+/// They must be whole pages of a region that nobody reads or writes meanwhile.
+unsafe fn discard(start: NonNull<u8>, bytes: usize) {
+    // SAFETY: the caller guarantees that the pages are mapped and unused.
+    if unsafe { libc::madvise(start.as_ptr().cast(), bytes, libc::MADV_DONTNEED) } != 0 {
+        // Locked pages stay, but the next user must find zeros.
+        // SAFETY: as above.
+        unsafe { start.write_bytes(0, bytes) };
     }
 }
 
@@ -345,13 +408,19 @@ fn map(bytes: usize) -> Option<NonNull<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{CUT_BYTES_MAX, Extents, REGION_BYTES};
+    use super::{CUT_BYTES_MAX, Editable, Extents, REGION_BYTES};
+    use crate::limits::RETAINED_BYTES_MAX;
     use bytes::Bytes;
 
     const PAGE: usize = 4096;
 
-    /// Resident pages of what is mapped.
+    /// Resident pages once the retained ones are released.
     fn resident_pages(extents: &Extents) -> usize {
+        extents.release_retained();
+        all_resident_pages(extents)
+    }
+
+    fn all_resident_pages(extents: &Extents) -> usize {
         let inner = extents.inner.lock();
         let pages = |start: *mut u8, bytes: usize| {
             let mut states = vec![0u8; bytes.div_ceil(extents.page_bytes)];
@@ -375,6 +444,52 @@ mod tests {
         assert_eq!(resident_pages(&extents), 0);
         let again = extents.buffer(1000 * PAGE).expect("memory");
         assert!(again.iter().all(|&b| b == 0));
+    }
+
+    #[test]
+    fn a_bounded_number_of_pages_is_retained_and_reused() {
+        let extents = Extents::new();
+        let copy = |_| extents.copy(&[7; 64 * PAGE]).expect("memory");
+        drop(Vec::from_iter((0..100).map(copy)));
+        assert_eq!(extents.retained_bytes(), RETAINED_BYTES_MAX as u64);
+        assert_eq!(all_resident_pages(&extents) * PAGE, RETAINED_BYTES_MAX);
+        let (value, zeros) = (copy(0), extents.buffer(10 * PAGE + 1).expect("memory"));
+        assert!(zeros.is_reused && zeros.iter().all(|&b| b == 0));
+        assert_eq!(extents.retained_bytes(), (RETAINED_BYTES_MAX - 75 * PAGE) as u64);
+        assert_eq!(all_resident_pages(&extents) * PAGE, RETAINED_BYTES_MAX);
+        assert_eq!((resident_pages(&extents), extents.retained_bytes()), (75, 0));
+        assert!(value.iter().all(|&b| b == 7));
+    }
+
+    #[test]
+    fn an_announced_value_holds_only_the_pages_that_it_has_claimed() {
+        let extents = Extents::new();
+        drop(extents.copy(&[7; 64 * PAGE]));
+        let mut buffer = extents.incoming_buffer(64 * PAGE).expect("memory");
+        assert!(buffer.is_reused && buffer.claim(PAGE + 1));
+        buffer[..2 * PAGE].fill(1);
+        assert_eq!((extents.retained_bytes(), resident_pages(&extents)), (62 * PAGE as u64, 2));
+        assert!(buffer.claim(64 * PAGE));
+        buffer[2 * PAGE..].fill(1);
+        assert_eq!(resident_pages(&extents), 64);
+        assert!(buffer.freeze().iter().all(|&b| b == 1));
+    }
+
+    #[test]
+    fn a_value_that_grows_into_reused_pages_finds_zeros() {
+        let extents = Extents::new();
+        drop(extents.copy(&[7; 64 * PAGE]));
+        let mut buffer = Editable::new(&extents, b"a", 32 * PAGE - 9, |_| ()).expect("memory");
+        let (mut value, mut expected) = (buffer.value(), b"a".to_vec());
+        for len in [32 * PAGE - 5, 32 * PAGE, 32 * PAGE + 1, 40 * PAGE, 50 * PAGE] {
+            assert!(buffer.edit(&mut value, len, |bytes| bytes[len - 1] = 1));
+            expected.resize(len - 1, 0);
+            expected.push(1);
+            if len >= 40 * PAGE {
+                assert_eq!(resident_pages(&extents) * PAGE, len);
+            }
+            assert!(value == expected, "{len}");
+        }
     }
 
     #[test]
@@ -475,6 +590,9 @@ mod tests {
         let work = |pattern: u8| {
             for i in 0..500usize {
                 let value = extents.copy(&vec![pattern; 5000 + 997 * (i % 40)]).expect("memory");
+                if i % 7 == 0 {
+                    extents.release_retained();
+                }
                 assert!(value.iter().all(|&b| b == pattern));
             }
         };

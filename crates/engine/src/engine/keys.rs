@@ -126,7 +126,7 @@ pub(super) fn hashed_keys<'k>(engine: &Engine, op: &KeysOp<'k>) -> Vec<Key<'k>> 
 
 /// Keys whose shards are all locked.
 pub(super) struct Locked<'e, 'k> {
-    engine: &'e Engine,
+    pub(super) engine: &'e Engine,
     guards: Guards<'e>,
     keys: Vec<Key<'k>>,
     when: When,

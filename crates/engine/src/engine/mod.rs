@@ -313,11 +313,13 @@ impl Engine {
         }
     }
 
-    /// Periodic work on the whole node: publishes statistics, applies the ceiling, and moves unused
-    /// parts of the limit on items to shards that need them. Call it a few times per second. It
-    /// leaves out databases that a script holds, which can last for seconds.
+    /// Periodic work on the whole node: publishes statistics, applies the ceiling, releases
+    /// retained pages, and moves unused parts of the limit on items to shards that need them. Call
+    /// it a few times per second. It leaves out databases that a script holds, which can last for
+    /// seconds.
     pub fn rebalance(&self) {
         self.rest_watches();
+        self.extents.release_retained();
         self.pool.expire_request();
         for database in Database::all() {
             self.pool.share(database).forget_repaid_unit_debt();
@@ -491,6 +493,7 @@ impl Drop for ShardGuard<'_> {
             self.engine.repay(debt);
         }
         self.engine.arena.trim();
+        self.engine.pool.trim_retained();
     }
 }
 

@@ -11,7 +11,7 @@ use super::huge_replicas::Loan;
 use super::layout::Layout;
 use super::share::Ledger;
 use crate::limits::{
-    DATA_PART_MIN, LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_PART, SPREAD_MIN_PART,
+    DATA_PART_MIN, LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_PART, RETAINED_PART, SPREAD_MIN_PART,
     SPREAD_MIN_PART_MAX,
 };
 use cluster::database::{DATABASES, Database};
@@ -297,6 +297,21 @@ impl Pool {
     #[inline]
     pub(super) fn free(&self) -> i64 {
         self.for_shards() - signed(self.charged())
+    }
+
+    /// Releases the retained pages of large values unless they fit into the free memory. They give
+    /// way to everything else, so [`Pool::free`] does not subtract them.
+    #[inline]
+    pub(super) fn trim_retained(&self) {
+        let bytes = self.extents.retained_bytes();
+        if bytes > 0 && self.limit() != NO_LIMIT && !self.may_retain(bytes) {
+            self.extents.release_retained();
+        }
+    }
+
+    #[inline(never)]
+    fn may_retain(&self, bytes: u64) -> bool {
+        bytes <= self.limit() / RETAINED_PART && signed(bytes) <= self.free()
     }
 
     /// Bytes by which the node exceeds its limit.

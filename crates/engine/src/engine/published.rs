@@ -141,15 +141,16 @@ impl Engine {
         Some((epoch, seq))
     }
 
-    /// Memory of the data and of the tables of clients. Without a memory limit, that of the data is
-    /// as of the last maintenance. Locks no shard.
+    /// Memory of the data, of retained pages and of the tables of clients. Without a memory limit,
+    /// that of the data is as of the last maintenance. Locks no shard.
     #[doc(hidden)]
     pub fn accounted_bytes(&self) -> u64 {
+        let retained = self.extents.retained_bytes();
         if self.max_memory().is_some() {
-            return self.data_bytes() + self.pool.clients.total();
+            return self.data_bytes() + retained + self.pool.clients.total();
         }
         let shards = self.published.iter().map(|shard| shard.stats.lock().used_bytes);
-        shards.sum::<u64>() + self.extents.loose_bytes()
+        shards.sum::<u64>() + self.extents.loose_bytes() + retained
     }
 
     /// Memory outside the engine that counts against the limit, without the tables of clients.

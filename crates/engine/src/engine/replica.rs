@@ -314,12 +314,11 @@ impl Engine {
                 Effect::Set { value, .. } | Effect::SetWith { value, .. }
                     if value.len() >= SHARED_VALUE_BYTES_MIN =>
                 {
-                    let mut buffer = self.buffer(value.len()).ok_or(FollowError::Memory)?;
+                    let copy = self.extents.copy(value).ok_or(FollowError::Memory)?;
                     self.pool
                         .share(group.database())
                         .raise_ceiling(self.value_bytes_of(value.len()));
-                    buffer.copy_from_slice(value);
-                    Some(buffer.freeze())
+                    Some(copy)
                 }
                 Effect::Set { .. }
                 | Effect::SetWith { .. }

@@ -34,6 +34,13 @@ impl Drop for Reservation<'_> {
 }
 
 impl Engine {
+    /// Like [`Engine::buffer`], but the buffer may contain bytes of earlier values. The caller must
+    /// [claim](Engine::claim) each part before using it, and overwrite all of it before freezing it.
+    #[doc(hidden)]
+    pub fn incoming_buffer(&self, len: usize) -> Option<BigBuffer> {
+        self.extents.incoming_buffer(len)
+    }
+
     /// Claims the first `filled` bytes of `buffer`, after making space for them, and returns
     /// whether there is enough. `before` is the size of earlier values of the same command. Only
     /// the claimed part may be filled, so that the memory limit also holds for values being
@@ -44,6 +51,7 @@ impl Engine {
             return true;
         }
         let (own, added) = (buffer.claimed_bytes() + before, buffer.claimed_bytes() - old);
+        self.pool.trim_retained();
         let fits = self.make_loose_room(own, added, now);
         if !fits {
             buffer.set_claimed(old);

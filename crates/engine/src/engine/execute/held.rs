@@ -1,7 +1,7 @@
 //! Values outside of the store: old ones that are kept during a write, and new ones being
 //! assembled. Small ones use a buffer of the thread, so that they need no allocation.
 
-use super::super::{Full, ItemValue, Store};
+use super::super::{Engine, Full, ItemValue, Store};
 use super::change::Change;
 use super::write_value;
 use crate::command::Value;
@@ -46,6 +46,25 @@ impl Held {
         let mut buffer = store.buffer(len)?;
         change.write(old, &mut buffer);
         Ok(Held::Shared(buffer.freeze()))
+    }
+
+    /// Assembles a string of `len` bytes, all of which `fill` must overwrite. A large one is stored
+    /// without another copy.
+    ///
+    /// # Errors
+    /// [`Full`] when the system has no memory for it.
+    pub(in crate::engine) fn filled(
+        engine: &Engine,
+        len: usize,
+        fill: impl FnOnce(&mut [u8]),
+    ) -> Result<Held, Full> {
+        if len >= SHARED_VALUE_BYTES_MIN {
+            return engine.extents.filled(len, fill).map(Held::Shared).ok_or(Full);
+        }
+        Ok(Held::small(|buffer| {
+            buffer.resize(len, 0);
+            fill(buffer);
+        }))
     }
 
     /// Assembles a small value; `fill` appends it to an empty buffer.

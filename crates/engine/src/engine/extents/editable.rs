@@ -29,8 +29,8 @@ impl Editable {
 
     /// Allocates a buffer of `len` bytes, with address space to grow into.
     pub(in crate::engine) fn buffer(extents: &Arc<Extents>, len: usize) -> Option<BigBuffer> {
-        let mut buffer = extents.buffer(len.checked_mul(GROWTH_FACTOR)?)?;
-        buffer.len = len;
+        let mut buffer = extents.allocate(0, len.checked_mul(GROWTH_FACTOR)?)?;
+        buffer.extend_with_zeros(len);
         Some(buffer)
     }
 
@@ -64,8 +64,10 @@ impl Editable {
             if len > buffer.len {
                 let extents = &buffer.extents;
                 let more = extents.value_bytes_of(len) - extents.value_bytes_of(buffer.len);
-                extents.value_bytes.fetch_add(more, Ordering::Relaxed);
-                buffer.len = len;
+                if more > 0 {
+                    extents.value_bytes.fetch_add(more, Ordering::Relaxed);
+                }
+                buffer.extend_with_zeros(len);
             }
             write(buffer);
         }

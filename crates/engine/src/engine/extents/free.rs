@@ -37,6 +37,11 @@ impl FreeExtents {
         self.insert(from, to - from);
     }
 
+    /// The start and size of each range.
+    pub(super) fn ranges(&self) -> impl Iterator<Item = (usize, usize)> {
+        self.by_start.iter().map(|(&start, &bytes)| (start, bytes))
+    }
+
     fn insert(&mut self, start: usize, bytes: usize) {
         self.by_start.insert(start, bytes);
         self.by_size.insert((bytes, start));

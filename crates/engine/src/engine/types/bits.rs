@@ -2,11 +2,11 @@
 
 use super::vector::vectorised;
 use super::{Done, Refusal, bitwise};
+use crate::command::Args;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::{BitRange, BitsOp, BitwiseOp, FieldAt, FieldOp, Overflow, field_op};
-use crate::command::{Args, Value};
 use crate::engine::Item;
-use crate::engine::execute::Target;
+use crate::engine::execute::{Held, Target};
 use crate::engine::keys::Locked;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -248,12 +248,12 @@ pub(super) fn execute_several(
     for i in 1..locked.len() {
         sources.push(locked.string(i).ok_or(Refusal::WrongType)?);
     }
-    let result = bitwise::combine(&sources, op);
-    let len = result.len();
+    let len = sources.iter().map(|source| source.len()).max().unwrap_or(0);
+    let result = Held::filled(locked.engine, len, |bytes| bitwise::combine(&sources, op, bytes))?;
     let mut to = locked.at(0);
     match len {
         0 => drop(to.remove()),
-        _ => to.put(Value::Slice(&result), None)?,
+        _ => to.put(result.value(), None)?,
     }
     out.integer(len as i64);
     Ok(())

@@ -6,26 +6,25 @@ use crate::command::types::BitwiseOp;
 /// The result is built in blocks that stay in the processor's first cache.
 const BLOCK_BYTES: usize = 4096;
 
-/// The combination of these strings, of which the shorter ones count as followed by zeros.
-pub(super) fn combine(sources: &[&[u8]], op: BitwiseOp) -> Vec<u8> {
+/// Overwrites `result` with the combination of these strings, which count as followed by zeros.
+pub(super) fn combine(sources: &[&[u8]], op: BitwiseOp, result: &mut [u8]) {
     vectorised(
         #[inline(always)]
-        || combine_blocks(sources, op),
-    )
+        || combine_blocks(sources, op, result),
+    );
 }
 
 #[inline(always)]
-fn combine_blocks(sources: &[&[u8]], op: BitwiseOp) -> Vec<u8> {
-    let len = sources.iter().map(|source| source.len()).max().unwrap_or(0);
-    let mut result = Vec::with_capacity(len);
-    while result.len() < len {
-        let (from, to) = (result.len(), len.min(result.len() + BLOCK_BYTES));
+fn combine_blocks(sources: &[&[u8]], op: BitwiseOp, result: &mut [u8]) {
+    for (i, block) in result.chunks_mut(BLOCK_BYTES).enumerate() {
+        let (from, to) = (i * BLOCK_BYTES, i * BLOCK_BYTES + block.len());
         let mut parts = sources.iter().map(|it| &it[from.min(it.len())..to.min(it.len())]);
-        result.extend_from_slice(parts.next().unwrap_or_default());
-        result.resize(to, 0);
-        combine_block(&mut result[from..], parts, op);
+        let first = parts.next().unwrap_or_default();
+        let (head, rest) = block.split_at_mut(first.len());
+        head.copy_from_slice(first);
+        rest.fill(0);
+        combine_block(block, parts, op);
     }
-    result
 }
 
 /// Combines a block of the first string with the same part of the others.
@@ -100,8 +99,10 @@ mod tests {
             let sources = Vec::from_iter((from..from + count).map(|i| &strings[i % 5][..]));
             let len = sources.iter().map(|it| it.len()).max().unwrap();
             for op in [And, Or, Xor, Not, Diff, Diff1, AndOr, One] {
-                let result = combine(&sources, op);
-                assert!(result.len() == len && result == combine_blocks(&sources, op), "{op:?}");
+                let (mut result, mut plain) = (vec![0x5a; len], vec![0xa5; len]);
+                combine(&sources, op, &mut result);
+                combine_blocks(&sources, op, &mut plain);
+                assert!(result == plain, "{op:?}");
                 for at in 0..len * 8 {
                     let is_set = |it: &[u8]| it.get(at / 8).is_some_and(|b| b >> (at % 8) & 1 == 1);
                     let set = sources[1..].iter().filter(|it| is_set(it)).count();

@@ -130,3 +130,26 @@ fn the_log_stays_correct_when_appending_evicts_the_same_key() {
     }
     assert!(self_evictions > 0, "no APPEND had to log its whole value");
 }
+
+#[test]
+fn freed_pages_are_retained_only_within_free_memory_and_until_maintenance() {
+    let (max_memory, policy) = (Some(32 * MIB as u64), Policy::NoEviction);
+    let options = EngineOptions { shards: 1, max_memory, policy, ..Default::default() };
+    let retained = |engine: &Engine| engine.accounted_bytes() - engine.data_bytes();
+    let [engine, other] = [(); 2].map(|()| Engine::new(&options));
+    let free_large_value = |engine: &Engine| {
+        command(engine, &format!("set large {}", "v".repeat(MIB)));
+        command(engine, "del large");
+        assert_eq!(retained(engine), MIB as u64);
+    };
+    free_large_value(&other);
+    other.rebalance();
+    assert_eq!(retained(&other), 0);
+    free_large_value(&engine);
+    for i in 0..5000 {
+        let line = format!("set key{i} {}", "v".repeat(8000));
+        assert_eq!(command(&engine, &line), command(&other, &line));
+        assert!(retained(&engine) == 0 || engine.accounted_bytes() <= 32 * MIB as u64);
+    }
+    assert_eq!(retained(&engine), 0);
+}
