@@ -23,5 +23,7 @@ pub const GLOB_CLASS_BYTES_PER_STEP: usize = 4;
 /// APPEND and SETRANGE patch a string if they write at most this part of its length. Otherwise they
 /// store a new value, which the log shares instead of copying it.
 pub const PATCH_PART: usize = 4;
+/// A small string that outgrows its item gets up to this part of its length as spare bytes.
+pub const STRING_SPARE_PART: usize = 4;
 
 const _: () = assert!(GLOB_STEPS_MAX <= GLOB_COMMAND_STEPS_MAX);

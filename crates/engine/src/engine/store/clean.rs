@@ -262,7 +262,7 @@ impl Store {
         bytes.clear();
         let raw = self.segments.item(offset);
         bytes.extend_from_slice(raw.key);
-        bytes.extend_from_slice(raw.value);
+        bytes.extend_from_slice(raw.unpadded());
         let (key, value) = bytes.split_at(raw.key.len());
         let (kind, big) = (raw.kind(), raw.outside().is_some());
         let (edited, deadline) = (raw.is_edited(), raw.deadline);

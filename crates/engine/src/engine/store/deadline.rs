@@ -20,13 +20,22 @@ impl Store {
         if raw.deadline == deadline {
             return Ok(true);
         }
+        if let Some(new) = deadline
+            && !self.may_lack_elsewhere(key, raw.deadline)
+            && self.segments.overwrite_deadline(word.offset(), new)
+        {
+            self.sample_ttl(key, deadline, now);
+            self.log_deadline(key, deadline);
+            return Ok(true);
+        }
+        let raw = self.segments.item(word.offset());
         let (kind, big, outside) = (raw.kind(), raw.big(), raw.outside().is_some());
         let (edited, old) = (raw.is_edited(), raw.deadline);
         let metadata = self.metadata_at(word.offset());
         let metadata = metadata.stored();
         let mut value = std::mem::take(&mut self.scratch);
         value.clear();
-        value.extend_from_slice(raw.value);
+        value.extend_from_slice(raw.unpadded());
         let draft =
             Draft { key: key.bytes, value: &value, kind, big: outside, edited, deadline, metadata };
         let result = self.rewrite(key, &draft, now);

@@ -7,9 +7,13 @@ use values::Kind;
 
 /// The item is dead: overwritten, deleted or moved. Set in place.
 const DEAD: u8 = 0x80;
-/// Type of the value: 0 for a string, else the number of a [`Kind`].
+/// Type of the value: the number of a [`Kind`], or else a form of string, usually 0.
 const KIND_MASK: u8 = 0x70;
 const KIND_SHIFT: u32 = 4;
+/// A string that is followed by zeros to grow into, and by a trailer with their number.
+const PADDED: u8 = 7 << KIND_SHIFT;
+/// Size of that trailer.
+pub(super) const TRAILER_BYTES: usize = 2;
 /// The value has memory of its own; its ID (4 bytes) is stored here.
 const BIG: u8 = 0x08;
 /// The value results from changing a part of another one; used by OBJECT ENCODING.
@@ -40,7 +44,7 @@ pub(super) struct Raw<'a> {
     pub(super) len: usize,
 }
 
-impl Raw<'_> {
+impl<'a> Raw<'a> {
     /// Whether the item is dead.
     #[inline]
     pub(super) fn is_dead(&self) -> bool {
@@ -71,6 +75,24 @@ impl Raw<'_> {
     #[inline]
     pub(super) fn is_plain(&self) -> bool {
         self.flags & (BIG | KIND_MASK) == 0
+    }
+
+    /// The value without the spare bytes of a string.
+    #[inline]
+    pub(super) fn unpadded(&self) -> &'a [u8] {
+        &self.value[..self.capacity() - usize::from(self.trailer().unwrap_or(0))]
+    }
+
+    /// The length up to which a string can grow in place.
+    #[inline]
+    pub(super) fn capacity(&self) -> usize {
+        self.value.len() - self.trailer().map_or(0, |_| TRAILER_BYTES)
+    }
+
+    #[inline]
+    fn trailer(&self) -> Option<u16> {
+        let last = self.value.last_chunk().filter(|_| self.flags & KIND_MASK == PADDED)?;
+        Some(u16::from_le_bytes(*last))
     }
 
     /// Type of the collection; `None` for a string.
@@ -253,10 +275,36 @@ pub(super) fn kill(bytes: &mut [u8]) {
     bytes[0] |= DEAD;
 }
 
-/// Marks the item at the start of `bytes` as edited, and returns its value.
-pub(super) fn edit(bytes: &mut [u8]) -> &mut [u8] {
+/// Marks the string at the start of `bytes` as edited, extends it to at least `len` bytes within its
+/// capacity, and returns it.
+pub(super) fn edit(bytes: &mut [u8], len: usize) -> &mut [u8] {
+    let raw = parse(bytes);
+    let len = len.max(raw.unpadded().len());
+    if raw.trailer().is_some() {
+        set_padded_len(bytes, len);
+    }
     bytes[0] |= EDITED;
-    value_mut(bytes)
+    &mut value_mut(bytes)[..len]
+}
+
+/// Declares that only `len` bytes of the item at the start of `bytes` are its string. The others
+/// must be zeros, except for the last [`TRAILER_BYTES`].
+pub(super) fn set_padded_len(bytes: &mut [u8], len: usize) {
+    bytes[0] |= PADDED;
+    let value = value_mut(bytes);
+    let capacity = value.len() - TRAILER_BYTES;
+    value[capacity..].copy_from_slice(&((capacity - len) as u16).to_le_bytes());
+}
+
+/// Replaces the deadline of the item at the start of `bytes` if its size is unchanged, and returns
+/// whether it is.
+pub(super) fn overwrite_deadline(bytes: &mut [u8], deadline: Time) -> bool {
+    let (raw, kind) = (parse(bytes), deadline_kind(Some(deadline)));
+    let (fits, end) = (deadline_kind(raw.deadline) == kind, raw.len);
+    if fits {
+        put_deadline(&mut bytes[end - deadline_len(kind)..], kind, deadline);
+    }
+    fits
 }
 
 /// The value of the item at the start of `bytes`.
@@ -388,6 +436,7 @@ fn put(out: &mut [u8], mut at: usize, bytes: &[u8]) -> usize {
 const FIELD_BYTES_MAX: usize = (1 << 21) - 1;
 const _: () = assert!(crate::limits::KEY_BYTES_MAX <= FIELD_BYTES_MAX);
 const _: () = assert!(crate::limits::SHARED_VALUE_BYTES_MIN <= FIELD_BYTES_MAX);
+const _: () = assert!(crate::limits::SHARED_VALUE_BYTES_MIN < 1 << 15, "fits the trailer");
 
 #[cfg(test)]
 mod tests {

@@ -7,6 +7,7 @@ use crate::command::{Metadata, Time, Value};
 use crate::engine::extents::Editable;
 use crate::engine::journal::Scope;
 use crate::engine::{Change, ItemValue};
+use crate::limits::commands::STRING_SPARE_PART;
 
 impl Store {
     /// Patches the string of a key, if it has one. The deadline and the client flags stay.
@@ -33,16 +34,17 @@ impl Store {
         let Some((_, word)) = self.find_live(key, now) else { return Ok(()) };
         let raw = self.segments.item(word.offset());
         let kept = (raw.deadline, self.metadata_at(word.offset()).after_change());
+        let end = patches.end();
         match raw.big() {
             Some(id) => self.patch_big(key, id, (patches, patched), kept, now)?,
-            None if !raw.is_plain() => return Ok(()),
-            None if patches.end() <= raw.value.len() => {
-                patches.write(item::edit(self.segments.bytes_mut(word.offset())));
+            None if raw.kind().is_some() => return Ok(()),
+            None if end <= raw.capacity() => {
+                patches.write(item::edit(self.segments.bytes_mut(word.offset()), end));
             }
-            None if patches.end() <= self.inline_max() => {
-                return self.grow_small(key, raw.value.to_vec(), patches, kept, now);
+            None if end <= self.inline_max() => {
+                return self.grow_small(key, word.offset(), patches, kept, now);
             }
-            None => return self.set_patched(key, raw.value.to_vec(), patches, kept, now),
+            None => return self.set_patched(key, raw.unpadded().to_vec(), patches, kept, now),
         }
         if self.has_metadata
             && let Some(at) = self.find(key)
@@ -62,26 +64,39 @@ impl Store {
         id.is_some_and(|id| self.bigs.can_patch_in_place(id, len))
     }
 
-    /// Moves a string that patches make longer to a new item.
+    /// Moves a string that patches make longer to a new item, with space for further such changes.
     fn grow_small(
         &mut self,
         key: &Key<'_>,
-        mut value: Vec<u8>,
+        offset: u64,
         patches: Patches<'_>,
         (deadline, metadata): (Option<Time>, Metadata),
         now: Time,
     ) -> Result<(), Full> {
-        value.resize(patches.end(), 0);
+        let (old, len) = (self.segments.item(offset).unpadded(), patches.end());
+        let spare_max = (self.inline_max() - len).saturating_sub(item::TRAILER_BYTES);
+        let growth = len - old.len();
+        let spare = (len / STRING_SPARE_PART).min(spare_max) / growth * growth;
+        let padded_len = if spare > 0 { len + spare + item::TRAILER_BYTES } else { len };
+        // Making room may move or evict the old item.
+        let mut value = Vec::with_capacity(padded_len);
+        value.extend_from_slice(old);
+        value.resize(padded_len, 0);
         patches.write(&mut value);
         let (kind, big, edited, metadata) = (None, false, true, metadata.stored());
         let draft = Draft { key: key.bytes, value: &value, kind, big, edited, deadline, metadata };
         self.make_room(self.local(key.group()), &draft, false, now)?;
         let found = self.find(key);
         self.append(key, &draft, found, now)?;
+        if spare > 0
+            && let Some(at) = self.find(key)
+        {
+            item::set_padded_len(self.segments.bytes_mut(self.index.get(&at).offset()), len);
+        }
         match found {
             Some(_) => self.log_patch(key, patches),
             // Making room has evicted the old item, so the log has nothing left to patch.
-            None => self.log_set(key, &value, deadline, metadata),
+            None => self.log_set(key, &value[..len], deadline, metadata),
         }
         self.sample(key, Operation::Write, now);
         Ok(())

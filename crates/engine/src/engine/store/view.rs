@@ -108,7 +108,7 @@ impl Store {
             (Some(Outside::String(id)), _) => ItemValue::Shared(self.bigs.get(id)),
             (Some(Outside::Large(id)), _) => ItemValue::Elements(self.larges.get(id).view()),
             (None, Some(kind)) => ItemValue::Elements(View::packed(kind, run_of(raw.value))),
-            (None, None) => ItemValue::Inline(raw.value),
+            (None, None) => ItemValue::Inline(raw.unpadded()),
         };
         Item { value, deadline: raw.deadline }
     }

@@ -153,3 +153,41 @@ fn freed_pages_are_retained_only_within_free_memory_and_until_maintenance() {
     }
     assert_eq!(retained(&engine), 0);
 }
+
+#[test]
+fn a_small_string_mostly_grows_in_place_and_never_shows_its_spare_bytes() {
+    let (engine, replayed) = (logging(&Default::default()), Engine::new(&Default::default()));
+    let (mut expected, mut moves) = ("o".repeat(1000), 0);
+    command(&engine, &format!("set text {expected} ex 10000"));
+    for i in 0..1000 {
+        let (before, more) = (address(&engine, "text"), format!("{i:010}"));
+        expected += &"\0".repeat(i % 3);
+        command(&engine, &format!("setrange text {} {more}", expected.len()));
+        expected += &more;
+        moves += usize::from(address(&engine, "text") != before);
+        match i % 200 {
+            50 => drop(command(&engine, "persist text")),
+            100 => drop(command(&engine, "expire text 10000")),
+            150 => drop(command(&engine, &format!("expire text {}", 10_000 + i))),
+            _ => {}
+        }
+        replay(&engine, &replayed);
+        assert!(command(&engine, "get text") == Reply::bulk(&expected), "{i}");
+        assert!(content(&engine, "text") == content(&replayed, "text"), "{i}");
+    }
+    assert!(moves < 30, "{moves}");
+}
+
+#[test]
+fn a_similar_ttl_leaves_any_value_in_place() {
+    let (engine, replayed) = (logging(&Default::default()), Engine::new(&Default::default()));
+    for len in [1, 16_000, MIB] {
+        command(&engine, &format!("set text {} ex 10000", "o".repeat(len)));
+        let before = address(&engine, "text");
+        assert_eq!(command(&engine, "expire text 11000"), Reply::Integer(1));
+        assert_eq!(address(&engine, "text"), before);
+        assert_eq!(command(&engine, "ttl text"), Reply::Integer(11_000));
+        replay(&engine, &replayed);
+        assert!(content(&engine, "text") == content(&replayed, "text"));
+    }
+}

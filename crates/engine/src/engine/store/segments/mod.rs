@@ -429,20 +429,34 @@ impl Segments {
         if draft.big {
             return false;
         }
-        if draft.deadline.is_some() {
-            let id = self.segment_of(offset);
-            let raw = self.item(offset);
-            let (old, len) = (raw.deadline, raw.len as u32);
-            let (Some(old), Some(new)) = (old, draft.deadline) else { return false };
-            if !self.get(id).fits(new) || !item::overwrite(self.bytes_mut(offset), draft) {
-                return false;
-            }
-            self.list[id as usize].discount(old, len);
-            self.note_deadline(id, new, len);
-            self.deadline_sum_ms = self.deadline_sum_ms - u128::from(old.0) + u128::from(new.0);
-            return true;
+        match draft.deadline {
+            Some(new) => self.change_deadline(offset, new, |bytes| item::overwrite(bytes, draft)),
+            None => item::overwrite(self.bytes_mut(offset), draft),
         }
-        item::overwrite(self.bytes_mut(offset), draft)
+    }
+
+    /// Like [`Segments::overwrite`], for the deadline alone, and for any value.
+    pub(super) fn overwrite_deadline(&mut self, offset: u64, new: Time) -> bool {
+        self.change_deadline(offset, new, |bytes| item::overwrite_deadline(bytes, new))
+    }
+
+    /// Lets `write` replace an item's deadline if the segment's class allows it.
+    #[inline]
+    fn change_deadline(
+        &mut self,
+        offset: u64,
+        new: Time,
+        write: impl FnOnce(&mut [u8]) -> bool,
+    ) -> bool {
+        let (id, raw) = (self.segment_of(offset), self.item(offset));
+        let (Some(old), len) = (raw.deadline, raw.len as u32) else { return false };
+        if !self.get(id).fits(new) || !write(self.bytes_mut(offset)) {
+            return false;
+        }
+        self.list[id as usize].discount(old, len);
+        self.note_deadline(id, new, len);
+        self.deadline_sum_ms = self.deadline_sum_ms - u128::from(old.0) + u128::from(new.0);
+        true
     }
 
     /// Frees a segment without live items.
