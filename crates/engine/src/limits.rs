@@ -44,8 +44,8 @@ pub const COMPACT_MOVED_PART: u64 = 4;
 pub const COMPACT_MOVED_BYTES_MIN: u64 = 8 * 1024 * 1024;
 /// A shard reports the growth and shrinking of its large collections in steps of this size.
 pub const TURNOVER_STEP_BYTES: u64 = 64 * 1024;
-/// Results of PFCOUNT that a process remembers, at 16 bytes each.
-pub const SKETCH_COUNTS_KEPT: usize = 8192;
+/// Results of PFCOUNT that a shard remembers, in 35 KB. With one more, it forgets all of them.
+pub const SKETCH_COUNTS_KEPT: usize = 1536;
 /// A command with this many keys prefetches them.
 pub const PREFETCHED_KEYS_MIN: usize = 4;
 /// Elements of a large collection that one step writes to a reply.

@@ -232,11 +232,6 @@ impl<'e, 'k> Locked<'e, 'k> {
         }))
     }
 
-    /// A hash of any bytes that clients cannot predict.
-    pub(super) fn hash(&self, bytes: &[u8]) -> u64 {
-        super::key::hash(bytes, &self.engine.seed)
-    }
-
     /// The `i`-th key.
     pub(super) fn name(&self, i: usize) -> &[u8] {
         self.keys[i].bytes

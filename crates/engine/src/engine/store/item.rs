@@ -14,6 +14,10 @@ const KIND_SHIFT: u32 = 4;
 const PADDED: u8 = 7 << KIND_SHIFT;
 /// Size of that trailer.
 pub(super) const TRAILER_BYTES: usize = 2;
+/// A string that is unchanged since the store remembered its count.
+const COUNTED: u8 = 6 << KIND_SHIFT;
+/// The same mark for a padded string, in its trailer.
+const TRAILER_COUNTED: u16 = 1 << 15;
 /// The value has memory of its own; its ID (4 bytes) is stored here.
 const BIG: u8 = 0x08;
 /// The value results from changing a part of another one; used by OBJECT ENCODING.
@@ -80,13 +84,19 @@ impl<'a> Raw<'a> {
     /// The value without the spare bytes of a string.
     #[inline]
     pub(super) fn unpadded(&self) -> &'a [u8] {
-        &self.value[..self.capacity() - usize::from(self.trailer().unwrap_or(0))]
+        &self.value[..self.capacity() - usize::from(self.trailer().unwrap_or(0) & !TRAILER_COUNTED)]
     }
 
     /// The length up to which a string can grow in place.
     #[inline]
     pub(super) fn capacity(&self) -> usize {
         self.value.len() - self.trailer().map_or(0, |_| TRAILER_BYTES)
+    }
+
+    /// Whether the string is unchanged since [`mark_counted`].
+    pub(super) fn is_counted(&self) -> bool {
+        self.flags & KIND_MASK == COUNTED
+            || self.trailer().is_some_and(|trailer| trailer & TRAILER_COUNTED != 0)
     }
 
     #[inline]
@@ -280,8 +290,10 @@ pub(super) fn kill(bytes: &mut [u8]) {
 pub(super) fn edit(bytes: &mut [u8], len: usize) -> &mut [u8] {
     let raw = parse(bytes);
     let len = len.max(raw.unpadded().len());
-    if raw.trailer().is_some() {
-        set_padded_len(bytes, len);
+    // Both arms remove the mark of a counted string.
+    match raw.trailer() {
+        Some(_) => set_padded_len(bytes, len),
+        None => bytes[0] &= !KIND_MASK,
     }
     bytes[0] |= EDITED;
     &mut value_mut(bytes)[..len]
@@ -294,6 +306,14 @@ pub(super) fn set_padded_len(bytes: &mut [u8], len: usize) {
     let value = value_mut(bytes);
     let capacity = value.len() - TRAILER_BYTES;
     value[capacity..].copy_from_slice(&((capacity - len) as u16).to_le_bytes());
+}
+
+/// Marks the small string at the start of `bytes` until it changes; [`overwrite`] refuses it.
+pub(super) fn mark_counted(bytes: &mut [u8]) {
+    match (parse(bytes).trailer(), value_mut(bytes).last_chunk_mut()) {
+        (Some(trailer), Some(last)) => *last = (trailer | TRAILER_COUNTED).to_le_bytes(),
+        _ => bytes[0] |= COUNTED,
+    }
 }
 
 /// Replaces the deadline of the item at the start of `bytes` if its size is unchanged, and returns
@@ -437,6 +457,7 @@ const FIELD_BYTES_MAX: usize = (1 << 21) - 1;
 const _: () = assert!(crate::limits::KEY_BYTES_MAX <= FIELD_BYTES_MAX);
 const _: () = assert!(crate::limits::SHARED_VALUE_BYTES_MIN <= FIELD_BYTES_MAX);
 const _: () = assert!(crate::limits::SHARED_VALUE_BYTES_MIN < 1 << 15, "fits the trailer");
+const _: () = assert!((Kind::Stream as u8) < COUNTED >> KIND_SHIFT);
 
 #[cfg(test)]
 mod tests {

@@ -6,6 +6,7 @@ mod admission;
 mod arena;
 mod big;
 mod clean;
+mod counts;
 mod deadline;
 mod elements;
 mod evict;
@@ -80,6 +81,7 @@ use roles::Roles;
 use sampler::{Sampler, Trigger};
 use segments::{Region, Segments};
 use stats::Counters;
+use std::collections::HashMap;
 use std::sync::Arc;
 use values::stream::BLOCK_ENTRIES_MAX;
 pub use view::prefetch;
@@ -154,6 +156,8 @@ pub struct Store {
     scratch: Vec<u8>,
     /// A packed collection on its way into an item.
     run: Vec<u8>,
+    /// Results of PFCOUNT by the offset of the item. They are valid only for marked items.
+    counts: HashMap<u64, u64>,
     fields: FieldDeadlines,
     account: grant::Account,
     rotation: hand::Rotation,
@@ -204,6 +208,7 @@ impl Store {
             graveyard: Vec::new(),
             scratch: Vec::new(),
             run: Vec::new(),
+            counts: HashMap::new(),
             fields: FieldDeadlines::default(),
             account: grant::Account::new(pool, shard, groups.database()),
             rotation: hand::Rotation::default(),

@@ -192,13 +192,38 @@ fn count(value: &[u8], bits: Range<u64>) -> u64 {
     in_words + ends.map(|(_, byte)| u64::from(byte.count_ones())).sum::<u64>()
 }
 
+/// Adds rows of words bit by bit, as a circuit would, so that only the carries of every eighth row
+/// must be counted (W. Muła and others, Faster population counts using AVX2 instructions, 2018).
 #[inline(always)]
 fn count_words(words: &[[u8; 8]]) -> u64 {
-    let mut ones = 0;
-    for word in words {
-        ones += u64::from(u64::from_ne_bytes(*word).count_ones());
+    const LANES: usize = 16;
+    #[inline(always)]
+    fn add(sum: &mut u64, a: u64, b: u64) -> u64 {
+        let (odd, both) = (a ^ b, a & b);
+        let carry = both | *sum & odd;
+        *sum ^= odd;
+        carry
     }
-    ones
+    let ones_in = |word: u64| u64::from(word.count_ones());
+    let (blocks, rest) = words.as_chunks::<{ 8 * LANES }>();
+    let [mut ones, mut twos, mut fours, mut eights] = [[0; LANES]; 4];
+    for block in blocks {
+        for i in 0..LANES {
+            let row = |row: usize| u64::from_ne_bytes(block[row * LANES + i]);
+            let (a, b) = (add(&mut ones[i], row(0), row(1)), add(&mut ones[i], row(2), row(3)));
+            let (c, d) = (add(&mut ones[i], row(4), row(5)), add(&mut ones[i], row(6), row(7)));
+            let (ab, cd) = (add(&mut twos[i], a, b), add(&mut twos[i], c, d));
+            eights[i] += ones_in(add(&mut fours[i], ab, cd));
+        }
+    }
+    let mut count = 0;
+    for i in 0..if blocks.is_empty() { 0 } else { LANES } {
+        count += 8 * eights[i] + 4 * ones_in(fours[i]) + 2 * ones_in(twos[i]) + ones_in(ones[i]);
+    }
+    for word in rest {
+        count += ones_in(u64::from_ne_bytes(*word));
+    }
+    count
 }
 
 /// The first such bit; without an end, the string counts as followed by zeros.
@@ -261,7 +286,17 @@ pub(super) fn execute_several(
 
 #[cfg(test)]
 mod tests {
-    use super::{BitRange, bits_of, count, find};
+    use super::{BitRange, bits_of, count, count_words, find};
+
+    #[test]
+    fn blocks_of_words_are_counted_on_both_paths() {
+        let value = Vec::from_iter((0..5000_usize).map(|i| (i * i * 31 / 7) as u8));
+        for len in (0..=5000).step_by(8) {
+            let ones: u64 = value[..len].iter().map(|byte| u64::from(byte.count_ones())).sum();
+            let plain = count_words(value[..len].as_chunks().0);
+            assert_eq!([count(&value, 0..8 * len as u64), plain], [ones; 2], "{len}");
+        }
+    }
 
     #[test]
     fn words_give_the_results_of_single_bits() {

@@ -13,6 +13,7 @@ mod lists;
 mod lookup;
 mod places;
 mod random;
+mod registers;
 mod rows;
 mod scan;
 mod serialised;

@@ -2,15 +2,14 @@
 //! few. The cached count in their header is always marked as stale, so that PFCOUNT writes nothing.
 //! Pure.
 
-use super::vector::vectorised;
+use super::registers::{self, PACKED_BYTES, REGISTERS};
 use std::collections::BTreeMap;
 
-/// Number of registers, chosen by this many bits of the hash.
-const INDEX_BITS: u32 = 14;
-const REGISTERS: usize = 1 << INDEX_BITS;
+/// Bits of the hash that choose the register.
+const INDEX_BITS: u32 = REGISTERS.ilog2();
 const REGISTER_BITS: usize = 6;
 const HEAD_BYTES: usize = 16;
-const DENSE_BYTES: usize = HEAD_BYTES + REGISTERS * REGISTER_BITS / 8;
+const DENSE_BYTES: usize = HEAD_BYTES + PACKED_BYTES;
 /// Longest form with runs, as `hll-sparse-max-bytes` is in Redis.
 const SPARSE_BYTES_MAX: usize = 3000;
 /// The bit in the header's last byte that marks the cached count as stale.
@@ -171,10 +170,7 @@ impl Sketch {
         let (registers, mut rest) = (&mut *self.registers, &bytes[HEAD_BYTES..]);
         if is_dense(bytes) {
             self.is_dense = true;
-            vectorised(
-                #[inline(always)]
-                || merge_dense(registers, rest),
-            );
+            registers::merge(registers, rest);
             return Ok(());
         }
         let mut at = 0;
@@ -207,10 +203,7 @@ impl Sketch {
     fn dense(&self) -> Vec<u8> {
         let mut bytes = Sketch::header(DENSE);
         bytes.resize(DENSE_BYTES, 0);
-        let sixes = bytes[HEAD_BYTES..].as_chunks_mut::<6>().0;
-        for (six, eight) in sixes.iter_mut().zip(self.registers.as_chunks().0) {
-            six.copy_from_slice(&pack(u64::from_le_bytes(*eight)).to_le_bytes()[..6]);
-        }
+        registers::pack(&self.registers, &mut bytes[HEAD_BYTES..]);
         bytes
     }
 
@@ -229,75 +222,26 @@ impl Sketch {
     /// The estimated number of different elements (O. Ertl, New cardinality estimation algorithms
     /// for HyperLogLog sketches, 2017).
     pub(super) fn count(&self) -> u64 {
+        let (empty, sum) =
+            registers::sum_of_powers(&self.registers).unwrap_or_else(|| self.sum_by_histogram());
+        let m = REGISTERS as f64;
+        let z = sum + m * sigma(f64::from(empty) / m);
+        let alpha = 0.5 / std::f64::consts::LN_2;
+        (alpha * m * m / z).round() as u64
+    }
+
+    /// Like [`registers::sum_of_powers`] for any registers, with the correction for full ones.
+    fn sum_by_histogram(&self) -> (u32, f64) {
         const Q: usize = 64 - INDEX_BITS as usize;
-        let histogram = vectorised(
-            #[inline(always)]
-            || histogram(&self.registers),
-        );
+        let mut histogram = [0_u32; 64];
+        self.registers.iter().for_each(|register| histogram[usize::from(*register)] += 1);
         let m = REGISTERS as f64;
         let mut z = m * tau((m - f64::from(histogram[Q + 1])) / m);
         for count in histogram[1..=Q].iter().rev() {
             z = (z + f64::from(*count)) * 0.5;
         }
-        z += m * sigma(f64::from(histogram[0]) / m);
-        let alpha = 0.5 / std::f64::consts::LN_2;
-        (alpha * m * m / z).round() as u64
+        (histogram[0], z)
     }
-}
-
-/// Spreads eight registers of six bits over the bytes of a word.
-#[inline(always)]
-fn unpack(bits: u64) -> u64 {
-    let fours = bits & 0xff_ffff | (bits & 0xffff_ff00_0000) << 8;
-    let twos = fours & 0x0000_0fff_0000_0fff | (fours & 0x00ff_f000_00ff_f000) << 4;
-    twos & 0x003f_003f_003f_003f | (twos & 0x0fc0_0fc0_0fc0_0fc0) << 2
-}
-
-/// The reverse of [`unpack`].
-fn pack(bytes: u64) -> u64 {
-    let twos = bytes & 0x003f_003f_003f_003f | bytes >> 2 & 0x0fc0_0fc0_0fc0_0fc0;
-    let fours = twos & 0x0000_0fff_0000_0fff | twos >> 4 & 0x00ff_f000_00ff_f000;
-    fours & 0xff_ffff | fours >> 8 & 0xffff_ff00_0000
-}
-
-/// Raises registers to those of a dense one, given without its header.
-#[inline(always)]
-fn merge_dense(registers: &mut [u8; REGISTERS], data: &[u8]) {
-    let blocks = registers.as_chunks_mut::<128>().0.iter_mut();
-    for (block, packed) in blocks.zip(data.as_chunks::<96>().0) {
-        let mut words = [0; 16];
-        for (word, &[a, b, c, d, e, f]) in words.iter_mut().zip(packed.as_chunks().0) {
-            *word = u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
-        }
-        let mut others = [[0; 8]; 16];
-        for (eight, word) in others.iter_mut().zip(words) {
-            *eight = unpack(word).to_le_bytes();
-        }
-        for (register, other) in block.iter_mut().zip(others.as_flattened()) {
-            *register = (*register).max(*other);
-        }
-    }
-}
-
-/// How many registers have each value. There are few different values, so one vectorised pass for
-/// each is faster than incrementing counters, which wait for each other.
-#[inline(always)]
-fn histogram(registers: &[u8; REGISTERS]) -> [u32; 64] {
-    let (mut histogram, mut left) = ([0; 64], REGISTERS as u32);
-    for (value, count) in (0..).zip(&mut histogram) {
-        let mut lanes = [0_u8; 128];
-        for row in registers.as_chunks::<128>().0 {
-            for (lane, register) in lanes.iter_mut().zip(row) {
-                *lane = lane.wrapping_add(u8::from(*register == value));
-            }
-        }
-        *count = lanes.iter().map(|lane| u32::from(*lane)).sum();
-        left -= *count;
-        if left == 0 {
-            break;
-        }
-    }
-    histogram
 }
 
 fn tau(mut x: f64) -> f64 {
@@ -355,30 +299,6 @@ fn murmur(bytes: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::{DENSE_BYTES, Sketch, add_dense, add_sparse, is_dense};
-    use super::{HEAD_BYTES, REGISTERS, histogram, merge_dense};
-
-    #[test]
-    fn registers_of_every_value_are_packed_merged_and_counted() {
-        let of = |step: usize| {
-            let registers = std::array::from_fn(|i| ((i * i / step + i) % 64) as u8);
-            Sketch { registers: Box::new(registers), is_dense: true }
-        };
-        let (mut merged, mut plain, other) = (of(7), of(7), of(11));
-        let bytes = other.write();
-        let bit = |at: usize| bytes[HEAD_BYTES + at / 8] >> (at % 8) & 1;
-        for (i, register) in other.registers.iter().enumerate() {
-            assert_eq!((0..6).map(|j| bit(6 * i + j) << j).sum::<u8>(), *register);
-        }
-        let larger: [u8; REGISTERS] =
-            std::array::from_fn(|i| merged.registers[i].max(other.registers[i]));
-        assert_eq!(merged.merge(&bytes), Ok(()));
-        merge_dense(&mut plain.registers, &bytes[HEAD_BYTES..]);
-        assert!(*merged.registers == larger && merged == plain);
-        let counted = std::array::from_fn(|value| {
-            larger.iter().filter(|register| usize::from(**register) == value).count() as u32
-        });
-        assert_eq!([histogram(&larger), super::vectorised(|| histogram(&larger))], [counted; 2]);
-    }
 
     #[test]
     fn changing_the_bytes_equals_changing_the_registers() {
@@ -411,6 +331,8 @@ mod tests {
                 sketch.add(format!("element {all}").as_bytes());
                 all += 1;
             }
+            let sum = super::registers::sum_of_powers(&sketch.registers);
+            assert_eq!(sum, Some(sketch.sum_by_histogram()));
             let error = sketch.count().abs_diff(goal) as f64 / goal as f64;
             assert!(error < 0.03, "{goal}: {}", sketch.count());
             let bytes = sketch.write();

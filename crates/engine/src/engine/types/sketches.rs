@@ -7,8 +7,6 @@ use crate::command::reply::ReplyWriter;
 use crate::command::types::{SketchAdd, SketchesOp};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
-use crate::limits::SKETCH_COUNTS_KEPT;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 impl From<Invalid> for Refusal {
     fn from(invalid: Invalid) -> Refusal {
@@ -55,33 +53,18 @@ pub(super) fn add(
     Ok(())
 }
 
-/// The count of a HyperLogLog whose bytes have this hash. Redis stores the count in the value,
-/// which would make PFCOUNT a write. Remembering it by the contents needs no invalidation.
-fn count_once(hash: u64, bytes: &[u8]) -> Result<u64, Invalid> {
-    /// A count, and the same XORed with its hash, so that a half-written entry matches nothing.
-    static COUNTS: [[AtomicU64; 2]; SKETCH_COUNTS_KEPT] =
-        [const { [const { AtomicU64::new(0) }; 2] }; SKETCH_COUNTS_KEPT];
-    let [count, tagged] = &COUNTS[hash as usize % SKETCH_COUNTS_KEPT];
-    let known = count.load(Relaxed);
-    if tagged.load(Relaxed) ^ known == hash {
-        return Ok(known);
-    }
-    let new = Sketch::read(bytes)?.count();
-    count.store(new, Relaxed);
-    tagged.store(new ^ hash, Relaxed);
-    Ok(new)
-}
-
 /// PFCOUNT and PFMERGE.
 pub(super) fn execute_several(
     locked: &mut Locked<'_, '_>,
     op: SketchesOp,
     out: &mut dyn ReplyWriter,
 ) -> Done {
-    if op == SketchesOp::Count && locked.len() == 1 && locked.elements(0).is_some() {
-        let bytes = locked.string(0).ok_or(Refusal::WrongType)?;
-        check(bytes)?;
-        out.integer(count_once(locked.hash(bytes), bytes)? as i64);
+    if op == SketchesOp::Count && locked.len() == 1 {
+        let Target { store, key, now, .. } = locked.at(0);
+        let count = store.count_once::<Refusal>(key, now, |item| {
+            Ok(Sketch::read(item.value.string().ok_or(Refusal::WrongType)?)?.count())
+        })?;
+        out.integer(count.unwrap_or(0) as i64);
         return Ok(());
     }
     let mut union = Sketch::default();
@@ -100,19 +83,4 @@ pub(super) fn execute_several(
     to.put_as(Value::Slice(&union.write()), deadline, true)?;
     out.simple("OK");
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{SKETCH_COUNTS_KEPT, Sketch, count_once};
-
-    #[test]
-    fn a_count_is_remembered_until_another_one_takes_its_place() {
-        let mut sketch = Sketch::default();
-        let [one, two] = [b"a", b"b"].map(|element| (sketch.add(element), sketch.write()).1);
-        let (hash, neighbour) = (0xfeed_0000_0001, 0xfeed_0000_0001 + SKETCH_COUNTS_KEPT as u64);
-        assert!(count_once(hash, &one[..one.len() - 1]).is_err());
-        let counts = [(hash, &one), (hash, &two), (neighbour, &two), (hash, &one)];
-        assert_eq!(counts.map(|(hash, bytes)| count_once(hash, bytes)), [1, 1, 2, 1].map(Ok));
-    }
 }
