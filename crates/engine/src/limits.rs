@@ -14,7 +14,7 @@ pub use crabcache_protocol::limits::*;
 pub const LCS_CELLS_MAX: usize = VALUE_BYTES_MAX / 4;
 /// Most steps for matching a channel or setting against a pattern. More count as no match.
 pub const GLOB_STEPS_MAX: usize = 1024 * 1024;
-/// Items that SCAN or KEYS visits while it holds a lock.
+/// Items that a walk visits while it holds a lock. SCAN and KEYS visit one leaf of the index.
 pub const WALK_ITEMS_PER_LOCK: usize = 256;
 /// Memory that a thread keeps for assembling small values. Larger ones get a buffer of their own.
 pub const SCRATCH_BYTES_MAX: usize = 2 * SHARED_VALUE_BYTES_MIN;

@@ -1,6 +1,6 @@
 //! Commands on all keys of a database, one shard and group after another. Except for a flush, a
-//! lock is held for one step only, so that other commands run in between. Names are copied under
-//! the lock and matched against patterns without it.
+//! lock is held for one step only, so that other commands run in between. Names that begin like
+//! the pattern are copied under the lock, and matched against the rest of it without the lock.
 
 pub(super) mod flush;
 mod locked;
@@ -15,13 +15,16 @@ use super::names::{Found, Names};
 use super::{Engine, Item, Shard, Unserved};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::{ScanOp, SpaceOp, Time};
-use crate::limits::WALK_ITEMS_PER_LOCK;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::slot::{Group, SLOTS_PER_GROUP, Slot};
+use smallvec::SmallVec;
 
 /// Which groups a question is about; `None`: all.
 pub(super) type Within<'a> = Option<&'a GroupSet>;
+
+/// The prefix of the names that a step visits, and the most items that it examines.
+type Wanted<'a> = (&'a [u8], usize);
 
 /// Executes `op` on those groups and writes its one reply, if the node is primary of them; what is
 /// left of it when there is no room.
@@ -42,8 +45,8 @@ pub(super) fn execute<W: ReplyWriter>(
         (SpaceOp::DbSize, Some(groups)) => out.integer(parts::len(engine, groups)? as i64),
         (SpaceOp::Keys { pattern }, _) => return keys(engine, pattern, within, now, out),
         (SpaceOp::Scan(op), _) => {
-            scan(engine.database, op, within, out, |at, want, seen, found| {
-                at.step(engine, within, want, now, seen, |name, item| found.add(op, name, item))
+            scan(engine.database, op, within, out, |at, wanted, seen, found| {
+                at.step(engine, within, wanted, now, seen, |name, item| found.add(op, name, item))
             })?
         }
         (SpaceOp::RandomKey { chance }, None) => random_key(engine, *chance, now, out),
@@ -72,7 +75,7 @@ pub(super) fn keys_in_slot(
     let (group, mut more) = (slot.group(), true);
     let mut cursor = Some(Cursor { group, position: 0 });
     while let Some(at) = cursor.filter(|at| more && at.group == group) {
-        cursor = at.step_anyway(engine, WALK_ITEMS_PER_LOCK, now, |name, _| {
+        cursor = at.step_anyway(engine, now, |name, _| {
             if more && group.database().slot_of(name) == slot {
                 more = visit(name);
             }
@@ -87,7 +90,7 @@ impl Engine {
         let mut counts = [0; SLOTS_PER_GROUP as usize];
         let mut cursor = Some(Cursor { group, position: 0 });
         while let Some(at) = cursor.filter(|at| at.group == group) {
-            cursor = at.step_anyway(self, WALK_ITEMS_PER_LOCK, now, |name, _| {
+            cursor = at.step_anyway(self, now, |name, _| {
                 counts[usize::from(Slot::of(name).number() % SLOTS_PER_GROUP)] += 1;
             });
         }
@@ -112,12 +115,8 @@ fn keys<W: ReplyWriter>(
     let (own_max, mut glob) = (out.room(), Glob::new(Some(pattern)));
     let (mut cursor, prefix) = (Cursor::from_number(engine.database, 0), literal_prefix(pattern));
     while let Some(at) = cursor.and_then(|at| at.skip_to(within)) {
-        let visit = |name: &[u8], _: &Item<'_>| {
-            if name.starts_with(prefix) {
-                seen.push(name);
-            }
-        };
-        cursor = at.step(engine, within, WALK_ITEMS_PER_LOCK, now, &mut 0, visit)?;
+        let wanted = (prefix, usize::MAX);
+        cursor = at.step(engine, within, wanted, now, &mut 0, |name, _| seen.push(name))?;
         let added = seen.drain(|name| match glob.matches(name) {
             Ok(true) => found.push(name, engine, own_max, now).map_err(|_| errors::MANY_NAMES),
             Ok(false) => Ok(()),
@@ -140,16 +139,16 @@ fn scan<W: ReplyWriter>(
     op: &ScanOp<'_>,
     within: Within<'_>,
     out: &mut W,
-    mut step: impl FnMut(Cursor, usize, &mut usize, &mut Names) -> Result<Option<Cursor>, Unserved>,
+    mut step: impl FnMut(Cursor, Wanted<'_>, &mut usize, &mut Names) -> Result<Option<Cursor>, Unserved>,
 ) -> Result<(), Unserved> {
     let (mut names, mut found) = (Names::default(), Names::default());
-    let mut glob = Glob::new(op.pattern);
+    let (mut glob, prefix) =
+        (Glob::new(op.pattern), literal_prefix(op.pattern.unwrap_or_default()));
     let mut left = usize::try_from(op.count).unwrap_or(usize::MAX).max(1);
     let mut cursor = Cursor::from_number(database, op.cursor).and_then(|at| at.skip_to(within));
     while let Some(at) = cursor {
         let mut seen = 0;
-        let want = left.min(WALK_ITEMS_PER_LOCK);
-        cursor = step(at, want, &mut seen, &mut found)?;
+        cursor = step(at, (prefix, left), &mut seen, &mut found)?;
         if names.add_matching(&mut found, &mut glob).is_err() {
             out.error(errors::COSTLY_PATTERN);
             return Ok(());
@@ -170,14 +169,15 @@ fn scan<W: ReplyWriter>(
 /// RANDOMKEY: chooses a shard according to its number of items, then one of its items.
 fn random_key<W: ReplyWriter>(engine: &Engine, chance: u64, now: Time, out: &mut W) {
     let shards = engine.own_shards();
-    let mut target = chance % len(engine).max(1);
-    let first = shards.clone().find(|&shard| {
-        let len = engine.lock(shard).store().len();
+    let lens = shards.clone().map(|shard| engine.lock(shard).store().len());
+    let lens = SmallVec::<[u64; 32]>::from_iter(lens);
+    let mut target = chance % lens.iter().sum::<u64>().max(1);
+    let first = lens.iter().position(|&len| {
         let here = target < len;
         target = target.saturating_sub(len);
         here
     });
-    let first = first.unwrap_or(shards.start);
+    let first = shards.start + first.unwrap_or(0);
     // The choice within the shard must be independent of the choice of the shard.
     let chance = chance.rotate_left(32) ^ chance;
     for shard in (first..shards.end).chain(shards.start..first) {
@@ -242,14 +242,14 @@ impl Cursor {
         later.find(|group| groups.contains(*group)).map(|group| Cursor { group, position: 0 })
     }
 
-    /// Visits the valid items among the next `want` or so of the group, under its lock, and adds
+    /// Visits the valid items among the next ones in a leaf of the index, under its lock, and adds
     /// the number examined to `seen`. Returns where to continue, or `None` after the last group. If
     /// only some groups are covered, the node must be their primary.
     fn step(
         self,
         engine: &Engine,
         within: Within<'_>,
-        want: usize,
+        wanted: Wanted<'_>,
         now: Time,
         seen: &mut usize,
         visit: impl FnMut(&[u8], &Item<'_>),
@@ -258,34 +258,29 @@ impl Cursor {
         if within.is_some() {
             parts::check(&mut guard, self.group)?;
         }
-        Ok(self.walk(&mut guard, want, now, seen, visit))
+        Ok(self.walk(&mut guard, wanted, now, seen, visit))
     }
 
     /// Like `step`, whatever the node's role is.
     fn step_anyway(
         self,
         engine: &Engine,
-        want: usize,
         now: Time,
         visit: impl FnMut(&[u8], &Item<'_>),
     ) -> Option<Cursor> {
         let mut guard = engine.lock(engine.shard_of_group(self.group));
-        self.walk(&mut guard, want, now, &mut 0, visit)
+        self.walk(&mut guard, (b"", usize::MAX), now, &mut 0, visit)
     }
 
     fn walk(
         self,
         shard: &mut Shard,
-        want: usize,
+        wanted: Wanted<'_>,
         now: Time,
         seen: &mut usize,
-        mut visit: impl FnMut(&[u8], &Item<'_>),
+        visit: impl FnMut(&[u8], &Item<'_>),
     ) -> Option<Cursor> {
-        let (group, from) = (self.group, self.position);
-        let next = shard.store().walk_counted(group, from, want, now, seen, |name, item| {
-            visit(name, &item);
-        });
-        match next {
+        match shard.store().walk_leaf((self.group, self.position), wanted, now, seen, visit) {
             Some(position) => Some(Cursor { position, ..self }),
             None => Group::new(self.group.number() + 1).map(|group| Cursor { group, position: 0 }),
         }

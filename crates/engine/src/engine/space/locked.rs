@@ -4,10 +4,9 @@
 use super::{Cursor, scan};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::{SpaceOp, Time};
-use crate::engine::glob::Glob;
+use crate::engine::glob::{Glob, literal_prefix};
 use crate::engine::names::Names;
 use crate::engine::{Shard, ShardGuard};
-use crate::limits::WALK_ITEMS_PER_LOCK;
 use cluster::database::Database;
 
 /// Executes `op` on the shards of a database and writes its whole reply.
@@ -22,8 +21,8 @@ pub(in crate::engine) fn execute_locked<W: ReplyWriter>(
         SpaceOp::DbSize => out.integer(len(shards) as i64),
         SpaceOp::Keys { pattern } => keys(database, shards, pattern, now, out),
         SpaceOp::Scan(op) => {
-            let done = scan(database, op, None, out, |at, want, seen, found| {
-                Ok(at.walk(shard_of(shards, at), want, now, seen, |name, item| {
+            let done = scan(database, op, None, out, |at, wanted, seen, found| {
+                Ok(at.walk(shard_of(shards, at), wanted, now, seen, |name, item| {
                     found.add(op, name, item)
                 }))
             });
@@ -56,9 +55,10 @@ fn keys<W: ReplyWriter>(
 ) {
     let (mut found, mut cursor) = (Names::default(), Cursor::from_number(database, 0));
     let (mut seen, mut glob) = (Names::default(), Glob::new(Some(pattern)));
+    let wanted = (literal_prefix(pattern), usize::MAX);
     while let Some(at) = cursor {
         let shard = shard_of(shards, at);
-        cursor = at.walk(shard, WALK_ITEMS_PER_LOCK, now, &mut 0, |name, _| seen.push(name));
+        cursor = at.walk(shard, wanted, now, &mut 0, |name, _| seen.push(name));
         if found.add_matching(&mut seen, &mut glob).is_err() {
             return out.error(errors::COSTLY_PATTERN);
         }

@@ -272,6 +272,13 @@ fn put_metadata(item: &mut [u8], at: usize, metadata: &Metadata, kind: u8) -> us
     at + len
 }
 
+/// The key of the item at the start of `bytes`.
+#[inline]
+pub(super) fn key(bytes: &[u8]) -> &[u8] {
+    let (key_len, at) = varint(bytes, 1);
+    &bytes[at..at + key_len]
+}
+
 /// Whether the item at the start of `bytes` has this key.
 #[inline]
 pub(super) fn has_key(bytes: &[u8], key: &[u8]) -> bool {

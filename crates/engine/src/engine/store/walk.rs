@@ -1,29 +1,17 @@
 //! Reads many items: walks a group in hash order, or selects random items.
 
-use super::{Item, Key, Store, index, prefetch};
+use super::index::Word;
+use super::{Item, Key, Store, item, prefetch};
 use crate::command::{Metadata, Time};
+use crate::engine::key;
 use cluster::slot::Group;
+use smallvec::SmallVec;
+use std::ops::Range;
 
-/// Groups that `random` tries before it examines all of them.
+/// Buckets that `random` tries before it examines all of them.
 const RANDOM_TRIES: u64 = 64;
 /// How many items ahead the rest of an item is prefetched, beyond its first cache line.
 const WALK_AHEAD: usize = 8;
-
-/// How many items a step of a walk examines.
-#[derive(Clone, Copy)]
-struct Bounds {
-    /// Enough if the end of a leaf is reached.
-    enough: usize,
-    /// Ends the step in any case.
-    most: usize,
-}
-
-impl Bounds {
-    /// Prefers the end of a leaf: to begin in its middle, all of its items must be examined.
-    fn about(want: usize) -> Bounds {
-        Bounds { enough: want.div_ceil(2), most: want }
-    }
-}
 
 impl Store {
     /// Visits live items of a group in hash order from position `from` on, until `want` items were
@@ -51,7 +39,7 @@ impl Store {
         now: Time,
         mut visit: impl FnMut(&[u8], Item<'_>, Metadata),
     ) -> Option<u32> {
-        self.walk_within(group, from, Bounds::about(want), now, &mut 0, |key, item, offset| {
+        self.walk_within(group, from, want, now, |key, item, offset| {
             visit(key, item, self.metadata_at(offset));
         })
     }
@@ -65,24 +53,48 @@ impl Store {
         now: Time,
         mut visit: impl FnMut(&[u8], Item<'_>, u64),
     ) -> Option<u32> {
-        self.walk_within(group, from, Bounds::about(want), now, &mut 0, |key, item, offset| {
+        self.walk_within(group, from, want, now, |key, item, offset| {
             visit(key, item, self.bytes_at(offset));
         })
     }
 
-    /// Like [`Store::walk`], but continues until `want` items were examined. Adds their number to
-    /// `seen`, including dead ones.
-    pub(in crate::engine) fn walk_counted(
+    /// Like [`Store::walk`], for the items of one leaf whose names begin with `prefix`, in any order.
+    /// Examines about `want` items at most, and adds their number to `seen`, including dead ones.
+    pub(in crate::engine) fn walk_leaf(
         &self,
-        group: Group,
-        from: u32,
-        want: usize,
+        (group, from): (Group, u32),
+        (prefix, want): (&[u8], usize),
         now: Time,
         seen: &mut usize,
-        mut visit: impl FnMut(&[u8], Item<'_>),
+        mut visit: impl FnMut(&[u8], &Item<'_>),
     ) -> Option<u32> {
-        let bounds = Bounds { enough: want, most: want };
-        self.walk_within(group, from, bounds, now, seen, |key, item, _| visit(key, item))
+        let (local, mut words) = (self.local(group), Vec::new());
+        let mut next = self.index.leaf_at(local, from, &mut words)?;
+        words.iter().for_each(|word| prefetch(self.segments.address(word.offset())));
+        let name = |word: &Word| item::key(self.segments.bytes(word.offset()));
+        // Only a part of a leaf needs the positions of its items.
+        if words.len() > want || !self.index.is_leaf_start(local, from) {
+            let all = words.drain(..).map(|word| (Key::position_of(name(&word), &self.seed), word));
+            let mut left = Vec::with_capacity(all.len());
+            left.extend(all.filter(|(at, _)| *at >= from));
+            if left.len() > want {
+                let (_, last, _) = left.select_nth_unstable_by_key(want.max(1) - 1, |(at, _)| *at);
+                next = u64::from(last.0) + 1;
+            }
+            words.extend(left.iter().filter(|(at, _)| u64::from(*at) < next).map(|(_, word)| word));
+        }
+        *seen += words.len();
+        for word in words.iter().filter(|word| name(word).starts_with(prefix)) {
+            if self.is_live(*word, now) {
+                visit(name(word), &self.view(word.offset()));
+            }
+        }
+        u32::try_from(next).ok()
+    }
+
+    #[inline]
+    fn is_live(&self, word: Word, now: Time) -> bool {
+        !word.has_deadline() || self.segments.item(word.offset()).deadline > Some(now)
     }
 
     /// `visit` also receives the offset of each item.
@@ -90,12 +102,11 @@ impl Store {
         &self,
         group: Group,
         from: u32,
-        Bounds { enough, most }: Bounds,
+        want: usize,
         now: Time,
-        seen: &mut usize,
         mut visit: impl FnMut(&[u8], Item<'_>, u64),
     ) -> Option<u32> {
-        let mut position = from;
+        let (mut position, mut seen) = (from, 0);
         let (mut words, mut order) = (Vec::new(), Vec::new());
         loop {
             words.clear();
@@ -116,18 +127,19 @@ impl Store {
                     prefetch(item.wrapping_add(64));
                     prefetch(item.wrapping_add(128));
                 }
-                if *seen >= most && last != Some(at) {
+                if seen >= want && last != Some(at) {
                     return Some(at);
                 }
                 last = Some(at);
-                *seen += 1;
+                seen += 1;
                 let item = self.view(offset);
                 if item.deadline.is_none_or(|d| d > now) {
                     visit(self.segments.item(offset).key, item, offset);
                 }
             }
             position = u32::try_from(next).ok()?;
-            if *seen >= enough {
+            // Prefer the end of a leaf: to begin in its middle, all of its items must be examined.
+            if seen >= want.div_ceil(2) {
                 return Some(position);
             }
         }
@@ -147,58 +159,70 @@ impl Store {
         now: Time,
         visit: impl FnOnce(&[u8]),
     ) -> bool {
-        let (local, mut words) = (self.local(group), Vec::new());
-        let is_live = |word: &index::Word| {
-            self.view(word.offset()).deadline.is_none_or(|deadline| deadline > now)
-        };
-        for i in 0..RANDOM_TRIES {
-            let dice = Key::new(&chance.wrapping_add(i).to_le_bytes(), &self.seed).hash;
-            words.clear();
-            if i + 1 < RANDOM_TRIES {
-                self.index.some_bucket(local, dice.rotate_left(17), &mut words);
-            } else {
-                let mut position = Some(0);
-                while let Some(at) = position {
-                    let next = self.index.leaf_at(local, at, &mut words);
-                    position = next.and_then(|n| u32::try_from(n).ok());
-                }
-            }
-            words.retain(is_live);
-            if !words.is_empty() {
-                let word = words[(dice >> 40) as usize % words.len()];
-                visit(self.segments.item(word.offset()).key);
-                return true;
-            }
-        }
-        false
+        let local = self.local(group);
+        self.random_among(local..local + 1, chance, now).map(visit).is_some()
     }
 
     /// Selects a live item by `chance`, approximately evenly, and passes its key to `visit`.
     /// Returns `false` if there is none.
-    pub fn random(&self, chance: u64, now: Time, mut visit: impl FnMut(&[u8])) -> bool {
-        let groups = self.groups.len();
-        let mut words = Vec::new();
-        for i in 0..RANDOM_TRIES + groups as u64 {
-            let dice = Key::new(&(chance.wrapping_add(i)).to_le_bytes(), &self.seed).hash;
-            let all = i >= RANDOM_TRIES;
-            let group = if all { i - RANDOM_TRIES } else { dice % groups as u64 } as usize;
-            words.clear();
-            if all {
-                let mut position = Some(0);
+    pub fn random(&self, chance: u64, now: Time, visit: impl FnMut(&[u8])) -> bool {
+        self.random_among(0..self.groups.len(), chance, now).map(visit).is_some()
+    }
+
+    fn random_among(&self, mut groups: Range<usize>, chance: u64, now: Time) -> Option<&[u8]> {
+        let roll = |i: u64| key::hash(&chance.wrapping_add(i).to_le_bytes(), &self.seed);
+        let choose = |dice: u64, words: &[Word]| {
+            let word = words.get((dice >> 40) as usize % words.len().max(1))?;
+            Some(item::key(self.segments.bytes(word.offset())))
+        };
+        let sampled = (0..RANDOM_TRIES).map(roll).find_map(|dice| {
+            let group = groups.start + (dice % groups.len() as u64) as usize;
+            let words = self.index.some_bucket(group, dice.rotate_left(17));
+            let live = SmallVec::<[Word; 8]>::from_iter(words.filter(|it| self.is_live(*it, now)));
+            choose(dice, &live)
+        });
+        sampled.or_else(|| {
+            groups.find_map(|group| {
+                let (mut words, mut position) = (Vec::new(), Some(0));
                 while let Some(at) = position {
                     let next = self.index.leaf_at(group, at, &mut words);
                     position = next.and_then(|n| u32::try_from(n).ok());
                 }
-            } else {
-                self.index.some_bucket(group, dice.rotate_left(17), &mut words);
-            }
-            words.retain(|w| self.view(w.offset()).deadline.is_none_or(|d| d > now));
-            if !words.is_empty() {
-                let word = words[(dice >> 40) as usize % words.len()];
-                visit(self.segments.item(word.offset()).key);
-                return true;
-            }
+                words.retain(|word| self.is_live(*word, now));
+                choose(roll(RANDOM_TRIES), &words)
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::command::{Time, Value};
+    use crate::engine::{Engine, EngineOptions};
+
+    #[test]
+    fn steps_of_any_size_visit_each_live_name_with_the_prefix_once() {
+        let engine = Engine::new(&EngineOptions { shards: 1, ..Default::default() });
+        let names = Vec::from_iter((0..3000).map(|i| format!("{{a}}{i}").into_bytes()));
+        let (group, mut shard) = (engine.key(b"a").group(), engine.lock(0));
+        let store = shard.store();
+        for name in &names {
+            let deadline = name.ends_with(b"7").then_some(Time(5));
+            store.set(&engine.key(name), Value::Slice(b"v"), deadline, Time(1)).expect("memory");
         }
-        false
+        let mut expected = names.clone();
+        expected.retain(|name| name.starts_with(b"{a}1") && !name.ends_with(b"7"));
+        expected.sort();
+        for wants in [[1, 1], [10, 300], [3, usize::MAX], [usize::MAX; 2]] {
+            let (mut from, mut seen, mut found) = (Some(0), 0, Vec::new());
+            for want in wants.into_iter().cycle() {
+                let (Some(at), before) = (from, seen) else { break };
+                let visit = |name: &[u8], _: &super::Item<'_>| found.push(name.to_vec());
+                from = store.walk_leaf((group, at), (b"{a}1", want), Time(5), &mut seen, visit);
+                assert!(seen - before <= want);
+            }
+            found.sort();
+            assert!(found == expected && seen == names.len(), "{wants:?}");
+        }
     }
 }

@@ -344,15 +344,20 @@ impl Index {
         Some(((u64::from(position) >> width) + 1) << width)
     }
 
-    /// Copies the items of a random bucket of a group to `out`.
-    pub(super) fn some_bucket(&self, group: usize, chance: u64, out: &mut Vec<Word>) {
-        let table = &self.tables[group];
-        let Some(&leaf) = table.directory.get(table.slot_of((chance >> 32) as u32)) else {
-            return;
-        };
-        let bucket = self.leaves[leaf as usize].some_bucket(&self.chunks, chance as u32);
-        // SAFETY: a bucket of our own chunks; nothing changes while we look.
-        out.extend(unsafe { bucket.as_ref() }.words());
+    /// Whether a leaf begins at `position`.
+    pub(super) fn is_leaf_start(&self, group: usize, position: u32) -> bool {
+        let leaf = self.leaf_of(group, u64::from(position) << 32);
+        let depth = leaf.map_or(0, |leaf| self.leaves[leaf as usize].depth);
+        position << depth == 0
+    }
+
+    /// The items of a random bucket of a group.
+    pub(super) fn some_bucket(&self, group: usize, chance: u64) -> impl Iterator<Item = Word> {
+        self.leaf_of(group, chance).into_iter().flat_map(move |leaf| {
+            let bucket = self.leaves[leaf as usize].some_bucket(&self.chunks, chance as u32);
+            // SAFETY: a bucket of our own chunks; nothing changes while we look.
+            unsafe { bucket.as_ref() }.words()
+        })
     }
 
     fn add_leaf(&mut self, leaf: Leaf) -> u32 {
