@@ -35,7 +35,7 @@ impl Drop for Reservation<'_> {
 
 impl Engine {
     /// Like [`Engine::buffer`], but the buffer may contain bytes of earlier values. The caller must
-    /// [claim](Engine::claim) each part before using it, and overwrite all of it before freezing it.
+    /// [claim](Engine::claim) each part before its use, and overwrite all of it before freezing.
     #[doc(hidden)]
     pub fn incoming_buffer(&self, len: usize) -> Option<BigBuffer> {
         self.extents.incoming_buffer(len)

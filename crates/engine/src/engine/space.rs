@@ -25,6 +25,8 @@ pub(super) type Within<'a> = Option<&'a GroupSet>;
 
 /// The prefix of the names that a step visits, and the most items that it examines.
 type Wanted<'a> = (&'a [u8], usize);
+/// Where a walk continues after a step; `None` after the last group.
+type Step = Result<Option<Cursor>, Unserved>;
 
 /// Executes `op` on those groups and writes its one reply, if the node is primary of them; what is
 /// left of it when there is no room.
@@ -139,7 +141,7 @@ fn scan<W: ReplyWriter>(
     op: &ScanOp<'_>,
     within: Within<'_>,
     out: &mut W,
-    mut step: impl FnMut(Cursor, Wanted<'_>, &mut usize, &mut Names) -> Result<Option<Cursor>, Unserved>,
+    mut step: impl FnMut(Cursor, Wanted<'_>, &mut usize, &mut Names) -> Step,
 ) -> Result<(), Unserved> {
     let (mut names, mut found) = (Names::default(), Names::default());
     let (mut glob, prefix) =
@@ -253,7 +255,7 @@ impl Cursor {
         now: Time,
         seen: &mut usize,
         visit: impl FnMut(&[u8], &Item<'_>),
-    ) -> Result<Option<Cursor>, Unserved> {
+    ) -> Step {
         let mut guard = engine.lock(engine.shard_of_group(self.group));
         if within.is_some() {
             parts::check(&mut guard, self.group)?;

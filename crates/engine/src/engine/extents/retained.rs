@@ -31,7 +31,7 @@ impl Extents {
         let Retained { free, tails } = std::mem::take(&mut inner.retained);
         self.retained_bytes.store(0, Relaxed);
         for (end, at) in tails.into_iter().filter(|(end, at)| at < end) {
-            // SAFETY: the buffer's owner uses these pages only after `occupy`, which needs the lock.
+            // SAFETY: the buffer uses these pages only after `occupy`, which needs the lock.
             unsafe { discard(inner.pointer(at), end - at) };
         }
         let ranges = Vec::from_iter(free.ranges().map(|(at, bytes)| (inner.pointer(at), bytes)));

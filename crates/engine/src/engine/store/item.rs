@@ -292,8 +292,8 @@ pub(super) fn kill(bytes: &mut [u8]) {
     bytes[0] |= DEAD;
 }
 
-/// Marks the string at the start of `bytes` as edited, extends it to at least `len` bytes within its
-/// capacity, and returns it.
+/// Marks the string at the start of `bytes` as edited, extends it to at least `len` bytes within
+/// its capacity, and returns it.
 pub(super) fn edit(bytes: &mut [u8], len: usize) -> &mut [u8] {
     let raw = parse(bytes);
     let len = len.max(raw.unpadded().len());

@@ -58,8 +58,8 @@ impl Store {
         })
     }
 
-    /// Like [`Store::walk`], for the items of one leaf whose names begin with `prefix`, in any order.
-    /// Examines about `want` items at most, and adds their number to `seen`, including dead ones.
+    /// Like [`Store::walk`], for the items of one leaf whose names begin with `prefix`, in any
+    /// order. Examines up to about `want` items, including dead ones, and adds that to `seen`.
     pub(in crate::engine) fn walk_leaf(
         &self,
         (group, from): (Group, u32),
