@@ -133,3 +133,18 @@ fn an_edit_of_a_small_collection_does_not_copy_it() {
     assert_eq!(command(&engine, "zrank sorted member-00000000000000000003"), Reply::Integer(99));
     assert_eq!(command(&engine, "object encoding sorted"), Reply::bulk("listpack"));
 }
+
+#[test]
+fn many_pending_entries_are_deleted_by_one_command() {
+    let engine = Engine::new(&EngineOptions::default());
+    (1..=MEMBERS).for_each(|i| drop(command(&engine, &format!("xadd all {i}-0 f v"))));
+    command(&engine, "xgroup create all group 0");
+    command(&engine, "xreadgroup group group me streams all >");
+    let ids: String = (1..=MEMBERS).map(|i| format!(" {i}-0")).collect();
+    for head in ["xackdel stream group", "xdelex stream delref"] {
+        command(&engine, "copy all stream replace");
+        command(&engine, &format!("{head} ids {MEMBERS}{ids}"));
+        assert_eq!(command(&engine, "xpending stream group - + 1"), names(""), "{head}");
+        assert_eq!(command(&engine, "xlen stream"), Reply::Integer(0), "{head}");
+    }
+}

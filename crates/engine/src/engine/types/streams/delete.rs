@@ -44,7 +44,9 @@ pub(super) fn delete_with(
         if !deleted.is_empty() {
             edits.delete_entries(&deleted);
         }
-        deletion.acknowledged.iter().for_each(|(group, ids)| edits.acknowledge(group, ids));
+        for (group, ids) in deletion.acknowledged {
+            edits.acknowledge(group, &Vec::from_iter(ids));
+        }
     }
     if !edits.is_empty() {
         at.change_anyway(Kind::Stream, &edits)?;
@@ -59,7 +61,7 @@ pub(super) fn delete_with(
 struct Deletion<'a> {
     deleted: BTreeSet<Id>,
     /// Pending entries by group.
-    acknowledged: BTreeMap<&'a [u8], Vec<Id>>,
+    acknowledged: BTreeMap<&'a [u8], BTreeSet<Id>>,
 }
 
 impl<'a> Deletion<'a> {
@@ -77,14 +79,14 @@ impl<'a> Deletion<'a> {
             if pending.is_none() || self.is_acknowledged(name, id) {
                 return NOT_THERE;
             }
-            self.acknowledged.entry(name).or_default().push(id);
+            self.acknowledged.entry(name).or_default().insert(id);
         }
         match references {
             References::Keep => {}
             References::Delete => {
                 for (name, group) in stream.groups() {
                     if group.pending(id).is_some() && !self.is_acknowledged(name, id) {
-                        self.acknowledged.entry(name).or_default().push(id);
+                        self.acknowledged.entry(name).or_default().insert(id);
                     }
                 }
             }
