@@ -1,7 +1,7 @@
 //! Answers STANDBY READ on the active cluster: turns the subscriptions of one connection into a
 //! stream of messages. It produces them only on request, so a stalled standby costs little memory.
 
-use super::{Standby, explain, now};
+use super::{Reader, Standby, explain, now};
 use crate::clock;
 use crate::dispatch::ClusterView;
 use crate::engine::{Engine, GroupState, WalkChunk, WalkId, WalkStep};
@@ -187,10 +187,11 @@ impl Standby {
     pub fn read(
         &self,
         client: &Arc<Client>,
-        standby: &Side,
+        Reader { side: standby, protocol }: &Reader,
         request: &Request,
     ) -> Result<Vec<u8>, &'static str> {
         self.source_view(standby)?;
+        self.update_readers(|readers| readers.hear(standby.pairing.link, *protocol));
         let (feed, began) = (self.feeds.of(client, request.serial)?, now());
         let feed = &mut *feed.lock();
         feed.used = began;

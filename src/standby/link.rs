@@ -2,7 +2,7 @@
 //! A link sends STANDBY READ at intervals without waiting for replies, and applies what arrives.
 
 use super::progress::Stop;
-use super::{Connection, LinkError, Standby, now};
+use super::{Connection, LinkError, Reader, Standby, now};
 use crate::clock;
 use crate::dispatch::Wakeup;
 use crate::engine::StepError;
@@ -172,15 +172,17 @@ impl Drop for Link {
 impl Link {
     async fn run(&mut self) -> Result<std::convert::Infallible, LinkError> {
         let mut connection = Connection::open(&self.standby.settings, &self.address).await?;
-        let (version, side) = (LINK_VERSION.to_string(), serde_json::json!(self.side).to_string());
+        let version = LINK_VERSION.to_string();
         let (mut sent, mut interval_ms) = (Millis(0), 0);
         let (mut heard, mut buffered) = (now(), 0);
         loop {
             let may_send = self.unanswered.len() < REQUESTS_MAX;
             if may_send && now().since(sent) >= interval_ms {
                 let request = self.next_request();
+                let protocol = self.standby.shared.views.get().map_or(0, |view| view.protocol());
+                let reader = serde_json::json!(Reader { side: self.side, protocol }).to_string();
                 let words =
-                    [b"STANDBY", &b"READ"[..], version.as_bytes(), side.as_bytes(), &request];
+                    [b"STANDBY", &b"READ"[..], version.as_bytes(), reader.as_bytes(), &request];
                 sent = now();
                 self.unanswered.push_back(sent);
                 connection.send(&words).await?;

@@ -12,7 +12,7 @@ mod progress;
 mod roles;
 
 pub use connection::{Connection, LinkError};
-pub use peer::{Details, PeerRequest, PeerState, explain};
+pub use peer::{Details, PeerRequest, PeerState, Reader, explain};
 
 use crate::clock;
 use crate::config;
@@ -22,9 +22,10 @@ use crate::metrics::StandbyFacts;
 use crate::replication::{Followers, StandbyBacklog};
 use crate::worker::Shared;
 use cluster::control::{ControlCommand, Outcome, Rejection};
+use cluster::features::SHORT_EFFECTS_PROTOCOL;
 use cluster::record::Seq;
 use cluster::slot::Group;
-use cluster::standby::{Backlog, Pairing, Role};
+use cluster::standby::{Backlog, Pairing, RecordReaders, Role};
 use cluster::time::Millis;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -45,6 +46,7 @@ pub struct Standby {
     feeds: feed::Feeds,
     peer: peer::Watched,
     progress: Mutex<progress::Progress>,
+    readers: Mutex<RecordReaders>,
 }
 
 /// What a node contributes to a command about the whole cluster.
@@ -76,8 +78,8 @@ impl Standby {
         followers: Arc<Followers>,
         backlog: Arc<StandbyBacklog>,
     ) -> Standby {
-        let (pairing, feeds, peer, progress) = Default::default();
-        Standby { shared, settings, followers, backlog, pairing, feeds, peer, progress }
+        let (pairing, feeds, peer, progress, readers) = Default::default();
+        Standby { shared, settings, followers, backlog, pairing, feeds, peer, progress, readers }
     }
 
     /// Starts the thread `pair`, if the settings name another cluster. It ends when `stopped`.
@@ -116,6 +118,14 @@ impl Standby {
     /// Whether the settings name another cluster.
     pub fn is_configured(&self) -> bool {
         !self.settings.peer.is_empty()
+    }
+
+    /// Updates what is known about the readers of this node's records, and limits the engine to the
+    /// effects that all of them support. Never waits for a shard.
+    pub fn update_readers(&self, update: impl FnOnce(&mut RecordReaders)) {
+        let mut readers = self.readers.lock();
+        update(&mut readers);
+        self.shared.engine.allow_short_effects(readers.protocol() >= SHORT_EFFECTS_PROTOCOL);
     }
 
     /// Notes the cluster's role after each published state. Never blocks.

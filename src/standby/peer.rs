@@ -67,6 +67,17 @@ pub struct PeerRequest {
     pub change: Change,
 }
 
+/// The sender of STANDBY READ.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Reader {
+    /// Its cluster.
+    #[serde(flatten)]
+    pub side: Side,
+    /// The message version of its cluster. Release 0.1.1 neither sends nor reads this.
+    #[serde(default)]
+    pub protocol: u16,
+}
+
 /// What this node has last heard from the other cluster.
 #[derive(Default)]
 pub(super) struct Watched {

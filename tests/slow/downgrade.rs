@@ -4,9 +4,11 @@
 /// The gate runs the tests whose paths contain `upgrade::` once it has built that release.
 mod after_upgrade {
     use crate::existing_data::run_documented;
+    use crate::upgrade::short_changes;
     use std::fs;
     use std::path::{Path, PathBuf};
     use std::process::Command;
+    use testkit::import::Connection;
     use testkit::nodes::{Nodes, check_answered};
     use testkit::replies::Reply;
     use testkit::{Node, binary, dataset, eventually, require_some, variable};
@@ -59,6 +61,7 @@ mod after_upgrade {
         fs::write(dir.path().join("users.acl"), "").expect("a file");
         let mut node = start_single_node(&binary(), dir.path());
         dataset::write(&mut node.connect(), DATABASES, KEYS);
+        Connection::to(&node.address().to_string()).run(short_changes(0));
         node.connect().check(&["ACL", "SAVE"], "+OK\r\n");
         run_documented(SINGLE_NODE, 0, dir.path(), node.address().port());
         node.signal("TERM");
@@ -83,18 +86,6 @@ mod after_upgrade {
         (1..=3).for_each(|number| nodes.start_program(number, &previous, &[]));
         eventually("ready nodes", || (1..=3).all(|number| nodes.is(number, "--ready")));
         run_documented(CLUSTER, 1, dir.path(), nodes.port(1));
-        assert_complete(&mut nodes);
-    }
-
-    #[test]
-    fn cluster_returns_to_the_previous_release_one_node_at_a_time() {
-        let Some(previous) = previous_release() else { return };
-        let mut nodes = start_filled_cluster();
-        for number in 1..=3 {
-            nodes.stop(number);
-            nodes.start_program(number, &previous, &[]);
-            eventually("a ready node", || nodes.is(number, "--ready"));
-        }
         assert_complete(&mut nodes);
     }
 }

@@ -1,16 +1,22 @@
 //! Rolling upgrades under load. `CRABCACHE_PREVIOUS` is the binary of the previous release.
 
+use crate::rollback::{assert_equal, contents};
+use crate::standby::pair::{EAST, Pair, WEST, single};
 use crabcache::config::Config;
 use crabcache::node::Environment;
+use crabcache::wal::segment::{VERSION_SHORT_EFFECTS, version_of};
 use serde_json::{Value, json};
-use std::io::{BufRead, BufReader, Write};
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 use testkit::acl::{as_user, call};
 use testkit::dashboard::Browser;
+use testkit::import::Connection;
 use testkit::nodes::{Nodes, STEADY, check_answered};
 use testkit::replies::{Frame, read_frame};
 use testkit::{PATIENCE, eventually, require_some, resp, variable};
@@ -176,6 +182,86 @@ fn under_load(nodes: &mut Nodes, entries: [u16; 3], upgrade: impl FnOnce(&mut No
     nodes.until_well();
     entries.into_iter().for_each(|number| assert_all_stored(nodes, number, &keys));
     println!("{} acknowledged keys survived the upgrade", keys.len());
+}
+
+/// Commands that are logged as short effects where all nodes can read those.
+pub(crate) fn short_changes(id: usize) -> Vec<String> {
+    let (value, elements) = ("v".repeat(500), (0..200).map(|i| format!(" {i}")));
+    vec![
+        format!("SET {{s{id}}}old {value}"),
+        format!("RENAME {{s{id}}}old {{s{id}}}new"),
+        format!("HSET {{s{id}}}hash field {value}"),
+        format!("HEXPIRE {{s{id}}}hash 9000 FIELDS 1 field"),
+        format!("PFADD {{s{id}}}distinct{}", String::from_iter(elements)),
+        format!("PFADD {{s{id}}}distinct one two"),
+    ]
+}
+
+/// Whether a node has a log file that only this release reads.
+fn has_newest_log(nodes: &Nodes, number: u16) -> bool {
+    let files = fs::read_dir(nodes.folder(number).join("data/wal")).expect("a log");
+    files.flatten().any(|file| {
+        let mut header = [0; 12];
+        File::open(file.path()).and_then(|mut file| file.read_exact(&mut header)).is_ok()
+            && version_of(&header) == VERSION_SHORT_EFFECTS
+    })
+}
+
+#[test]
+fn standby_of_the_previous_release_receives_short_effects_only_after_its_upgrade() {
+    let Some(program) = previous_release() else { return };
+    let [east, mut west] = [(); 2].map(|()| single(&["wal.policy=sync"]));
+    west.program = program;
+    let mut pair = Pair::following(east, west);
+    pair.regions[EAST].connect().run(short_changes(0));
+    pair.assert_equal(WEST);
+    assert!(!has_newest_log(&pair.regions[EAST].nodes, 1));
+
+    pair.regions[WEST].nodes.stop(1);
+    pair.regions[WEST].program = testkit::binary();
+    pair.start_node(WEST, 1, &[]);
+    eventually("short effects in both logs", || {
+        pair.regions[EAST].connect().run(short_changes(1));
+        pair.regions.iter().all(|region| has_newest_log(&region.nodes, 1))
+    });
+    pair.assert_equal(WEST);
+}
+
+#[test]
+fn cluster_uses_short_effects_only_once_no_node_can_return_to_the_previous_release() {
+    let Some(previous) = previous_release() else { return };
+    let mut nodes = Nodes::prepare(3, &["wal.policy=sync", "cluster.leave_wait=1m"], (0, ""));
+    (1..=3).for_each(|number| nodes.start_program(number, &previous, &[]));
+    eventually("steady timeouts", || nodes.try_operate(1, STEADY).status.success());
+    nodes.hurry();
+    nodes.until_well();
+    let connect = |nodes: &Nodes| Connection::to(&format!("127.0.0.1:{}", nodes.forward_port(3)));
+    let write = |nodes: &Nodes, ids: Range<usize>| {
+        nodes.operate(3, &["rebalance"]);
+        nodes.until_well();
+        connect(nodes).run(ids.flat_map(short_changes));
+        contents(&mut connect(nodes), &[0])
+    };
+    (1..=2).for_each(|number| upgrade_node(&mut nodes, number));
+    let expected = write(&nodes, 0..30);
+    assert!(!(1..=3).any(|number| has_newest_log(&nodes, number)));
+    for number in 1..=2 {
+        nodes.stop(number);
+        nodes.start_program(number, &previous, &[]);
+        eventually("a node that is ready", || nodes.is(number, "--ready"));
+    }
+    nodes.until_well();
+    assert_equal(&contents(&mut connect(&nodes), &[0]), &expected);
+
+    (1..=3).for_each(|number| upgrade_node(&mut nodes, number));
+    wait_for_newest_protocol(&nodes, 3);
+    let expected = write(&nodes, 30..60);
+    eventually("short effects", || (1..=3).all(|number| has_newest_log(&nodes, number)));
+    // The replicas of its groups take over.
+    nodes.stop(1);
+    nodes.start_one(1);
+    nodes.until_well();
+    assert_equal(&contents(&mut connect(&nodes), &[0]), &expected);
 }
 
 fn upgrade_node(nodes: &mut Nodes, number: u16) {

@@ -5,10 +5,12 @@
 //! - [`Upstream`] is a group's position in the other cluster's log. It is stored with the group's
 //!   data, and in the same record.
 //! - [`Backlog`] keeps recent records, and a [`Subscription`] decides which of them a standby gets.
+//! - [`RecordReaders`] tracks which effects the records may contain during an upgrade.
 //! - [`wire`] encodes what the clusters send each other.
 
 mod backlog;
 mod pairing;
+mod readers;
 #[cfg(test)]
 mod simulation;
 mod subscription;
@@ -17,8 +19,10 @@ pub mod wire;
 
 pub use backlog::Backlog;
 pub use pairing::{Change, Pairing, Refusal, Role, Side};
+pub use readers::RecordReaders;
 pub use subscription::{Head, Next, Subscription};
 pub use upstream::{Cursor, Seal, Settlement, Step, Upstream};
 
-/// The version of what the two clusters exchange, including the effects in their records.
+/// The version of what the two clusters exchange. The effects in their records also depend on the
+/// standby's message version; see [`RecordReaders`].
 pub const LINK_VERSION: u16 = 1;

@@ -140,6 +140,9 @@ const _: () = assert!(LOG_FRAME_BYTES <= LOG_PIECE_KEPT_BYTES_MAX);
 pub const REPLAY_LATE_MS: u64 = 1000;
 /// Payloads from this length on are shared with the log instead of copied into it.
 pub const LOG_SPLICE_BYTES_MIN: usize = 64 * 1024;
+/// A record refers to stored data only if that saves this many bytes. Repeating fewer costs less
+/// than the lookups of a replica.
+pub const SHORT_EFFECT_SAVING_BYTES_MIN: usize = 48;
 /// Items of a flushed group that one step frees, rounded up to whole index leaves.
 pub const CLEAR_ITEMS_PER_LOCK: usize = 256;
 /// Items of a group that a digest covers while a lock is held.

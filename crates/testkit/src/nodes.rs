@@ -235,7 +235,12 @@ impl Nodes {
 
     /// Starts a node with settings that override the common ones.
     pub fn start_with_more(&mut self, number: u16, more: &[String]) {
-        self.spawn(number, &binary(), &[&self.settings(number), more].concat());
+        self.start_program_with_more(number, &binary(), more);
+    }
+
+    /// Like [`Nodes::start_with_more`], from another binary.
+    pub fn start_program_with_more(&mut self, number: u16, program: &Path, more: &[String]) {
+        self.spawn(number, program, &[&self.settings(number), more].concat());
     }
 
     fn spawn(&mut self, number: u16, program: &Path, sets: &[String]) {

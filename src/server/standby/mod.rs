@@ -13,7 +13,7 @@ use crate::command::session::StandbyOp;
 use crate::dispatch::{Answer, ClusterView, encoded};
 use crate::limits::operators::{SWITCHOVER_MS, SWITCHOVER_MS_MAX, SWITCHOVER_MS_MIN};
 use crate::limits::standby::ROLE_WAIT_MS_MAX;
-use crate::standby::{PeerRequest, Standby, explain};
+use crate::standby::{PeerRequest, Reader, Standby, explain};
 use crate::vitals::Later;
 use crate::worker::{Pause, Session};
 use cluster::database::DatabaseSet;
@@ -142,10 +142,10 @@ fn of_peer(pair: Pair, op: StandbyOp, args: Args<'_>, session: &Session) -> Resu
         // The standby only checks that its user may read.
         _ if args.get(1).is_empty() => Ok(ready(Vec::new())),
         _ => {
-            let side: Side = serde_json::from_slice(args.get(1)).map_err(|_| INVALID)?;
+            let reader: Reader = serde_json::from_slice(args.get(1)).map_err(|_| INVALID)?;
             let (request, client) =
                 (Request::decode(args.get(2)).ok_or(INVALID)?, session.client.clone());
-            let read = move || pair.standby.read(&client, &side, &request).map_err(String::from);
+            let read = move || pair.standby.read(&client, &reader, &request).map_err(String::from);
             Ok(Box::pin(async move {
                 tokio::task::spawn_blocking(read).await.map_err(|error| error.to_string())?
             }))

@@ -42,6 +42,7 @@ fn write(region: &Region, round: usize) {
             ]
         }));
         client.run(["MULTI", "INCR {t}a", "DECR {t}b", "EXEC"]);
+        client.run(crate::upgrade::short_changes(round));
     }
 }
 

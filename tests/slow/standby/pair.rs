@@ -3,6 +3,7 @@
 use super::link::Link;
 use crate::rollback::{Contents, assert_equal, contents};
 use serde_json::Value;
+use std::path::PathBuf;
 use std::process::Command;
 use tempfile::TempDir;
 use testkit::certificates::Pki;
@@ -21,6 +22,8 @@ pub(crate) struct Region {
     pub(crate) pki: Pki,
     /// For each node, the port at which the other region reaches it, and its TLS port.
     pub(crate) ports: Vec<(u16, u16)>,
+    /// The binary with which nodes start.
+    pub(crate) program: PathBuf,
     /// The number of nodes that form the cluster. The others are added later.
     seeds: u16,
 }
@@ -50,7 +53,8 @@ impl Region {
     pub(crate) fn new(seeds: u16, count: u16, settings: &[&str]) -> Region {
         let settings = [&["cluster.join=certificate", "wal.policy=async"], settings].concat();
         let ports = (0..count).map(|_| (ports::free_port(), ports::free_port())).collect();
-        Region { nodes: Nodes::prepare(count, &settings, (0, "")), pki: Pki::new(), ports, seeds }
+        let nodes = Nodes::prepare(count, &settings, (0, ""));
+        Region { nodes, pki: Pki::new(), ports, program: binary(), seeds }
     }
 
     /// A connection that reaches all keys.
@@ -132,7 +136,8 @@ impl Pair {
             format!("standby.cacert={}", peer.pki.path("ca.crt")),
         ];
         settings.extend(own.pki.settings().into_iter().take(2).chain(more.iter().cloned()));
-        self.regions[region].nodes.start_with_more(node, &settings);
+        let Region { nodes, program, .. } = &mut self.regions[region];
+        nodes.start_program_with_more(node, program, &settings);
     }
 
     /// Runs a command of the page in a shell, and returns its exit code and output.

@@ -122,7 +122,7 @@ impl Engine {
         let database = group.database();
         let key = effect.key().map(|key| self.key_in(database, key));
         let is_foreign = key.is_some_and(|key| key.group() != group)
-            || matches!(effect, Effect::Copy { from, .. } if database.group_of(from) != group);
+            || effect.source().is_some_and(|(from, _)| database.group_of(from) != group);
         if is_foreign { Err(ApplyError::Group) } else { Ok(key) }
     }
 
@@ -187,6 +187,10 @@ impl Engine {
             | Effect::Put { run: value, .. } => value.len(),
             Effect::Change { edits, .. } => edits.len(),
             Effect::Patch { patches, .. } => patches.end(),
+            Effect::CopyString { from, .. } => {
+                let from = self.key_in(group.database(), from);
+                self.lock(shard).store().item_bytes(&from, now).unwrap_or(0) as usize
+            }
             _ => 0,
         };
         let bytes = (key.bytes.len() + value_bytes) as u64;
@@ -198,7 +202,10 @@ impl Engine {
         let done = apply_one(store, group, effect, Some(key), None, now);
         store.unit = Unit::None;
         done.map_err(|Full| {
-            let is_part = matches!(effect, Effect::Change { .. });
+            let is_part = matches!(
+                effect,
+                Effect::Change { .. } | Effect::Splice { .. } | Effect::FieldDeadline { .. }
+            );
             let bytes = bytes + store.item_bytes(key, now).filter(|_| is_part).unwrap_or(0);
             store.remove(key, now);
             store.log_given_up_of(group);
@@ -252,6 +259,9 @@ pub(super) fn apply_one(
             | Effect::Change { .. }
             | Effect::Patch { .. }
             | Effect::Copy { .. }
+            | Effect::CopyString { .. }
+            | Effect::Splice { .. }
+            | Effect::FieldDeadline { .. }
             | Effect::Delete { .. }
             | Effect::Deadline { .. } => {}
         }
@@ -270,6 +280,13 @@ pub(super) fn apply_one(
         Effect::Change { kind, edits, .. } => store.repeat_change(key, kind, edits, now),
         Effect::Patch { patches, .. } => store.patch(key, patches, now),
         Effect::Copy { from, is_move, .. } => store.repeat_copy(key, from, is_move, now),
+        Effect::CopyString { from, is_move, .. } => {
+            store.repeat_copy_string(key, from, is_move, now)
+        }
+        Effect::Splice { splices, .. } => store.repeat_splice(key, splices, now),
+        Effect::FieldDeadline { names, deadline, .. } => {
+            store.repeat_field_deadline(key, names, deadline, now)
+        }
         Effect::Delete { .. } => {
             store.remove(key, now);
             Ok(())

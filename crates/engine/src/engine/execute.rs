@@ -196,17 +196,36 @@ impl Target<'_> {
         deadline: Option<Time>,
         (edited, metadata): (bool, Metadata),
     ) -> Result<(), Full> {
+        let Target { key, now, .. } = *self;
         match held {
+            // Groups are recovered and replicated apart, so no record refers to another group.
+            Held::Small(_) | Held::Shared(_)
+                if self.store.may_shorten(held.bytes().len())
+                    && origin.key.group() == key.group() =>
+            {
+                let marks = (deadline, edited, metadata);
+                self.write(|store| store.set_from(origin, key, held.value(), marks, now))
+            }
             Held::Small(_) | Held::Shared(_) => {
                 self.put_with(held.value(), deadline, edited, &metadata)
             }
-            Held::Elements(all) => self.store.put_collection_from(
-                Some(origin),
-                self.key,
-                all.clone(),
-                deadline,
-                self.now,
-            ),
+            Held::Elements(all) => {
+                self.store.put_collection_from(Some(origin), key, all.clone(), deadline, now)
+            }
+        }
+    }
+
+    /// Replaces the key's string by one that differs in a few places, and keeps the deadline.
+    pub(super) fn put_similar(&mut self, value: &[u8]) -> Result<(), Full> {
+        let Target { key, now, .. } = *self;
+        self.write(|store| store.set_similar(key, value, now))
+    }
+
+    /// Calls `write`, which counts as an access unless the client has turned that off.
+    fn write<T>(&mut self, write: impl FnOnce(&mut Store) -> T) -> T {
+        match self.access {
+            Access::Counted => write(self.store),
+            Access::Untouched => self.store.untouched(write),
         }
     }
 

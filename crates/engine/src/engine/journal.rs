@@ -3,6 +3,7 @@
 
 mod followed;
 mod large;
+mod short;
 mod together;
 mod upstreams;
 

@@ -82,6 +82,10 @@ pub(super) struct LogShared {
     pub(super) has_upstreams: AtomicBool,
     /// See [`Engine::log_whole_values`].
     whole_values: AtomicBool,
+    /// See [`Engine::allow_short_effects`].
+    allows_short_effects: AtomicBool,
+    /// See [`Engine::has_short_effects`].
+    has_short_effects: AtomicBool,
     /// Called when there are records to collect after there were none.
     nudge: OnceLock<Nudge>,
 }
@@ -123,6 +127,8 @@ impl LogShared {
             is_copying: Group::with_pinned().map(|_| AtomicBool::new(false)).collect(),
             has_upstreams: AtomicBool::new(false),
             whole_values: AtomicBool::new(false),
+            allows_short_effects: AtomicBool::new(true),
+            has_short_effects: AtomicBool::new(false),
             nudge: OnceLock::new(),
         }
     }
@@ -169,6 +175,17 @@ impl LogShared {
 
     pub(super) fn needs_whole_values(&self) -> bool {
         self.whole_values.load(Ordering::Acquire)
+    }
+
+    pub(super) fn allows_short_effects(&self) -> bool {
+        self.allows_short_effects.load(Ordering::Acquire)
+    }
+
+    /// A record with a short effect is about to enter the log.
+    pub(super) fn note_short_effect(&self) {
+        if !self.has_short_effects.load(Ordering::Acquire) {
+            self.has_short_effects.store(true, Ordering::Release);
+        }
     }
 
     pub(super) fn mark_joined(&self, shard: usize) {
@@ -444,6 +461,19 @@ impl Engine {
         self.log.whole_values.store(is_needed, Ordering::Release);
     }
 
+    /// Sets whether new records may contain short effects. They may at first, so a node must call
+    /// this before it serves clients beside nodes that cannot read them.
+    #[doc(hidden)]
+    pub fn allow_short_effects(&self, is_allowed: bool) {
+        self.log.allows_short_effects.store(is_allowed, Ordering::Release);
+    }
+
+    /// Whether any record since the node started has had a short effect.
+    #[doc(hidden)]
+    pub fn has_short_effects(&self) -> bool {
+        self.log.has_short_effects.load(Ordering::Acquire)
+    }
+
     /// Whether there are records to collect.
     pub fn log_waits(&self) -> bool {
         self.log.dirty.iter().any(|dirty| dirty.load(Ordering::Acquire))
@@ -479,7 +509,8 @@ pub(super) fn defer<'g, 'e: 'g>(
 pub(super) fn join_deferred<'g, 'e: 'g>(
     guards: impl Iterator<Item = &'g mut super::ShardGuard<'e>>,
 ) {
-    let mut journals: Vec<_> = guards.filter_map(|guard| guard.store().journal()).collect();
+    let mut journals: Vec<_> =
+        guards.filter_map(|guard| guard.store().journal()).collect();
     let mut records = Vec::new();
     for journal in &mut journals {
         if journal.merges_commands {

@@ -147,7 +147,7 @@ impl Engine {
         let mut deletions = Vec::new();
         each_effect(payload, |effect| {
             effect.key().map_or(*effect, |key| Effect::Delete { key }).encode(&mut deletions);
-            if let Effect::Copy { from, is_move: true, .. } = *effect {
+            if let Some((from, true)) = effect.source() {
                 Effect::Delete { key: from }.encode(&mut deletions);
             }
         })?;
@@ -239,9 +239,14 @@ fn each_effect(mut payload: &[u8], mut visit: impl FnMut(&Effect<'_>)) -> Result
 /// Approximately how much memory an effect needs. `length` returns that of a stored string.
 fn growth(effect: &Effect<'_>, length: impl Fn(&[u8]) -> usize) -> u64 {
     match *effect {
-        Effect::Set { .. } | Effect::SetWith { .. } | Effect::Put { .. } | Effect::Copy { .. } => {
-            effect.encoded_bytes() as u64
-        }
+        Effect::CopyString { key, from, is_move: false } => (key.len() + length(from)) as u64,
+        Effect::Set { .. }
+        | Effect::SetWith { .. }
+        | Effect::Put { .. }
+        | Effect::Copy { .. }
+        | Effect::CopyString { .. }
+        | Effect::Splice { .. }
+        | Effect::FieldDeadline { .. } => effect.encoded_bytes() as u64,
         Effect::Change { kind, edits, .. } => added_bytes(kind, edits),
         Effect::Patch { key, patches } => patches.end().saturating_sub(length(key)) as u64,
         Effect::Delete { .. }

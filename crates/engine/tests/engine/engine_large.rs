@@ -12,6 +12,7 @@ use crabcache_engine::engine::{
 };
 use crabcache_engine::limits::{LARGE_EXPORT_BYTES, LOG_POSTPONED_BYTES, LONG_STEP_ELEMENTS_MAX};
 use crabcache_protocol::command::Time;
+use crabcache_protocol::command::effect::Effect;
 use crabcache_protocol::command::reply::{Reply, ReplyWriter};
 use crabcache_protocol::resp::{Encoder, Output, Version};
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use testkit::Rng;
 
 pub(crate) const NOW: Time = Time(1_800_000_000_000);
 const MIB: u64 = 1 << 20;
-const KEYS: [&str; 6] = ["{a}1", "{a}2", "{a}3", "{a}4", "{b}1", "{c}1"];
+pub(crate) const KEYS: [&str; 6] = ["{a}1", "{a}2", "{a}3", "{a}4", "{b}1", "{c}1"];
 
 pub(crate) fn command(engine: &Engine, line: &str) -> Reply {
     run(engine, &words(line), NOW)
@@ -98,7 +99,12 @@ impl Copying {
     fn step(&self, from: &Engine) -> Option<usize> {
         let mut chunk = WalkChunk::default();
         let step = from.walk_step(self.walk, NOW, &mut chunk);
-        apply(&self.to, group(), &chunk.parts().concat());
+        let payload = chunk.parts().concat();
+        apply(&self.to, group(), &payload);
+        let mut rest = &payload[..];
+        while let Ok(effect) = Effect::decode(&mut rest) {
+            assert!(!effect.is_short() && effect.source().is_none(), "backups cannot have this");
+        }
         assert_ne!(step, WalkStep::Overrun);
         for key in KEYS[..4].iter().filter(|_| step != WalkStep::More) {
             assert!(content(from, key) == content(&self.to, key), "{key} after a walk");
@@ -111,7 +117,7 @@ fn random_command(random: &mut Rng) -> String {
     let [key, other] = [(); 2].map(|()| KEYS[random.usize(..6)]);
     let n = random.u64(..1000);
     let many = || (n..n + 400).map(|i| format!("{i} {i:0400} ")).collect::<String>();
-    match random.u64(..28) {
+    match random.u64(..38) {
         0 => format!("rpush {key} {}", many()),
         1 => format!("hset {key} {}", many()),
         2 => format!("zadd {key} {}", many()),
@@ -128,12 +134,19 @@ fn random_command(random: &mut Rng) -> String {
         20 if n < 100 => "flushall".into(),
         21 | 22 => format!("append {key} {}", "a".repeat(1 + n as usize)),
         23 | 24 => format!("setrange {key} {} {n}", n * n / (1 + random.u64(..100))),
+        25 => format!("set {key} {}", n.to_string().repeat(random.usize(1..10_000))),
+        26 => format!("hset {key} 0 {n:0200} 1 {n}"),
+        27 | 28 => format!("hexpire {key} {} fields 3 0 {n} {}", n % 50, n + 200),
+        29 => format!("hpersist {key} fields 2 0 {}", n + 200),
+        30 => format!("hgetex {key} px {} fields 2 0 1", n + 1),
+        31 => format!("pfadd {key} {}", (n..2 * n).map(|i| format!("{i} ")).collect::<String>()),
+        32..=34 => format!("pfadd {key} {} {}", random.u64(..), random.u64(..9)),
         _ => format!("del {key}"),
     }
 }
 
 /// Executes a command, or three as a transaction.
-fn random_step(engine: &Engine, random: &mut Rng) {
+pub(crate) fn random_step(engine: &Engine, random: &mut Rng) {
     if random.u64(..8) > 0 {
         return drop(command(engine, &random_command(random)));
     }
@@ -157,6 +170,7 @@ fn log_replicas_and_walks_give_the_same_items() {
             primary.keep_groups_apart();
         }
         primary.log_whole_values(seed == 7);
+        primary.allow_short_effects(seed != 6);
         replica.begin_copy(group());
         replica.end_copy(group(), Epoch(1), Seq(0), GroupTime(0));
         let mut walks = [&primary, &replica].map(|from| (from, Copying::new(from)));
@@ -179,6 +193,7 @@ fn log_replicas_and_walks_give_the_same_items() {
             assert!(i >= 4 || content(&primary, key) == content(&replica, key), "{key} replicated");
         }
         assert!(ended > 10, "{ended} walks");
+        assert_eq!(replica.has_short_effects(), seed != 6 && seed != 7);
     }
 }
 

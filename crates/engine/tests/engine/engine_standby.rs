@@ -1,5 +1,6 @@
 //! A standby's primary applies the records of an active engine, and passes its own to a replica.
 
+use crate::engine_large::{KEYS, content, random_step};
 use crate::engine_ops::generate::{self, START_MS, steps};
 use crate::engine_ops::{run, stored, words};
 use crate::engine_replica::{config, engine, taken};
@@ -101,6 +102,21 @@ proptest! {
             assert_eq!(cursor, Cursor::After(Position { epoch, seq }));
         }
     }
+}
+
+#[test]
+fn a_standby_and_its_replica_apply_records_that_refer_to_stored_data() {
+    let (chain, mut random) = (Chain::new(&EngineOptions::default()), testkit::Rng::with_seed(1));
+    for round in 0..300 {
+        (0..4).for_each(|_| random_step(&chain.active, &mut random));
+        chain.pass();
+        for key in KEYS {
+            let [active, standby, replica] =
+                [&chain.active, &chain.standby, &chain.replica].map(|it| content(it, key));
+            assert!(active == standby && active == replica, "{key} in round {round}");
+        }
+    }
+    assert!(chain.standby.has_short_effects() && chain.replica.has_short_effects());
 }
 
 #[test]

@@ -1,6 +1,10 @@
 //! What a command did, as a deterministic change: `execute` produces effects and `apply` replays
 //! them. Encodes and decodes a record's payload; its frame belongs to `cluster::record`.
 
+mod short;
+
+pub use short::{FieldNames, Splices};
+
 use super::{Metadata, Time};
 use crate::limits::VALUE_BYTES_MAX_RELAXED;
 use cluster::standby::Upstream;
@@ -90,6 +94,34 @@ pub enum Effect<'a> {
         /// The position, encoded.
         state: &'a [u8],
     },
+    /// The key now has the string, deadline and client flags of another key of its group. If that
+    /// has no string, the key is deleted.
+    CopyString {
+        /// Name of the key.
+        key: &'a [u8],
+        /// Name of the other key.
+        from: &'a [u8],
+        /// Whether the other key is deleted.
+        is_move: bool,
+    },
+    /// Ranges of the key's string were replaced. The deadline stays, and the metadata is removed.
+    /// Without a string that has these ranges, this is nothing.
+    Splice {
+        /// Name of the key.
+        key: &'a [u8],
+        /// The ranges and their new bytes.
+        splices: Splices<'a>,
+    },
+    /// The deadline of some fields of the key's hash was set or removed. Missing fields are
+    /// ignored.
+    FieldDeadline {
+        /// Name of the key.
+        key: &'a [u8],
+        /// Names of the fields.
+        names: FieldNames<'a>,
+        /// The new deadline.
+        deadline: Option<Time>,
+    },
 }
 
 /// Bytes to be written into a string, in order: each time an offset, a length and the bytes. The
@@ -166,6 +198,11 @@ const COPY: u8 = 12;
 const SET_WITH: u8 = 13;
 const SET_WITH_UNTIL: u8 = 14;
 const UPSTREAM: u8 = 15;
+const MOVE_STRING: u8 = 16;
+const COPY_STRING: u8 = 17;
+const SPLICE: u8 = 18;
+const FIELD_DEADLINE: u8 = 19;
+const FIELD_PERSIST: u8 = 20;
 /// Added to the type of a collection whose key has a deadline.
 const UNTIL: u8 = 0x10;
 
@@ -208,24 +245,16 @@ impl<'a> Effect<'a> {
                 out.push(kind as u8 | if deadline.is_some() { UNTIL } else { 0 });
                 put_bytes(out, key);
                 put_bytes(out, run);
-                if let Some(Time(t)) = deadline {
-                    out.extend_from_slice(&t.to_le_bytes());
-                }
+                out.extend(deadline.iter().flat_map(|time| time.0.to_le_bytes()));
             }
             Effect::Change { kind, key, edits } => {
                 out.extend([CHANGE, kind as u8]);
                 put_bytes(out, key);
                 put_bytes(out, edits);
             }
-            Effect::Patch { key, patches } => {
-                out.push(PATCH);
-                put_bytes(out, key);
-                put_bytes(out, patches.0);
-            }
+            Effect::Patch { key, patches } => put_pair(out, PATCH, key, patches.0),
             Effect::Copy { key, from, is_move } => {
-                out.push(if is_move { MOVE } else { COPY });
-                put_bytes(out, key);
-                put_bytes(out, from);
+                put_pair(out, if is_move { MOVE } else { COPY }, key, from);
             }
             Effect::Delete { key } => {
                 out.push(DELETE);
@@ -247,6 +276,15 @@ impl<'a> Effect<'a> {
                 out.push(UPSTREAM);
                 put_bytes(out, state);
             }
+            Effect::CopyString { key, from, is_move } => {
+                put_pair(out, if is_move { MOVE_STRING } else { COPY_STRING }, key, from);
+            }
+            Effect::Splice { key, splices } => put_pair(out, SPLICE, key, splices.0),
+            Effect::FieldDeadline { key, names, deadline } => {
+                let kind = if deadline.is_some() { FIELD_DEADLINE } else { FIELD_PERSIST };
+                put_pair(out, kind, key, names.0);
+                out.extend(deadline.iter().flat_map(|time| time.0.to_le_bytes()));
+            }
         }
     }
 
@@ -266,7 +304,13 @@ impl<'a> Effect<'a> {
             }
             Effect::Change { key, edits, .. } => 2 + sized(key) + sized(edits),
             Effect::Patch { key, patches } => 1 + sized(key) + sized(patches.0),
-            Effect::Copy { key, from, .. } => 1 + sized(key) + sized(from),
+            Effect::Copy { key, from, .. } | Effect::CopyString { key, from, .. } => {
+                1 + sized(key) + sized(from)
+            }
+            Effect::Splice { key, splices } => 1 + sized(key) + sized(splices.0),
+            Effect::FieldDeadline { key, names, deadline } => {
+                1 + sized(key) + sized(names.0) + if deadline.is_some() { 8 } else { 0 }
+            }
             Effect::Delete { key } => 1 + sized(key),
             Effect::Deadline { key, deadline } => {
                 1 + sized(key) + if deadline.is_some() { 8 } else { 0 }
@@ -314,10 +358,35 @@ impl<'a> Effect<'a> {
             | Effect::Change { key, .. }
             | Effect::Patch { key, .. }
             | Effect::Copy { key, .. }
+            | Effect::CopyString { key, .. }
+            | Effect::Splice { key, .. }
+            | Effect::FieldDeadline { key, .. }
             | Effect::Delete { key }
             | Effect::Deadline { key, .. } => Some(key),
             Effect::ExpireUpTo { .. } | Effect::Flush | Effect::Upstream { .. } => None,
         }
+    }
+
+    /// The other key whose value the key receives, and whether that key is deleted.
+    #[inline]
+    pub fn source(&self) -> Option<(&'a [u8], bool)> {
+        match *self {
+            Effect::Copy { from, is_move, .. } | Effect::CopyString { from, is_move, .. } => {
+                Some((from, is_move))
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether this is one of the short effects, which stand for a Set or Change without repeating
+    /// the stored bytes. They need message version 16 and log version 8, and snapshots, backups and
+    /// copies of groups never contain them.
+    #[inline]
+    pub fn is_short(&self) -> bool {
+        matches!(
+            self,
+            Effect::CopyString { .. } | Effect::Splice { .. } | Effect::FieldDeadline { .. }
+        )
     }
 
     /// Reads one effect from the front of `bytes` and advances `bytes` past it.
@@ -358,15 +427,37 @@ impl<'a> Effect<'a> {
                 Effect::Patch { key, patches: Patches::decode(take_bytes(bytes)?)? }
             }
             MOVE | COPY => {
-                let (key, from) = (take_bytes(bytes)?, take_bytes(bytes)?);
-                if key == from {
-                    return Err(EffectError::Collection);
-                }
+                let (key, from) = take_different_keys(bytes)?;
                 Effect::Copy { key, from, is_move: kind == MOVE }
+            }
+            MOVE_STRING | COPY_STRING => {
+                let (key, from) = take_different_keys(bytes)?;
+                Effect::CopyString { key, from, is_move: kind == MOVE_STRING }
+            }
+            SPLICE => {
+                let key = take_bytes(bytes)?;
+                Effect::Splice { key, splices: Splices::decode(take_bytes(bytes)?)? }
+            }
+            FIELD_DEADLINE | FIELD_PERSIST => {
+                let (key, names) = (take_bytes(bytes)?, FieldNames::decode(take_bytes(bytes)?)?);
+                let deadline = if kind == FIELD_PERSIST { None } else { Some(take_time(bytes)?) };
+                Effect::FieldDeadline { key, names, deadline }
             }
             other => return Err(EffectError::UnknownKind(other)),
         })
     }
+}
+
+/// Appends the kind of an effect, its key and one more field.
+fn put_pair(out: &mut Vec<u8>, kind: u8, key: &[u8], field: &[u8]) {
+    out.push(kind);
+    put_bytes(out, key);
+    put_bytes(out, field);
+}
+
+fn take_different_keys<'a>(bytes: &mut &'a [u8]) -> Result<(&'a [u8], &'a [u8]), EffectError> {
+    let (key, from) = (take_bytes(bytes)?, take_bytes(bytes)?);
+    if key == from { Err(EffectError::Collection) } else { Ok((key, from)) }
 }
 
 /// Appends the kind of an effect with metadata, and that.
@@ -478,6 +569,7 @@ fn take_time(bytes: &mut &[u8]) -> Result<Time, EffectError> {
 #[cfg(test)]
 mod tests {
     use super::{Effect, EffectError, Kind, Metadata, Patches, Time, VALUE_BYTES_MAX_RELAXED};
+    use super::{FieldNames, Splices};
 
     #[test]
     fn what_could_not_be_applied_is_refused() {
@@ -488,6 +580,9 @@ mod tests {
             Effect::Patch { key: b"k", patches: Patches(&[3, 2, b'x']) },
             Effect::Copy { key: b"a", from: b"a", is_move: true },
             Effect::Upstream { state: &[0, 7] },
+            Effect::CopyString { key: b"a", from: b"a", is_move: false },
+            Effect::Splice { key: b"k", splices: Splices(&[3, 1, 2, b'x']) },
+            Effect::FieldDeadline { key: b"k", names: FieldNames(&[2, b'f']), deadline: None },
         ] {
             let mut bytes = Vec::new();
             effect.encode(&mut bytes);
@@ -497,7 +592,7 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read() {
-        let long = vec![7u8; 300];
+        let (long, names) = (vec![7u8; 300], FieldNames(&[1, b'f', 0]));
         let metadata = Metadata { flags: 300, cas: 7, is_stale: true, is_claimed: false };
         let effects = [
             Effect::SetWith { key: b"k", value: &long, deadline: None, metadata },
@@ -515,6 +610,11 @@ mod tests {
             Effect::ExpireUpTo { up_to: Time(77) },
             Effect::Flush,
             Effect::Upstream { state: &[0, 7, 1, 2] },
+            Effect::CopyString { key: b"{a}1", from: b"{a}2", is_move: true },
+            Effect::CopyString { key: b"{a}1", from: b"{a}2", is_move: false },
+            Effect::Splice { key: b"k", splices: Splices(&[3, 2, 1, b'x', 9, 1, 0]) },
+            Effect::FieldDeadline { key: b"k", names, deadline: Some(Time(9)) },
+            Effect::FieldDeadline { key: b"k", names, deadline: None },
         ];
         let mut bytes = Vec::new();
         effects.iter().for_each(|e| e.encode(&mut bytes));

@@ -23,6 +23,9 @@ const _: () = assert!(VERSION == 5, "the next version must tell whether a backup
 /// The version of segments and snapshots that may contain positions in another cluster's log. Only
 /// nodes that have such positions write it, so that the others can still be downgraded.
 pub const VERSION_UPSTREAM: u32 = 7;
+/// The version of segments that may also contain short effects. A node writes it from its first
+/// such effect on. Snapshots and backups never contain them.
+pub const VERSION_SHORT_EFFECTS: u32 = 8;
 /// The first version that may contain the groups of pinned databases.
 pub const VERSION_DATABASES: u32 = 4;
 /// The oldest version that this program reads. Version 2 may contain collections.
@@ -68,7 +71,8 @@ pub enum HeaderError {
     Magic,
     /// The header is valid, but has another version.
     #[error(
-        "unsupported format version {0}; this version reads {VERSION_MIN} to {VERSION_UPSTREAM}"
+        "unsupported format version {0}; this version reads {VERSION_MIN} to \
+         {VERSION_SHORT_EFFECTS}"
     )]
     Version(u32),
     /// The checksum is wrong.
@@ -164,8 +168,12 @@ impl Header {
         if crc32fast::hash(&block[..CRC_AT]) != u32_at(CRC_AT) {
             return Err(HeaderError::Checksum);
         }
-        let of_kind = if kind == FileKind::Backup { VERSION_APPENDIX } else { VERSION_UPSTREAM };
-        if !(VERSION_MIN..=VERSION).contains(&u32_at(8)) && u32_at(8) != of_kind {
+        let of_kind: &[u32] = match kind {
+            FileKind::Segment => &[VERSION_UPSTREAM, VERSION_SHORT_EFFECTS],
+            FileKind::Snapshot => &[VERSION_UPSTREAM],
+            FileKind::Backup => &[VERSION_APPENDIX],
+        };
+        if !(VERSION_MIN..=VERSION).contains(&u32_at(8)) && !of_kind.contains(&u32_at(8)) {
             return Err(HeaderError::Version(u32_at(8)));
         }
         let salt = Salt::new(u32_at(12)).ok_or(HeaderError::Checksum)?;
@@ -173,9 +181,15 @@ impl Header {
     }
 }
 
-/// The version that the segments and snapshots of an engine need now.
-pub(crate) fn version_for(engine: &Engine) -> u32 {
-    if engine.has_upstreams() { VERSION_UPSTREAM } else { VERSION }
+/// The version that a segment or snapshot of an engine needs now.
+pub(crate) fn version_for(kind: FileKind, engine: &Engine) -> u32 {
+    if kind == FileKind::Segment && engine.has_short_effects() {
+        VERSION_SHORT_EFFECTS
+    } else if engine.has_upstreams() {
+        VERSION_UPSTREAM
+    } else {
+        VERSION
+    }
 }
 
 /// The format version in a header that [`Header::decode_as`] has accepted.

@@ -1,5 +1,6 @@
-//! The log's thread with an engine before it: who waits for records that are not to come any more.
+//! The log's thread with an engine before it: waiting for records, and the versions of segments.
 
+use crate::engine_ops::{run, words};
 use cluster::record::{Epoch, GroupTime, Seq};
 use cluster::slot::Group;
 use crabcache_common::config::{Wal, WalPolicy};
@@ -9,16 +10,18 @@ use crabcache_wal::wal::collect::Collector;
 use crabcache_wal::wal::files::SystemFiles;
 use crabcache_wal::wal::lane::{Lane, LaneOptions};
 use crabcache_wal::wal::log::{Hooks, Log};
+use crabcache_wal::wal::recovery::verify;
+use crabcache_wal::wal::segment::{VERSION, VERSION_SHORT_EFFECTS, file_name, version_of};
+use std::fs;
+use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 const NOW: Time = Time(1_700_000_000_000);
 
-#[test]
-fn nobody_waits_for_records_of_a_log_that_has_begun_anew() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let (folder, segment_bytes) = (dir.path().join("wal"), 1 << 20);
-    let options = LaneOptions { folder, first_number: 1, segment_bytes, fill: true };
+fn start(folder: PathBuf) -> (Arc<Engine>, Arc<Log>, JoinHandle<()>) {
+    let options = LaneOptions { folder, first_number: 1, segment_bytes: 1 << 20, fill: true };
     let files = Arc::new(SystemFiles);
     let lane = Lane::open(files, options, Box::new(|| 7), Box::new(|| NOW.0)).expect("a lane");
     let engine = Arc::new(Engine::new(&EngineOptions::default()));
@@ -31,7 +34,47 @@ fn nobody_waits_for_records_of_a_log_that_has_begun_anew() {
         last_snapshot_ms: None,
     };
     let thread = log.start(lane, Collector::default(), hooks).expect("a thread");
+    (engine, log, thread)
+}
 
+#[test]
+fn segments_have_version_8_from_the_first_short_effect_on() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let folder = dir.path().join("wal");
+    let (engine, log, thread) = start(folder.clone());
+    let write = |lines: &[&str]| {
+        lines.iter().for_each(|line| drop(run(&engine, &words(line), NOW)));
+        let group = engine.key(b"a").group();
+        let (epoch, seq, _) = engine.log_position(group);
+        assert!(log.wait_durable(&[(group, epoch, seq)]).is_ok());
+        let files = (1..).map_while(|number| fs::read(folder.join(file_name(number))).ok());
+        files.map(|bytes| version_of(&bytes)).collect::<Vec<_>>()
+    };
+    let (value, elements) = ("v".repeat(500), String::from_iter((0..100).map(|i| format!(" {i}"))));
+    let plain = [
+        "set counter 42",
+        &format!("set {{a}}old {value} pxat 4102444800000"),
+        &format!("hset {{a}}hash lasting {value} expiring {value}"),
+        &format!("pfadd {{a}}distinct{elements}"),
+    ];
+    assert_eq!(write(&plain), [VERSION]);
+    let short = [
+        "rename {a}old {a}moved",
+        "copy {a}moved {a}copied",
+        "hpexpireat {a}hash 4102444800000 fields 2 lasting expiring",
+        "hpersist {a}hash fields 1 lasting",
+        "pfadd {a}distinct one two",
+    ];
+    assert_eq!(write(&short), [VERSION, VERSION_SHORT_EFFECTS]);
+    log.end();
+    thread.join().expect("the thread ends");
+    assert!(verify(&folder).expect("a readable log").is_sound());
+}
+
+#[test]
+fn nobody_waits_for_records_of_a_log_that_has_begun_anew() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (engine, log, thread) = start(dir.path().join("wal"));
     let key = engine.key(b"key");
     let group = key.group();
     engine.become_primary(group, Epoch(1), NOW);

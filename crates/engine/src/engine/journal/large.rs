@@ -51,14 +51,25 @@ impl Journal {
         }
     }
 
-    /// Records all parts of a collection now. Replicas apply records one by one, so in a cluster
-    /// the parts become one record: no read and no failover finds the collection half built.
-    pub(in crate::engine) fn record_parts(
+    /// Records a collection of moderate size, as `short` if that is possible.
+    pub(in crate::engine) fn record_parts_or(
         &mut self,
         local: usize,
+        short: Option<Effect<'_>>,
         mut export: Export,
         scope: Scope<'_>,
     ) {
+        let Some(short) = short.filter(|short| self.may_record(local, short)) else {
+            return self.record_parts(local, export, scope);
+        };
+        let (group, is_walked) = (self.group(local), self.groups[local].walked);
+        while is_walked && export.step(|effect| self.forward(group, effect, scope)) {}
+        self.record(local, &short, Scope::Log);
+    }
+
+    /// Records all parts of a collection now. Replicas apply records one by one, so in a cluster
+    /// the parts become one record: no read and no failover finds the collection half built.
+    fn record_parts(&mut self, local: usize, mut export: Export, scope: Scope<'_>) {
         let mut record = |journal: &mut Journal| {
             while export.step(|effect| journal.record(local, effect, scope)) {}
         };

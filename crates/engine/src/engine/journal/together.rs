@@ -13,6 +13,7 @@ pub(in crate::engine) const RECORD_BYTES_MAX: usize = BODY_BYTES_MAX - 1024;
 /// A large value of a record.
 #[derive(Clone, Debug)]
 pub(in crate::engine) struct Apart {
+    key: Box<[u8]>,
     /// Where its effect begins in the payload, …
     from: usize,
     /// … where the value belongs, …
@@ -66,8 +67,8 @@ impl Deferred {
         match scope {
             Scope::Shared(_, value) => {
                 let at = effect.encode_around(&mut self.payload);
-                let to = self.payload.len();
-                self.values.push(Apart { from, at, to, value: value.clone() });
+                let (key, to) = (effect.key().unwrap_or_default().into(), self.payload.len());
+                self.values.push(Apart { key, from, at, to, value: value.clone() });
             }
             Scope::Item(_) | Scope::Group | Scope::Log => effect.encode(&mut self.payload),
         }
@@ -87,15 +88,10 @@ impl Deferred {
 
     /// Removes an earlier large value of the key that gets another one, so that a value which
     /// grows in many steps does not stay in memory with each of them. Effects in between do not
-    /// matter: the new one determines the whole item, and none reads a string of another key.
+    /// matter: the new one determines the whole item, and no other key refers to the old value;
+    /// see [`Journal::may_supersede`].
     fn supersede(&mut self, key: &[u8]) {
-        let mut name = Vec::new();
-        Effect::Delete { key }.encode(&mut name);
-        let has_name = |apart: &Apart| {
-            let old = self.payload.get(apart.from + 1..apart.from + name.len());
-            old == name.get(1..)
-        };
-        let Some(i) = self.values.iter().rposition(has_name) else { return };
+        let Some(i) = self.values.iter().rposition(|apart| *apart.key == *key) else { return };
         let Apart { from, to, .. } = self.values.remove(i);
         self.payload.drain(from..to);
         for later in &mut self.values[i..] {
@@ -122,6 +118,13 @@ impl Journal {
     /// Size of what waits since [`Journal::defer_together`].
     pub(in crate::engine) fn deferred_size(&self) -> Size {
         self.deferred_size
+    }
+
+    /// Whether a large value of the key may still be removed from a waiting record, so that no
+    /// other effect may refer to it.
+    pub(super) fn may_supersede(&self, key: &[u8]) -> bool {
+        let mut values = self.deferred.iter().flatten().flat_map(|record| &record.values);
+        self.merging && values.any(|apart| *apart.key == *key)
     }
 
     /// Adds an effect to the record of its group that waits, if there is one. `header` is the one

@@ -24,7 +24,7 @@ struct Found {
     stated_bytes: u64,
 }
 
-/// The key from which RENAME or COPY takes a collection.
+/// The key from which RENAME or COPY takes a value.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) struct Origin<'a> {
     pub(in crate::engine) key: Key<'a>,
@@ -440,14 +440,22 @@ impl Store {
         if let Some(item) = self.find(key).map(|at| self.view(self.index.get(&at).offset()))
             && let Some(view) = item.value.elements()
         {
+            // Replicas make no space for a Copy, so only a large collection is copied that way.
+            let moved = origin.filter(|origin| origin.is_move).map(|origin| Effect::Copy {
+                key: key.bytes,
+                from: origin.key.bytes,
+                is_move: true,
+            });
+            let scope = Scope::Item(position);
             match view.as_large() {
-                None => export_small(view, key.bytes, deadline, |effect| {
-                    journal.record(local, effect, Scope::Item(position));
+                None => export_small(view, key.bytes, deadline, |effect| match &moved {
+                    Some(moved) => journal.record_shorter(local, moved, effect, scope),
+                    None => journal.record(local, effect, scope),
                 }),
                 Some(large) => {
                     let export = Export::new(key.bytes, self.lend_large(large.clone()), deadline);
                     match large.bytes() <= LARGE_AT_ONCE_BYTES_MAX {
-                        true => journal.record_parts(local, export, Scope::Item(position)),
+                        true => journal.record_parts_or(local, moved, export, scope),
                         false => journal.record_large(local, position, export, origin),
                     }
                 }
@@ -459,6 +467,9 @@ impl Store {
     fn log_change(&mut self, key: &Key<'_>, kind: Kind, edits: &[u8]) {
         if self.listeners.any() {
             self.tell(key.bytes, change_of(kind, edits));
+        }
+        if self.keeps_field_values {
+            return self.log_field_deadline(key, edits);
         }
         let local = self.local(key.group());
         if let Some(journal) = &mut self.journal {

@@ -30,6 +30,7 @@ mod room;
 mod sampler;
 mod segments;
 mod several;
+mod short;
 mod simulation;
 mod sketch;
 mod stats;
@@ -125,6 +126,8 @@ pub struct Store {
     replaying: bool,
     /// Whether a value that was read before is being changed, so that nothing may be evicted.
     is_editing: bool,
+    /// Whether the edits in progress change only the deadlines of a hash's fields.
+    keeps_field_values: bool,
     /// Whether the account must be settled when the shard is unlocked.
     is_unsettled: bool,
     /// Whether any item may have metadata. If not, commands need not look for it.
@@ -191,6 +194,7 @@ impl Store {
             granted_bytes: NO_LIMIT,
             limit_items: u64::MAX,
             is_editing: false,
+            keeps_field_values: false,
             is_unsettled: false,
             has_metadata: false,
             unit: Unit::None,

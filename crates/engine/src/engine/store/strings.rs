@@ -77,6 +77,21 @@ impl Store {
         metadata: Option<&Metadata>,
         now: Time,
     ) -> Result<(), Full> {
+        let id = self.write_big(key, value, deadline, metadata, now)?;
+        self.log_set_big(key, id, deadline, metadata);
+        self.sample(key, Operation::Write, now);
+        Ok(())
+    }
+
+    /// Stores a large string without recording it, and returns its ID.
+    pub(super) fn write_big(
+        &mut self,
+        key: &Key<'_>,
+        value: Value<'_>,
+        deadline: Option<Time>,
+        metadata: Option<&Metadata>,
+        now: Time,
+    ) -> Result<u32, Full> {
         let bytes = self.bigs.bytes_of(value.bytes().len());
         let owned = match value {
             Value::Shared(owned) if self.extents.owns(owned) => Some(owned.clone()),
@@ -94,13 +109,9 @@ impl Store {
         let draft = Draft { key: key.bytes, value: &stub, kind, big, edited, deadline, metadata };
         let result = self.adopt_value(self.local(key.group()), counted, now);
         let result = result.and_then(|()| self.write(key, &draft, now));
-        match result {
-            Ok(()) => {
-                self.log_set_big(key, id, deadline, metadata);
-                self.sample(key, Operation::Write, now);
-            }
-            Err(Full) => self.garbage.extend(self.bigs.remove(id)),
+        if result.is_err() {
+            self.garbage.extend(self.bigs.remove(id));
         }
-        result
+        result.map(|()| id)
     }
 }

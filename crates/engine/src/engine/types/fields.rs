@@ -13,7 +13,8 @@ use values::{Edits, Field, Kind, View};
 
 const NO_FIELD: i64 = -2;
 
-/// A hash with the changes that a command has made so far, which may name a field twice.
+/// A hash with the changes that a command has made so far. The command may name a field twice, and
+/// gives the same deadline to all fields.
 struct Draft<'a> {
     view: View<'a>,
     now: Time,
@@ -53,6 +54,12 @@ impl<'a> Draft<'a> {
     }
 }
 
+/// Calls `change`, which applies the edits of a draft, so that the log can leave out the values.
+fn apply(at: &mut Target<'_>, edits: &Edits, change: impl FnOnce(&mut Target<'_>) -> Done) -> Done {
+    let Target { key, now, access, .. } = *at;
+    at.store.keeping_field_values(edits, |store| change(&mut Target { store, key, now, access }))
+}
+
 /// HEXPIRE and its kin. For each field: -2 if it is missing, 0 if the condition was false, 1 if the
 /// deadline was set, 2 if it has passed and the field was deleted.
 pub(super) fn expire(
@@ -75,7 +82,8 @@ pub(super) fn expire(
         });
     }
     let edits = draft.into_edits();
-    at.change_as(if deadline <= now.0 { &["hdel"] } else { &["hexpire"] }, Kind::Hash, &edits)?;
+    let names: Names = if deadline <= now.0 { &["hdel"] } else { &["hexpire"] };
+    apply(at, &edits, |at| at.change_as(names, Kind::Hash, &edits))?;
     write_numbers(&results, out);
     Ok(())
 }
@@ -121,7 +129,7 @@ pub(super) fn persist(at: &mut Target<'_>, names: Args<'_>, out: &mut dyn ReplyW
         });
     }
     let edits = draft.into_edits();
-    at.change(Kind::Hash, &edits)?;
+    apply(at, &edits, |at| at.change(Kind::Hash, &edits))?;
     write_numbers(&results, out);
     Ok(())
 }
@@ -154,7 +162,7 @@ pub(super) fn get_expire(
         FieldExpiry::Clear | FieldExpiry::Keep => &["hpersist"],
     };
     // Deadlines are what frees memory later: like those of keys, they may exceed the limit.
-    at.named(names, |at| at.change_anyway(Kind::Hash, &edits))
+    apply(at, &edits, |at| at.named(names, |at| at.change_anyway(Kind::Hash, &edits)))
 }
 
 /// HSETEX: 1 if the fields were set, 0 if the condition was false.

@@ -27,7 +27,7 @@ pub(super) fn add(
     out: &mut dyn ReplyWriter,
 ) -> Done {
     let item = at.peek();
-    let (is_new, deadline) = (item.is_none(), item.and_then(|item| item.deadline));
+    let is_new = item.is_none();
     let old = item.map(|item| item.value.string().ok_or(Refusal::WrongType)).transpose()?;
     old.map(check).transpose()?;
     if let Some(dense) = old.filter(|bytes| is_dense(bytes)) {
@@ -47,7 +47,7 @@ pub(super) fn add(
         bytes = sketch.write();
     }
     if is_changed {
-        at.put_as(Value::Slice(&bytes), deadline, true)?;
+        at.put_similar(&bytes)?;
     }
     out.integer(is_changed.into());
     Ok(())

@@ -4,3 +4,4 @@ mod allocations;
 mod collections;
 mod patches;
 mod patterns;
+mod short_effects;

@@ -58,6 +58,9 @@ impl KeyCount {
             Effect::Change { .. }
             | Effect::Patch { .. }
             | Effect::Copy { .. }
+            | Effect::CopyString { .. }
+            | Effect::Splice { .. }
+            | Effect::FieldDeadline { .. }
             | Effect::Upstream { .. } => {}
             Effect::Flush => return self.clear(),
         }

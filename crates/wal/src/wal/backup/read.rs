@@ -205,7 +205,7 @@ impl Content {
             if key.is_some_and(|key| group.database().group_of(key) != group) {
                 return Err("a key is stored in the wrong group");
             }
-            if let Effect::Copy { .. } = effect {
+            if effect.source().is_some() {
                 return Err("a key is stored as a reference to another key");
             }
             self.living.apply(&effect);

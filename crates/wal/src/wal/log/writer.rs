@@ -7,7 +7,7 @@ use crate::engine::{Collect, LogPiece};
 use crate::wal::collect::{Ages, Collector, Marks, wants_snapshot};
 use crate::wal::gather::Gather;
 use crate::wal::lane::{Lane, LaneError};
-use crate::wal::segment::version_for;
+use crate::wal::segment::{FileKind, version_for};
 use crate::{clock, limits, logging};
 use cluster::replication::Mark;
 use std::sync::Arc;
@@ -171,7 +171,7 @@ impl Writer {
             self.log.rounds.end();
         }
         while let Some(piece) = self.unsynced.get(self.written) {
-            self.lane.use_version(version_for(&self.log.engine))?;
+            self.lane.use_version(version_for(FileKind::Segment, &self.log.engine))?;
             let bytes = put(&mut self.lane, piece)?;
             piece.marks().iter().for_each(|mark| self.last.note(mark.group, mark.last));
             self.collector.wrote(clock::now().0);
