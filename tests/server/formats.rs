@@ -207,3 +207,32 @@ fn what_version_7_stored_opens_whole() {
         }
     });
 }
+
+/// Only logs have this version. The first segment has version 5, and the second the short effects.
+#[test]
+fn what_version_8_stored_opens_whole() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let log = folder.path().join("wal");
+    fs::create_dir(&log).expect("a folder");
+    for name in [1, 2].map(|number| format!("{number:020}.wal")) {
+        let mut bytes = fs::read(format!("{}/{name}", files(8))).expect("a segment");
+        bytes.resize(1 << 20, 0);
+        fs::write(log.join(name), bytes).expect("written");
+    }
+    for _ in 0..2 {
+        let node = opened(folder.path());
+        let client = &mut node.connect();
+        for command in ["GET {a}moved", "GET {a}copied", "HGET {a}hash expiring"] {
+            assert_eq!(client.text(&command.split(' ').collect::<Vec<_>>()), "v".repeat(500));
+        }
+        for (command, answer) in [
+            ("PEXPIRETIME {a}copied", ":4102444800000\r\n"),
+            ("HPEXPIRETIME {a}hash FIELDS 2 lasting expiring", "*2\r\n:-1\r\n:4102444800000\r\n"),
+            ("PFADD {a}distinct one two 0 99", ":0\r\n"),
+            ("PFCOUNT {a}distinct", ":102\r\n"),
+            ("DBSIZE", ":5\r\n"),
+        ] {
+            client.check(&command.split(' ').collect::<Vec<_>>(), answer);
+        }
+    }
+}
