@@ -4,4 +4,5 @@ mod allocations;
 mod collections;
 mod patches;
 mod patterns;
+mod records;
 mod short_effects;
