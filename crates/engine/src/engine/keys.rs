@@ -11,14 +11,18 @@ use super::execute::{Access, Held, Target};
 use super::guards::Guards;
 use super::long::{self, Rest};
 use super::store::Origin;
-use super::{Change, Duty, Engine, Full, ItemValue, Key, Prefetcher, Unserved, Waits, log, types};
+use super::{Change, Duty, Engine, Full, Key, Prefetcher, Unserved, Waits, log, types};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::SeveralOp;
 use crate::command::{KeysOp, Time};
 use crate::limits::PREFETCHED_KEYS_MIN;
+use smallvec::SmallVec;
 use values::{Kind, View};
 
 const SAME_OBJECT: &str = "ERR source and destination objects are the same";
+
+/// The hashed keys of a command. Most commands have so few that they need no allocation.
+pub(super) type KeyList<'k> = SmallVec<[Key<'k>; 4]>;
 
 /// Executes `op` and writes its one reply, if the node may; what is left when there is no room.
 pub(super) fn execute<W: ReplyWriter>(
@@ -55,7 +59,8 @@ pub(super) fn execute<W: ReplyWriter>(
         KeysOp::Transfer(ref op) => {
             let keys = transfer::keys(engine, op);
             let room = engine.make_room_for_copy(keys, op.replace, when.now);
-            transfer::execute(&mut Locked::of_keys(engine, keys.into(), when)?, op, out);
+            let keys = KeyList::from_slice(&keys);
+            transfer::execute(&mut Locked::of_keys(engine, keys, when)?, op, out);
             drop(room);
         }
         KeysOp::Lcs(ref op) => lcs::lcs(engine, op, when, out)?,
@@ -117,9 +122,9 @@ pub(super) fn execute_locked<W: ReplyWriter>(
 }
 
 /// Hashes the keys of a command, in their order.
-pub(super) fn hashed_keys<'k>(engine: &Engine, op: &KeysOp<'k>) -> Vec<Key<'k>> {
+pub(super) fn hashed_keys<'k>(engine: &Engine, op: &KeysOp<'k>) -> KeyList<'k> {
     match op {
-        KeysOp::Transfer(op) => transfer::keys(engine, op).into(),
+        KeysOp::Transfer(op) => KeyList::from_slice(&transfer::keys(engine, op)),
         _ => op.keys().map(|name| engine.key(name)).collect(),
     }
 }
@@ -128,7 +133,7 @@ pub(super) fn hashed_keys<'k>(engine: &Engine, op: &KeysOp<'k>) -> Vec<Key<'k>> 
 pub(super) struct Locked<'e, 'k> {
     pub(super) engine: &'e Engine,
     guards: Guards<'e>,
-    keys: Vec<Key<'k>>,
+    keys: KeyList<'k>,
     when: When,
     /// Set by a command that found nothing to take and has written no reply.
     pub(super) waits: Option<Waits>,
@@ -155,7 +160,7 @@ impl<'e, 'k> Locked<'e, 'k> {
         Locked::of_keys(engine, names.map(|name| engine.key(name)).collect(), when)
     }
 
-    fn of_keys(engine: &'e Engine, keys: Vec<Key<'k>>, when: When) -> Result<Self, Unserved> {
+    fn of_keys(engine: &'e Engine, keys: KeyList<'k>, when: When) -> Result<Self, Unserved> {
         if keys.len() >= PREFETCHED_KEYS_MIN {
             let mut prefetcher = Prefetcher::new(engine);
             keys.iter().for_each(|key| prefetcher.add(key, 0));
@@ -178,7 +183,7 @@ impl<'e, 'k> Locked<'e, 'k> {
 
     fn begin(
         engine: &'e Engine,
-        keys: Vec<Key<'k>>,
+        keys: KeyList<'k>,
         mut guards: Guards<'e>,
         when: When,
     ) -> Result<Self, Unserved> {
@@ -190,7 +195,7 @@ impl<'e, 'k> Locked<'e, 'k> {
     /// Keys of shards that are already locked, until [`Locked::give_back`].
     pub(super) fn lent(
         engine: &'e Engine,
-        keys: Vec<Key<'k>>,
+        keys: KeyList<'k>,
         guards: Guards<'e>,
         when: When,
     ) -> Self {
@@ -275,15 +280,6 @@ impl<'e, 'k> Locked<'e, 'k> {
         Target { store: &mut shard.store, key, now, access }
     }
 
-    /// Whether the first key's value is a large string or a large collection.
-    fn is_large(&mut self) -> bool {
-        self.at(0).peek().is_some_and(|item| match item.value {
-            ItemValue::Inline(_) => false,
-            ItemValue::Shared(_) => true,
-            ItemValue::Elements(view) => view.as_large().is_some(),
-        })
-    }
-
     /// Number of keys for which `test` is true, evaluated in order.
     fn count(&mut self, mut test: impl FnMut(Target<'_>) -> bool) -> i64 {
         (0..self.len()).map(|i| i64::from(test(self.at(i)))).sum()
@@ -304,20 +300,19 @@ fn rename_key<W: ReplyWriter>(
     out: &mut W,
 ) {
     let same = locked.are_same(0, 1);
-    let free = locked.at(1).peek().is_none();
-    let Some(item) = locked.at(0).peek().map(|item| (Held::of(item.value), item.deadline)) else {
-        return out.error(errors::NO_SUCH_KEY);
-    };
-    let (value, deadline) = item;
-    let marks = locked.at(0).marks();
-    if if_absent && !free {
+    let to = locked.at(1);
+    to.store.prefetch_slot(to.key);
+    let from = locked.at(0);
+    let Some(item) = from.peek() else { return out.error(errors::NO_SUCH_KEY) };
+    let (value, deadline, marks) = (Held::of(item.value), item.deadline, from.marks());
+    if if_absent && locked.at(1).peek().is_some() {
         return out.integer(0);
     }
     if !same {
         let origin = Origin { key: locked.keys[0], is_move: true };
         // Within a database the old key pays for the new one. Another database must have space.
         let is_paid = origin.key.group().database() == locked.keys[1].group().database();
-        let done = match is_paid && locked.is_large() {
+        let done = match is_paid && value.is_large() {
             // Store it like any other value if there is space.
             false => locked.at(1).put_held(&value, origin, deadline, marks),
             true => Err(Full),

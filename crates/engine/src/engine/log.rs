@@ -509,7 +509,7 @@ pub(super) fn defer<'g, 'e: 'g>(
 pub(super) fn join_deferred<'g, 'e: 'g>(
     guards: impl Iterator<Item = &'g mut super::ShardGuard<'e>>,
 ) {
-    let mut journals: Vec<_> =
+    let mut journals: SmallVec<[_; 4]> =
         guards.filter_map(|guard| guard.store().journal()).collect();
     let mut records = Vec::new();
     for journal in &mut journals {

@@ -83,6 +83,11 @@ impl Held {
         }
     }
 
+    /// Whether it is a large string or a large collection.
+    pub(in crate::engine) fn is_large(&self) -> bool {
+        matches!(self, Held::Shared(_) | Held::Elements(Collection::Large(_)))
+    }
+
     /// The value in the form that the store accepts.
     pub(in crate::engine) fn value(&self) -> Value<'_> {
         match self {

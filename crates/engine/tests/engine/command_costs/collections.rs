@@ -1,7 +1,8 @@
 //! Commands on collections cost what their smallest input or their result does.
 
 use super::allocations::allocated_by;
-use crate::engine_large::{command, logged_bytes, logging};
+use crate::engine_large::{NOW, command, logged_bytes, logging};
+use crate::engine_ops::{run_by, words};
 use crabcache_engine::engine::{Engine, EngineOptions};
 use crabcache_protocol::command::reply::{Reply, errors};
 
@@ -147,4 +148,22 @@ fn many_pending_entries_are_deleted_by_one_command() {
         assert_eq!(command(&engine, "xpending stream group - + 1"), names(""), "{head}");
         assert_eq!(command(&engine, "xlen stream"), Reply::Integer(0), "{head}");
     }
+}
+
+#[test]
+fn renaming_a_small_string_allocates_no_more_than_setting_it() {
+    let engine = Engine::new(&EngineOptions::default());
+    let allocated = |line: &str| {
+        let mut bytes = 0;
+        let reply = run_by(&words(line), NOW, |parsed, out| {
+            bytes = allocated_by(|| engine.execute(parsed, NOW, out)).1;
+        });
+        assert!(!matches!(reply, Reply::Error(_)), "{line}");
+        bytes
+    };
+    let round = || ["set {t}a value", "rename {t}a {t}b", "rename {t}b {t}a"].map(allocated);
+    // The first round creates the segments and the index.
+    round();
+    let [set, there, back] = round();
+    assert!(there <= set && back <= set, "{set}, {there}, {back}");
 }
