@@ -149,12 +149,11 @@ impl Call<'_> {
     /// The argument at `index`; nil where there is none.
     #[inline]
     pub(crate) fn value(&self, index: usize) -> Value<'_> {
-        // SAFETY: arguments stay on the stack until the call ends.
-        if index < self.count {
-            unsafe { self.stack.value(index as c_int + 1) }
-        } else {
-            Value::Nil
+        if index >= self.count {
+            return Value::Nil;
         }
+        // SAFETY: arguments stay on the stack until the call ends.
+        unsafe { self.stack.value(index as c_int + 1) }
     }
 
     /// A mistake in the argument at `index`.
