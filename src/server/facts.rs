@@ -29,6 +29,7 @@ pub struct Identity {
     build_id: String,
     os: String,
     system_memory_bytes: u64,
+    process_id: u32,
     executable: String,
     started_ms: u64,
     started_nanos: u64,
@@ -46,6 +47,7 @@ impl Identity {
             build_id: format!("{:016x}", fnv(VERSION.as_bytes())),
             os: system_name(),
             system_memory_bytes: system_memory_bytes(),
+            process_id: std::process::id(),
             executable: executable.display().to_string(),
             started_ms: clock::now().0,
             started_nanos: clock::monotonic_nanos(),
@@ -152,7 +154,7 @@ impl Server {
             numbering: Numbering::default(),
             quotas: config.databases.max_memory.clone(),
             first_worker_cpu_seconds: (0.0, 0.0),
-            process_id: std::process::id(),
+            process_id: identity.process_id,
             executable: identity.executable.clone(),
             config_file: identity
                 .config_file
