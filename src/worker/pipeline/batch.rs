@@ -499,8 +499,8 @@ fn recycled<'a>(mut plans: Vec<Plan<'_>>) -> Vec<Plan<'a>> {
     plans.into_iter().filter_map(|_| None).collect()
 }
 
-/// Plans commands in order, up to the first one that may change the session. Scripts and WATCH do not,
-/// nor do transactions that are there whole.
+/// Plans commands in order, up to the first one that may change the session. Scripts and WATCH do
+/// not, nor do transactions that are there whole.
 #[inline]
 fn make_plans<'a>(
     dispatch: &Dispatch<'_>,

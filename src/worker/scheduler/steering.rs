@@ -55,7 +55,7 @@ fn choose_among(socket: &Socket, count: usize) -> io::Result<()> {
     let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
     let (name, len) = (libc::SO_ATTACH_REUSEPORT_CBPF, size_of_val(&program) as libc::socklen_t);
     let value = (&raw const program).cast();
-    // SAFETY: the call only reads `program` and `steps`, whose lengths are given and which outlive it.
+    // SAFETY: the call only reads `program` and `steps`, which have these lengths and outlive it.
     match unsafe { libc::setsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, name, value, len) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
