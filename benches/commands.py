@@ -35,7 +35,7 @@ def main() -> None:
     parser.add_argument("--part", choices=PARTS, action="append", help="may be repeated; the default is all")
     parser.add_argument("--csv", type=Path, help="saves the results in this file, for commands_chart.py")
     parser.add_argument("--rounds", type=int, default=5, help="rounds of each case in the part cpu")
-    parser.add_argument("--long-rounds", type=int, default=2, help="the same in the parts stall and restart")
+    parser.add_argument("--long-rounds", type=int, default=1, help="the same in the parts stall and restart")
     parser.add_argument("--seconds", type=float, default=0.03, help="CPU time of an average sample in the part cpu")
     parser.add_argument("--scale", type=int, default=1, help="multiplies the larger sizes")
     options = parser.parse_args()

@@ -18,7 +18,7 @@ COUNTS = {"hash": "HLEN", "zset": "ZCARD"}
 def restart_cases(scale: int) -> Iterator[tuple[str, Data]]:
     for kind in COUNTS:
         for size in (100, 100_000):
-            yield f"restart: {kind}, {size:,}", Data(kind, 1_000_000 * scale // size, size)
+            yield f"restart: {kind}, {size:,}", Data(kind, 500_000 * scale // size, size)
 
 
 def restart(program: str, certificates: Path, directory: Path, data: Data) -> float:
