@@ -80,7 +80,7 @@ impl Collection {
         // that will be large is built as such.
         if let Collection::Small(packed) = self
             && packed.len() < elements.len()
-            && !fit_packed(packed.kind(), elements.iter().copied())
+            && !would_be_small(packed.kind(), elements.iter().copied())
         {
             let (kind, old) = (packed.kind(), packed.view().iter());
             let mut large = Large::new(Packed::new(kind), kind, seed);
@@ -89,7 +89,7 @@ impl Collection {
                 false => large.put_all(&old.chain(elements.iter().copied()).collect::<Vec<_>>()),
             }
             // With repeated names it may be small after all.
-            if !fit_packed(kind, large.view().iter()) {
+            if !would_be_small(kind, large.view().iter()) {
                 *self = Collection::Large(large);
                 return;
             }
@@ -120,7 +120,7 @@ impl Collection {
 }
 
 /// Whether these elements would be a small collection.
-fn fit_packed<'e>(kind: Kind, elements: impl Iterator<Item = &'e [u8]>) -> bool {
+fn would_be_small<'e>(kind: Kind, elements: impl Iterator<Item = &'e [u8]>) -> bool {
     let mut bytes = 0;
     elements.zip(1..).all(|(element, len)| {
         bytes += Number::new(element.len() as u64).len() + element.len();

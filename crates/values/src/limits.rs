@@ -1,7 +1,7 @@
 //! Limits of collections in memory. Unit tests use small ones, so that everything splits and joins.
 
-/// Longest packed run of a small collection, unless it is a set, sorted set or hash with at most 128
-/// elements, which may take 8 KiB; see [`Packed::fits`](crate::Packed::fits).
+/// Longest packed run of a small collection. A set, sorted set or hash with few elements may be
+/// longer; see [`Packed::fits`](crate::Packed::fits).
 pub const PACKED_BYTES_MAX: usize = 2048;
 /// Most elements of a small collection.
 pub const PACKED_ELEMENTS_MAX: usize = 512;
@@ -15,6 +15,8 @@ pub(crate) const PACKED_FEW_BYTES_MAX: usize = 8192;
 pub(crate) const BULK_ELEMENTS_MIN: usize = if cfg!(test) { 3 } else { 16 };
 /// Elements that are added in bulk are divided among leaves in pieces of about this size.
 pub(crate) const BULK_PIECE_BYTES: usize = if cfg!(test) { 300 } else { 32 * 1024 };
+/// Filtering this many elements of a sequence costs about as much as removing one by a search.
+pub(crate) const FILTERED_PER_SEARCH: usize = if cfg!(test) { 4 } else { 12 };
 /// Number of searches whose cache misses overlap.
 pub(crate) const SEARCHES_TOGETHER_MAX: usize = 16;
 

@@ -3,8 +3,8 @@
 use super::{Form, Large};
 use crate::Kind;
 use crate::edits::{Hint, each_edit, many_puts};
-use crate::element::{self, field, member};
-use crate::limits::{BULK_ELEMENTS_MIN, SEARCHES_TOGETHER_MAX};
+use crate::element::{self, field, is_below, member};
+use crate::limits::{BULK_ELEMENTS_MIN, FILTERED_PER_SEARCH, SEARCHES_TOGETHER_MAX};
 use crate::sequence::Sequence;
 
 impl Large {
@@ -80,13 +80,23 @@ fn append_sorted(ordered: &mut Sequence, named: &mut Sequence, elements: &[&[u8]
 /// Removes `count` members of a sorted set from place `at` on.
 pub(super) fn cut_sorted(ordered: &mut Sequence, named: &mut Sequence, at: usize, count: usize) {
     let count = count.min(ordered.len().saturating_sub(at));
-    if count >= BULK_ELEMENTS_MIN && ordered.len() - count <= count / 2 {
-        // Indexing the few that stay takes less time than searching for all others.
-        ordered.cut(at, count);
+    let element_at = |place| {
+        let (leaves, skipped) = ordered.leaves_from(place);
+        leaves.flatten().nth(skipped).unwrap_or_default()
+    };
+    if count == ordered.len() {
         named.clear();
-        named.append_named(&ordered.leaves_from(0).0.flatten().collect::<Vec<_>>());
-        return;
+    } else if count >= BULK_ELEMENTS_MIN.max(ordered.len() / FILTERED_PER_SEARCH) {
+        let (first, last) = (element_at(at), element_at(at + count - 1));
+        named.retain(|element| is_below(element, first) || is_below(last, element));
+    } else {
+        remove_names(ordered, named, at, count);
     }
+    ordered.cut(at, count);
+}
+
+/// Searches `named` for each of `count` members from place `at` on, and removes it there.
+fn remove_names(ordered: &Sequence, named: &mut Sequence, at: usize, count: usize) {
     let (leaves, skipped) = ordered.leaves_from(at);
     let mut removed = leaves.flatten().skip(skipped).take(count);
     let mut batch = [&[][..]; SEARCHES_TOGETHER_MAX];
@@ -97,5 +107,4 @@ pub(super) fn cut_sorted(ordered: &mut Sequence, named: &mut Sequence, at: usize
         }
         batch[..len].iter().for_each(|one| named.remove_at(named.search(member(one).name).1));
     }
-    ordered.cut(at, count);
 }

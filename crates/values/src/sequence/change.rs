@@ -194,6 +194,17 @@ impl Sequence {
         if more.is_empty() { self.lower() } else { self.raise(more) }
     }
 
+    /// Replaces all elements by those of these leaves.
+    pub(super) fn set_leaves(&mut self, mut leaves: Vec<Entry>) {
+        self.len = leaves.iter().map(|entry| entry.len).sum();
+        self.bytes = leaves.iter().map(new_size).sum();
+        let more = divide(&mut leaves, Growth::Inside);
+        trim(&mut leaves);
+        self.bytes += chunk_size(&leaves) + more.iter().map(new_size).sum::<usize>();
+        self.root = Arc::new(leaves);
+        self.raise(more);
+    }
+
     /// Puts a root above the old one and its new neighbours.
     fn raise(&mut self, mut more: Vec<Entry>) {
         while !more.is_empty() {
@@ -202,6 +213,7 @@ impl Sequence {
             let mut root = vec![Entry { mark: 0, len, below: Below::Chunk(below) }];
             insert(&mut root, 1, more);
             more = divide(&mut root, Growth::Back);
+            trim(&mut root);
             self.bytes += chunk_size(&root) + more.iter().map(new_size).sum::<usize>();
             self.root = Arc::new(root);
         }

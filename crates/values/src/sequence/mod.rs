@@ -12,6 +12,7 @@ mod order;
 mod pack;
 mod prefetch;
 mod read;
+mod retain;
 
 use std::sync::Arc;
 
