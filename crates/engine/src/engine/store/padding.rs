@@ -1,11 +1,11 @@
 //! Spare bytes behind a small collection, with which it grows and shrinks within its item. They
-//! exist in memory only. A padded value is a zero, the number of spare bytes, the run, and these
-//! bytes; no other value begins with a zero and goes on, because a run begins with its length.
+//! exist in memory only. A padded value is a zero, the number of spare bytes in two bytes, the run,
+//! and the spare bytes. No other value begins with a zero and goes on, because a run begins with
+//! its length.
 
 use std::ops::RangeInclusive;
 
-const HEAD_BYTES: usize = 2;
-const PADDING_BYTES_MAX: usize = HEAD_BYTES + u8::MAX as usize;
+const HEAD_BYTES: usize = 3;
 /// A run that has outgrown its item gets up to one spare byte for so many of its own.
 const GROWN_PART: usize = 8;
 /// A run that shrinks keeps up to one spare byte for so many of its own.
@@ -15,7 +15,7 @@ const SHRUNK_PART: usize = 3;
 #[inline]
 pub(super) fn run_of(value: &[u8]) -> &[u8] {
     match value {
-        [0, spare, rest @ ..] => &rest[..rest.len() - usize::from(*spare)],
+        [0, low, high, rest @ ..] => &rest[..rest.len() - spare_of([*low, *high])],
         run => run,
     }
 }
@@ -29,12 +29,20 @@ pub(super) fn resize_run(
     edit: impl FnOnce((&mut [u8], usize), RangeInclusive<usize>) -> Option<usize>,
 ) -> bool {
     let total = value.len();
-    let [0, spare, space @ ..] = value else {
+    let [0, low, high, space @ ..] = value else {
         return edit((value, total), total..=total).is_some();
     };
-    let (most, used) = (space.len(), space.len() - usize::from(*spare));
-    let least = total - (total / (SHRUNK_PART + 1)).min(PADDING_BYTES_MAX);
-    edit((space, used), least..=most).map(|used| *spare = (most - used) as u8).is_some()
+    let (least, most) = (total - total / (SHRUNK_PART + 1), space.len());
+    let used = edit((space, most - spare_of([*low, *high])), least..=most);
+    used.map(|used| [*low, *high] = spare_bytes(most - used)).is_some()
+}
+
+fn spare_of(bytes: [u8; 2]) -> usize {
+    u16::from_le_bytes(bytes).into()
+}
+
+fn spare_bytes(spare: usize) -> [u8; 2] {
+    u16::try_from(spare).expect("a run has a few KiB at most").to_le_bytes()
 }
 
 /// Pads a run that replaces the value `old`: to the same length if it can, so that the item need
@@ -46,13 +54,14 @@ pub(super) fn pad(run: &mut Vec<u8>, old: &[u8]) {
         Some(_) => 0,
         None => {
             let growth = len - run_of(old).len();
-            (len / GROWN_PART).min(PADDING_BYTES_MAX) / growth * growth
+            len / GROWN_PART / growth * growth
         }
     };
-    if (HEAD_BYTES..=PADDING_BYTES_MAX).contains(&padding) {
+    if padding >= HEAD_BYTES {
         run.resize(len + padding, 0);
         run.copy_within(..len, HEAD_BYTES);
-        run[..HEAD_BYTES].copy_from_slice(&[0, (padding - HEAD_BYTES) as u8]);
+        let [low, high] = spare_bytes(padding - HEAD_BYTES);
+        run[..HEAD_BYTES].copy_from_slice(&[0, low, high]);
     }
 }
 
@@ -80,6 +89,8 @@ mod tests {
             let lengths = (200..2048).step_by(step);
             assert!(moves(lengths.clone()) < 50 && moves(lengths.rev()) < 2048 / step, "{step}");
         }
-        assert_eq!(moves([171, 188].into_iter().cycle().take(100)), 2);
+        for lengths in [[171, 188], [171, 172], [4400, 4401], [4402, 4400], [7000, 7600]] {
+            assert!(moves(lengths.into_iter().cycle().take(100)) <= 3, "{lengths:?}");
+        }
     }
 }
