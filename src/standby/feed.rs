@@ -191,7 +191,7 @@ impl Standby {
         request: &Request,
     ) -> Result<Vec<u8>, &'static str> {
         self.source_view(standby)?;
-        self.update_readers(|readers| readers.hear(standby.pairing.link, *protocol));
+        self.update_readers(|readers| readers.note_reported(standby.pairing.link, *protocol));
         let (feed, began) = (self.feeds.of(client, request.serial)?, now());
         let feed = &mut *feed.lock();
         feed.used = began;

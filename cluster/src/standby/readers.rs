@@ -25,7 +25,7 @@ impl RecordReaders {
     }
 
     /// Notes the message version that a standby has reported under `link`.
-    pub fn hear(&mut self, link: u64, protocol: u16) {
+    pub fn note_reported(&mut self, link: u64, protocol: u16) {
         if let Some((_, known)) = self.standby.as_mut().filter(|(current, _)| *current == link) {
             *known = protocol.max(*known);
         }
@@ -50,14 +50,14 @@ mod tests {
         readers.observe(16, &Pairing::default());
         assert_eq!(readers.protocol(), 16);
         readers.observe(16, &paired(1));
-        readers.hear(1, 0);
+        readers.note_reported(1, 0);
         assert_eq!(readers.protocol(), 15);
-        readers.hear(1, 17);
-        readers.hear(1, 15);
+        readers.note_reported(1, 17);
+        readers.note_reported(1, 15);
         readers.observe(16, &paired(1));
         assert_eq!(readers.protocol(), 16);
         readers.observe(16, &paired(2));
-        readers.hear(1, 16);
+        readers.note_reported(1, 16);
         assert_eq!(readers.protocol(), 15);
         readers.observe(16, &Pairing::default());
         assert_eq!(readers.protocol(), 16);

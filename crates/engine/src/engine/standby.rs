@@ -127,7 +127,12 @@ impl Engine {
             let key = Some(self.key_in(group.database(), key)).filter(|key| key.group() == group);
             key.and_then(|key| store.peek(&key, Time(0))).map_or(0, |it| it.value.bytes().len())
         };
-        each_effect(payload, |effect| bytes += growth(effect, length))?;
+        // The source of a copy may be a string that the payload itself has written or renamed.
+        let mut longest = 0;
+        each_effect(payload, |effect| {
+            longest = longest.max(string_bytes(effect, length));
+            bytes += growth(effect, length, longest);
+        })?;
         if bytes == 0 {
             return Ok(None);
         }
@@ -236,10 +241,20 @@ fn each_effect(mut payload: &[u8], mut visit: impl FnMut(&Effect<'_>)) -> Result
     Ok(())
 }
 
-/// Approximately how much memory an effect needs. `length` returns that of a stored string.
-fn growth(effect: &Effect<'_>, length: impl Fn(&[u8]) -> usize) -> u64 {
+/// The approximate length of the string that an effect writes. `length` returns that of a key.
+fn string_bytes(effect: &Effect<'_>, length: impl Fn(&[u8]) -> usize) -> usize {
     match *effect {
-        Effect::CopyString { key, from, is_move: false } => (key.len() + length(from)) as u64,
+        Effect::Set { value, .. } | Effect::SetWith { value, .. } => value.len(),
+        Effect::CopyString { from, .. } => length(from),
+        Effect::Patch { patches, .. } => patches.end(),
+        _ => 0,
+    }
+}
+
+/// Approximately how much memory an effect needs, if no source of a copy exceeds `longest`.
+fn growth(effect: &Effect<'_>, length: impl Fn(&[u8]) -> usize, longest: usize) -> u64 {
+    match *effect {
+        Effect::CopyString { key, is_move: false, .. } => (key.len() + longest) as u64,
         Effect::Set { .. }
         | Effect::SetWith { .. }
         | Effect::Put { .. }
