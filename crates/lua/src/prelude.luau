@@ -269,13 +269,30 @@ local table = taken(table, {
     "concat", "foreach", "foreachi", "getn", "insert", "maxn", "remove", "sort",
 })
 
--- Comparing many long strings takes long, and only functions can be interrupted.
+-- Only functions written in Lua can be interrupted, so a loop in C must call one.
+local function interruptible(callback)
+    if type(callback) ~= "function" or info(callback, "s") ~= "[C]" then
+        return callback
+    end
+    return function(a, b)
+        return (callback(a, b))
+    end
+end
+
+for _, name in { "foreach", "foreachi" } do
+    local each = table[name]
+    table[name] = function(values, callback)
+        return each(values, interruptible(callback))
+    end
+end
+
+-- Comparing many long strings takes long too.
 local rawsort = table.sort
 local function less(a, b)
     return a < b
 end
 function table.sort(values, compare)
-    return rawsort(values, compare or if native.is_quick_to_sort(values) then nil else less)
+    return rawsort(values, interruptible(compare) or if native.is_quick_to_sort(values) then nil else less)
 end
 
 function table.setn()

@@ -68,6 +68,8 @@ fn endless_scripts_are_stopped() {
          table.sort(t) end",
         "local t, s = {}, {string.rep('a', 8e6) .. 1, string.rep('a', 8e6) .. 2} for i = 1, 1e5 \
          do t[i] = s[i % 2 + 1] end table.sort(t)",
+        "local t, s = {}, string.rep('x', 3e7) for i = 1, 1e5 do t[i] = s end table.foreachi(t, \
+         string.find)",
         "local t = {} for i = 1, 40 do t = {t, t} end return t",
         "local t = {} for i = 1, 40 do t = {t, t} end return cjson.encode(t)",
         "local t = {} for i = 1, 15 do t = {t, t, t, t, t, t, t} end return cmsgpack.pack(t)",
