@@ -25,8 +25,15 @@ impl Dispatch<'_> {
         mut watched: impl Iterator<Item = Group>,
     ) -> bool {
         let node = self.node;
+        let is_locked_out = |plan: Plan<'_>| match plan {
+            // In a transaction, a function locks all shards.
+            Plan::Session { op: SessionOp::Run(op), .. } if op.is_function() => {
+                node.script_holds_any(self.engine.own_shards())
+            }
+            _ => self.needs_held_shard(&plan),
+        };
         !node.scripting.is_idle()
-            && (queue.commands().any(|args| self.needs_held_shard(&self.check_rules(args, 0)))
+            && (queue.commands().any(|args| is_locked_out(self.check_rules(args, 0)))
                 || watched.any(|group| node.script_holds(node.engine.shard_of_group(group))))
     }
 

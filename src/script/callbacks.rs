@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// Whether each command of the library names its keys as `keys[1]`. Errs on the side of no.
-pub(super) fn use_only_keys(source: &[u8]) -> bool {
+pub(super) fn library_uses_only_keys(source: &[u8]) -> bool {
     let code = &source[source.iter().take_while(|byte| **byte != b'\n').count()..];
     let Some(tokens) = tokens(code) else { return false };
     let Some(functions) = outermost_functions(&tokens) else { return false };
@@ -126,13 +126,13 @@ fn named_callback<'t, 's>(mut rest: &'t [Token<'s>]) -> Option<(usize, &'t [Toke
 
 #[cfg(test)]
 mod tests {
-    use super::use_only_keys;
+    use super::library_uses_only_keys;
 
     /// `REG` stands for the registration, and `GET` for a command on the first key.
     fn is_modest(code: &str) -> bool {
         let code = code.replace("REG", "redis.register_function");
         let code = code.replace("GET", "redis.call('get', keys[1])");
-        use_only_keys(format!("#!lua name=end\n{code}").as_bytes())
+        library_uses_only_keys(format!("#!lua name=end\n{code}").as_bytes())
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The libraries of functions that a node has, in memory and in a file.
 
-use super::callbacks::use_only_keys;
+use super::callbacks::library_uses_only_keys;
 use super::host::log_line;
 use super::payload::{self, Policy};
 use crate::clock;
@@ -69,7 +69,7 @@ impl Kept {
         };
         functions.retain(|found| has(&libraries, &found.library));
         for library in libraries.values().filter(|library| !has(&self.libraries, library)) {
-            let is_modest = use_only_keys(&library.source);
+            let is_modest = library_uses_only_keys(&library.source);
             functions.extend(library.functions.iter().map(|function| {
                 let (name, flags) = (function.name.clone(), function.flags);
                 Arc::new(Found { library: library.clone(), name, flags, is_modest })

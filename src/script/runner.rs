@@ -142,7 +142,8 @@ impl Runner {
 
     /// Adds what a call needs to the requirements of its transaction.
     pub fn require<'c>(&self, scripting: &Scripting, call: Call<'c>, needs: &mut Requirements<'c>) {
-        let is_modest = self.is_modest(scripting, call.op, call.args);
+        // A function may be replaced by one that uses other keys before the transaction runs it.
+        let is_modest = !call.op.is_function() && self.is_modest(scripting, call.op, call.args);
         if let Ok(count) = keys(call) {
             let (keys, rest) = (call.args.from(3).take(count), call.args.from(3 + count));
             needs.add_script(keys, rest, is_modest);
