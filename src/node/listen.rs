@@ -147,7 +147,10 @@ fn open_one(
     // Others may share a port that shares itself; whether it is free is asked without sharing.
     let failed = |error| NodeError::of_port(address, listener.setting(), error);
     worker::check_free(address).map_err(failed)?;
-    for of_worker in by_worker {
+    let workers = u32::try_from(by_worker.len()).unwrap_or(u32::MAX);
+    for (worker, of_worker) in by_worker.iter_mut().enumerate() {
+        // While the others rest, the first worker receives all connections.
+        let backlog = if worker == 0 { backlog.saturating_mul(workers) } else { backlog };
         let opened =
             worker::listen(address, backlog).map_err(|error| NodeError::Listen(address, error))?;
         // With port 0, the first listener chooses a free port and the others share it.

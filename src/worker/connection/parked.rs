@@ -80,10 +80,13 @@ impl Connection {
         self.blocked().inspect(|blocked| blocked.suspend());
     }
 
-    /// Whether it waits for clients that it has woken, in the middle of a pipeline. Its replies so
-    /// far are then sent with the later ones, since otherwise each push would cost a write.
+    /// Whether the connection waits for clients that it has woken, in the middle of a pipeline. Its
+    /// replies so far are then sent with the later ones, since otherwise each push would cost a
+    /// write. A wait that has timed out holds them no longer.
     pub(super) fn is_feeding(&self) -> bool {
-        let wait = self.state.rare.parked.as_ref().map(|parked| &parked.wait);
+        let parked = self.state.rare.parked.as_ref();
+        let in_time = parked.filter(|parked| !parked.timer.as_ref().is_some_and(Timer::is_due));
+        let wait = in_time.map(|parked| &parked.wait);
         let can_continue = self.held.is_none() && !self.rest.is_empty() && !self.is_full();
         matches!(wait, Some(Wait::Woken(_))) && can_continue
     }

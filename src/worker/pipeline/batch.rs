@@ -446,7 +446,7 @@ fn execute(
 }
 
 /// How many of the executed commands count in the latency of their database. Only the last one of a
-/// batch can be blocked, or be about the connection or the node.
+/// batch can be blocked, or be about the connection or the node. WATCH counts unless it is last.
 #[inline]
 fn timed_commands(executed: &[Plan<'_>], progress: &Progress) -> u64 {
     let Some(last) = executed.last() else { return 0 };

@@ -50,13 +50,14 @@ impl Batch<'_> {
     ) -> Option<usize> {
         let end = plans.iter().position(|plan| Piece::of(plan) == Piece::End)?;
         let (multi, queued, exec) = (plans[0].spec()?, &plans[1..end], plans[end].spec()?);
-        let slot =
+        let slot_of =
             |plan: &Plan<'_>| if let Plan::Key { key, .. } = plan { Some(key.slot) } else { None };
-        if self.dispatch.view.is_some() && queued.iter().any(|plan| slot(plan) != slot(&queued[0]))
+        if self.dispatch.view.is_some()
+            && queued.iter().any(|plan| slot_of(plan) != slot_of(&queued[0]))
         {
             return None;
         }
-        let slot = queued.first().and_then(slot);
+        let slot = queued.first().and_then(slot_of);
         if session.transaction.as_ref().is_some_and(|it| !self.are_watches_here(it, session, slot))
         {
             return None;
