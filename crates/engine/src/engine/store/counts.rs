@@ -29,6 +29,7 @@ impl Store {
         let counted = count(item)?;
         if let ItemValue::Inline(_) = item.value {
             if self.counts.len() >= SKETCH_COUNTS_KEPT {
+                // Entries of items that no longer exist would otherwise stay forever.
                 self.counts.clear();
             }
             self.counts.insert(offset, counted);

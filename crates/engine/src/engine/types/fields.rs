@@ -2,13 +2,13 @@
 
 use super::Done;
 use super::hashes::{live, live_for, write_values};
+use super::lookup::NameMap;
 use crate::command::Time;
 use crate::command::reply::ReplyWriter;
 use crate::command::types::FieldExpiry;
 use crate::command::{Args, ExpireCondition};
 use crate::engine::execute::{Target, wanted};
 use crate::engine::listen::Names;
-use std::collections::HashMap;
 use values::{Edits, Field, Kind, View};
 
 const NO_FIELD: i64 = -2;
@@ -19,14 +19,14 @@ struct Draft<'a> {
     view: View<'a>,
     now: Time,
     /// `None` for a deleted field.
-    changed: HashMap<&'a [u8], Option<Field<'a>>>,
+    changed: NameMap<'a, Option<Field<'a>>>,
     /// The names in `changed`, in the order of their first change.
     order: Vec<&'a [u8]>,
 }
 
 impl<'a> Draft<'a> {
     fn new(view: View<'a>, now: Time) -> Draft<'a> {
-        Draft { view, now, changed: HashMap::new(), order: Vec::new() }
+        Draft { view, now, changed: NameMap::default(), order: Vec::new() }
     }
 
     fn get(&self, name: &[u8]) -> Option<Field<'a>> {

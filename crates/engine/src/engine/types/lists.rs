@@ -65,20 +65,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &ListsOp<'_>, out: &mut dyn Reply
             out.integer(len + 1);
         }
         ListsOp::Remove { count, value } => remove(at, count, value, out)?,
-        ListsOp::Trim(start, end) => {
-            let (len, mut edits) = (at.look(Kind::List)?.len(), Edits::new());
-            let kept = places(start, end, len);
-            // The tail first, so that the places of the rest stay.
-            if kept.end < len {
-                edits.cut(kept.end as u64, (len - kept.end) as u64);
-            }
-            // A trim that removes nothing still counts as a change.
-            if kept.start > 0 || edits.is_empty() {
-                edits.cut(0, kept.start as u64);
-            }
-            at.change(Kind::List, &edits)?;
-            out.simple("OK");
-        }
+        ListsOp::Trim(start, end) => trim(at, start, end, out)?,
         ListsOp::InvalidIndex { is_write } => match at.look(Kind::List)?.len() {
             0 if is_write => return Err(Refusal::Other(errors::NO_SUCH_KEY)),
             0 => out.null(),
@@ -179,6 +166,23 @@ pub(super) fn pop(
 /// The event of taking values from an end.
 fn popped(end: End) -> Names {
     if end == End::Left { &["lpop"] } else { &["rpop"] }
+}
+
+/// LTRIM.
+fn trim(at: &mut Target<'_>, start: i64, end: i64, out: &mut dyn ReplyWriter) -> Done {
+    let (len, mut edits) = (at.look(Kind::List)?.len(), Edits::new());
+    let kept = places(start, end, len);
+    // The tail first, so that the places of the rest stay.
+    if kept.end < len {
+        edits.cut(kept.end as u64, (len - kept.end) as u64);
+    }
+    // A trim that removes nothing still counts as a change.
+    if kept.start > 0 || edits.is_empty() {
+        edits.cut(0, kept.start as u64);
+    }
+    at.change(Kind::List, &edits)?;
+    out.simple("OK");
+    Ok(())
 }
 
 /// LREM.

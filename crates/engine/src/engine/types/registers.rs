@@ -83,6 +83,9 @@ mod avx2 {
         _mm256_setr_epi32, _mm256_shuffle_epi8, _mm256_slli_epi16, _mm256_slli_epi32,
     };
 
+    ///
+    /// # Safety
+    /// The processor must support AVX2.
     #[target_feature(enable = "avx2")]
     pub(super) fn merge(registers: &mut [u8; REGISTERS], packed: &[u8]) {
         // The halves of the vector are the first and the last 16 of 24 bytes.
@@ -101,6 +104,9 @@ mod avx2 {
         }
     }
 
+    ///
+    /// # Safety
+    /// The processor must support AVX2.
     #[target_feature(enable = "avx2")]
     pub(super) fn pack(registers: &[u8; REGISTERS], packed: &mut [u8]) {
         let close_gaps = vector(std::array::from_fn(|i| (i % 16 / 3 * 4 + i % 16 % 3) as u8));
