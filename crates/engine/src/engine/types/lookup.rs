@@ -1,30 +1,15 @@
 //! Temporary tables of names, for commands that combine collections or are given many names.
 
 use crate::limits::{LOOKUP_ELEMENTS_PER_SEARCH, LOOKUP_TABLE_ELEMENTS};
-use rapidhash::quality::{RapidHasher, SeedableState};
 use std::collections::{HashMap, HashSet};
-use std::hash::{BuildHasher, RandomState};
-use std::sync::LazyLock;
 use values::{Kind, View, member};
 
 pub(super) type NameSet<'a> = HashSet<&'a [u8], NameHasher>;
 pub(super) type NameMap<'a, T> = HashMap<&'a [u8], T, NameHasher>;
 
-/// Several times faster than the standard hasher. Its seed is random too, so that clients cannot
-/// choose names that collide.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct NameHasher;
-
-impl BuildHasher for NameHasher {
-    type Hasher = RapidHasher<'static>;
-
-    #[inline]
-    fn build_hasher(&self) -> RapidHasher<'static> {
-        static STATE: LazyLock<SeedableState<'static>> =
-            LazyLock::new(|| SeedableState::new(RandomState::new().hash_one(())));
-        STATE.build_hasher()
-    }
-}
+/// Several times faster than the standard hasher. Its seed differs in each process, so that clients
+/// cannot choose names that collide. No result depends on the seed.
+pub(super) type NameHasher = rapidhash::quality::GlobalState;
 
 /// An element of a list or set, or the member in one of a sorted set.
 pub(super) fn name<'a>(view: View<'_>, element: &'a [u8]) -> &'a [u8] {
@@ -66,7 +51,7 @@ impl<'a> Finder<'a> {
             return view.find(wanted);
         }
         let table = self.table.get_or_insert_with(|| {
-            let mut table = NameMap::with_capacity_and_hasher(view.len(), NameHasher);
+            let mut table = NameMap::with_capacity_and_hasher(view.len(), NameHasher::new());
             table.extend(view.iter().map(|element| (name(view, element), element)));
             table
         });
@@ -101,7 +86,7 @@ pub(super) fn difference<'a>(first: View<'a>, others: &[View<'_>]) -> Vec<&'a [u
     let (larger, smaller): (Vec<View<'_>>, Vec<_>) =
         others.iter().partition(|other| other.len() >= first.len());
     let longest = smaller.iter().map(|other| other.len()).max().unwrap_or(0);
-    let mut excluded = NameSet::with_capacity_and_hasher(longest, NameHasher);
+    let mut excluded = NameSet::with_capacity_and_hasher(longest, NameHasher::new());
     for other in smaller {
         excluded.extend(other.iter().map(|element| name(other, element)));
     }

@@ -29,7 +29,7 @@ impl Dice {
         if count == 1 {
             return vec![self.below(end)];
         }
-        let mut seen = HashSet::with_capacity_and_hasher(count, NameHasher);
+        let mut seen = HashSet::with_capacity_and_hasher(count, NameHasher::new());
         let mut chosen = Vec::with_capacity(count);
         for top in end - count..end {
             let mut place = self.below(top + 1);

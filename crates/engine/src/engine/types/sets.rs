@@ -147,7 +147,7 @@ fn combine<'a>(views: &[View<'a>], how: Combine) -> Vec<&'a [u8]> {
         Combine::Inter => common(views, usize::MAX).collect(),
         Combine::Diff => difference(*first, others),
         Combine::Union => {
-            let mut seen = NameSet::with_capacity_and_hasher(union_len(views), NameHasher);
+            let mut seen = NameSet::with_capacity_and_hasher(union_len(views), NameHasher::new());
             let all = views.iter().flat_map(|view| view.iter());
             all.filter(|member| seen.insert(*member)).collect()
         }

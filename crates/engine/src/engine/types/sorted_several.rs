@@ -130,7 +130,7 @@ fn smallest_first<'a>(views: &[View<'a>], weights: Args<'_>) -> Vec<Weighted<'a>
 
 fn union<'a>(inputs: &[Weighted<'a>], aggregate: Aggregate) -> Vec<(f64, &'a [u8])> {
     let len = union_len(inputs.iter().map(|input| &input.view));
-    let mut indexes = NameMap::with_capacity_and_hasher(len, NameHasher);
+    let mut indexes = NameMap::with_capacity_and_hasher(len, NameHasher::new());
     let mut members: Vec<(f64, &'a [u8])> = Vec::with_capacity(len);
     for input in inputs {
         for element in input.view.iter() {
