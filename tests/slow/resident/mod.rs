@@ -28,6 +28,9 @@ fn shift(mut workload: Workload, processes: &[u32], phases: u64) {
 
 #[test]
 fn strings_get_the_memory_of_evicted_hashes_and_hashes_that_are_read_stay() {
+    // A hash of up to 8 KiB is packed, and would need no compaction.
+    const HASHES: usize = 13_000;
+    const VALUE_BYTES: usize = 9000;
     let (node, fresh) = (Node::start(&[MEMORY]), Node::start(&[MEMORY]));
     let mut growth = Growth::of(node.process());
     let strings = [(&node, 1), (&fresh, 8)].map(|(node, step)| {
@@ -40,10 +43,11 @@ fn strings_get_the_memory_of_evicted_hashes_and_hashes_that_are_read_stay() {
             }
             found
         };
-        let hashes = |step| (0..38_000).step_by(step).collect::<Vec<_>>();
-        run(hashes(step), &|i| format!("HSET h:{i} data {:03000} user {i}", 0));
+        let hashes = |step| (0..HASHES).step_by(step).collect::<Vec<_>>();
+        run(hashes(step), &|i| format!("HSET h:{i} data {:0VALUE_BYTES$} user {i}", 0));
         for round in 0..8 {
-            assert!(run(hashes(8), &|i| format!("HEXISTS h:{i} user")) > 4000, "round {round}");
+            let kept = run(hashes(8), &|i| format!("HEXISTS h:{i} user"));
+            assert!(kept > HASHES / 8 * 85 / 100, "round {round}: {kept} hashes");
             run((0..20_000).collect(), &|i| format!("SET s:{round}:{i} {:01000}", 0));
         }
         run((0..160_000).collect(), &|i| format!("EXISTS s:{}:{}", i / 20_000, i % 20_000))
