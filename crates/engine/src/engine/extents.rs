@@ -374,7 +374,7 @@ impl Drop for Frozen {
 /// Returns pages to the system. They read as zeros afterwards.
 ///
 /// # Safety
-/// They must be whole pages of a region that nobody reads or writes meanwhile.
+/// The range must consist of whole pages of a region, and no thread may access it during the call.
 unsafe fn discard(start: NonNull<u8>, bytes: usize) {
     // SAFETY: the caller guarantees that the pages are mapped and unused.
     if unsafe { libc::madvise(start.as_ptr().cast(), bytes, libc::MADV_DONTNEED) } != 0 {

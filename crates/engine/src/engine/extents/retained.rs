@@ -12,8 +12,8 @@ use std::sync::atomic::Ordering::Relaxed;
 #[derive(Debug, Default)]
 pub(super) struct Retained {
     free: FreeExtents,
-    /// Where the unoccupied pages of a reused buffer begin, by the end of the buffer. A value that
-    /// is only announced, or that could grow, must not hold memory that nobody counts.
+    /// For each reused buffer, its end address and the address at which its unused pages begin.
+    /// Those pages count as retained until the value is received or grows into them.
     tails: BTreeMap<usize, usize>,
 }
 

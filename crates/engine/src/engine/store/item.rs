@@ -297,7 +297,7 @@ pub(super) fn kill(bytes: &mut [u8]) {
 pub(super) fn edit(bytes: &mut [u8], len: usize) -> &mut [u8] {
     let raw = parse(bytes);
     let len = len.max(raw.unpadded().len());
-    // Both arms remove the mark of a counted string.
+    // A remembered count becomes invalid, so its mark is cleared in the trailer or the flags.
     match raw.trailer() {
         Some(_) => set_padded_len(bytes, len),
         None => bytes[0] &= !KIND_MASK,

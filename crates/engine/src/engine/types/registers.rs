@@ -83,6 +83,7 @@ mod avx2 {
         _mm256_setr_epi32, _mm256_shuffle_epi8, _mm256_slli_epi16, _mm256_slli_epi32,
     };
 
+    /// Raises registers to the packed ones.
     ///
     /// # Safety
     /// The processor must support AVX2.
@@ -104,6 +105,7 @@ mod avx2 {
         }
     }
 
+    /// Packs registers into six bits each.
     ///
     /// # Safety
     /// The processor must support AVX2.
