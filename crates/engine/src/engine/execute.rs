@@ -171,15 +171,11 @@ impl Target<'_> {
         edited: bool,
         metadata: &Metadata,
     ) -> Result<(), Full> {
-        let Target { key, now, access, .. } = *self;
+        let Target { key, now, .. } = *self;
         if metadata.stored().is_none() || deadline.is_some_and(|d| d <= now) {
             return self.put_as(value, deadline, edited);
         }
-        let set = |store: &mut Store| store.set_with(key, value, (deadline, edited), metadata, now);
-        match access {
-            Access::Counted => set(self.store),
-            Access::Untouched => self.store.untouched(set),
-        }
+        self.write(|store| store.set_with(key, value, (deadline, edited), metadata, now))
     }
 
     /// The metadata of an item that was just found.
@@ -260,14 +256,9 @@ impl Target<'_> {
         let mut buffer = Vec::new();
         let patches = Patches::new(patches, &mut buffer);
         let Target { key, now, .. } = *self;
-        match (self.peek(), self.access) {
-            (None, _) => {
-                self.store.set_patched(key, Vec::new(), patches, (None, Metadata::NONE), now)
-            }
-            (Some(_), Access::Counted) => self.store.patch_with(key, patches, patched, now),
-            (Some(_), Access::Untouched) => {
-                self.store.untouched(|store| store.patch_with(key, patches, patched, now))
-            }
+        match self.peek() {
+            None => self.store.set_patched(key, Vec::new(), patches, (None, Metadata::NONE), now),
+            Some(_) => self.write(|store| store.patch_with(key, patches, patched, now)),
         }
     }
 
