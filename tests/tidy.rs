@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 /// The crates of the server, which share one namespace of modules with `src/`.
-const SERVER_CRATES: &[&str] = &["protocol", "engine", "common", "wal", "control", "tools"];
+const SERVER_CRATES: &[&str] =
+    &["protocol", "engine", "replication", "common", "wal", "control", "tools"];
 
 /// The server's modules, each with the modules it may use, which must be listed before it. A new
 /// dependency needs half a page in docs/internals/decisions.
@@ -38,7 +39,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("peer", &["security", "clock", "logging", "limits"]),
     ("control", &["peer", "security", "clock", "folder", "nonblocking", "logging", "limits"]),
     ("replication", &[
-        "peer", "wal", "security", "config", "engine", "command", "clock", "nonblocking", "limits",
+        "peer", "wal", "security", "config", "engine", "command", "clock", "nonblocking", "logging",
+        "limits",
     ]),
     ("dispatch", &[
         "trace", "acl", "audit", "wal", "config", "messages", "script", "engine", "resp", "command",
@@ -327,6 +329,18 @@ fn pure_crates_depend_on_no_runtime() {
         findings.extend(found.map(|name| format!("{directory}: {name}")));
     }
     report(findings, "pure crates depend on no runtime");
+}
+
+#[test]
+fn replication_driver_has_no_runtime_or_clock() {
+    let in_driver = |source: &&Source| source.path.starts_with("crates/replication/src");
+    let mut findings = Vec::new();
+    for source in sources().iter().filter(in_driver) {
+        let words = IMPURE.iter().filter(|word| **word != "tracing");
+        let mentioned = words.filter(|word| mentions(source.code_without_tests(), word));
+        findings.extend(mentioned.map(|word| format!("{}: mentions {word}", source.path)));
+    }
+    report(findings, "the driver gets threads, sockets and time from its host");
 }
 
 #[test]

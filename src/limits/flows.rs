@@ -10,10 +10,6 @@ pub const BATCH_BYTES: u64 = 48 * 1024;
 pub const COLLECT_RETRY: Duration = Duration::from_micros(100);
 /// Most bytes of records that a worker collects at once, or reads from one channel in a turn.
 pub const INLINE_BYTES_MAX: usize = 1024 * 1024;
-/// How long a worker waits for a shard in order to apply a record.
-pub const INLINE_SHARD_WAIT: Duration = Duration::from_millis(1);
-/// How long a worker applies one message, including those waits, by the coarse clock.
-pub const INLINE_APPLY_NANOS_MAX: u64 = 10_000_000;
 /// Most threads that collect and apply what is beyond these bounds. Further work waits for them.
 pub const POOL_THREADS_MAX: usize = 32;
 /// Records are queued on a channel while less than this waits there.
@@ -22,9 +18,5 @@ pub const CHANNEL_AHEAD_BYTES: usize = 256 * 1024;
 pub const COPIED_BYTES_MAX: usize = 16 * 1024;
 /// Most messages other than records that are read from one channel in a turn.
 pub const MESSAGES_PER_TURN_MAX: usize = 64;
-/// Records are acknowledged before the next tick once this many bytes have arrived, …
-pub const ACK_BYTES: usize = 256 * 1024;
-/// … or if the last acknowledgement is this old.
-pub const ACK_DELAY_MS_MAX: u64 = 2 * cluster::replication::TICK_MS;
 /// Flows keep their lanes for at least this long, because a move repeats unacknowledged records.
 pub const REASSIGN_MS_MIN: u64 = 500;

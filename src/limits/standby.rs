@@ -10,8 +10,6 @@ pub const LINE_BYTES_MAX: usize = 4096;
 pub const MESSAGE_BYTES_MAX: usize = cluster::record::frame::BODY_BYTES_MAX + REPLY_BYTES;
 /// A part of a copy ends once it has this size.
 pub const COPY_PART_BYTES: usize = 64 * 1024;
-/// A payload of this size is shared with the backlog instead of being copied under its lock.
-pub const SHARED_PAYLOAD_BYTES_MIN: usize = 64 * 1024;
 
 /// Most requests of a link without a reply.
 pub const REQUESTS_MAX: usize = 16;
@@ -53,10 +51,7 @@ pub const COPY_CPU_PART: u64 = 4;
 /// … averaged over this time.
 pub const COPY_WINDOW_MS: u64 = 40;
 
-/// Time between the last blocking pop and the seals of a switchover. In this time a job queue can
-/// record the jobs that it has taken, even on a busy machine.
-pub const POPS_GRACE_MS: u64 = 1000;
-const _: () = assert!(POPS_GRACE_MS < super::operators::SWITCHOVER_MS_MIN);
+const _: () = assert!(super::POPS_GRACE_MS < super::operators::SWITCHOVER_MS_MIN);
 /// A switchover begins only if the standby lags by less than this.
 pub const SWITCHOVER_LAG_MS_MAX: u64 = 1000;
 /// How often a command checks whether the other nodes have taken its last step.

@@ -31,6 +31,7 @@ use cluster::node::NodeId;
 use cluster::record::Seq;
 use cluster::replication::{Lag, Shortage};
 use cluster::slot::Group;
+use cluster::time::Millis;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -134,18 +135,18 @@ impl Copies for Known {
     }
 
     fn behind(&self) -> (u64, Vec<(NodeId, Lag)>) {
-        let lags = self.followers.lags();
+        let lags = self.followers.lags(Millis(clock::boot_millis()));
         (lags.records, lags.nodes)
     }
 
     fn unreplicated_ms(&self) -> u64 {
-        self.followers.unreplicated_ms()
+        self.followers.unreplicated_ms(Millis(clock::boot_millis()))
     }
 
     fn all_behind(&self) -> BTreeMap<NodeId, Lag> {
         let heard = self.heard.0.lock();
         let mut all: BTreeMap<NodeId, Lag> = BTreeMap::new();
-        let own = self.followers.lags().nodes;
+        let own = self.followers.lags(Millis(clock::boot_millis())).nodes;
         for (node, lag) in heard.values().flat_map(|told| &told.lags).chain(&own) {
             let sum = all.entry(*node).or_default();
             sum.groups += lag.groups;
@@ -359,7 +360,7 @@ impl Known {
         self.heard.expire(slowdown);
         self.keep_to_room();
         super::huge_replicas::request_evictions(&self.shared, &self.endpoint);
-        let lags = self.followers.lags().nodes;
+        let lags = self.followers.lags(Millis(clock::boot_millis())).nodes;
         let mut body = self.told_room().to_le_bytes().to_vec();
         for (node, lag) in &lags {
             body.extend_from_slice(&node.number().to_le_bytes());

@@ -9,6 +9,7 @@ use crate::clock;
 use crate::engine::Collect;
 use crate::limits::REPLICATION_RETRY_MS;
 use crate::limits::flows::{BATCH_BYTES, BATCH_DELAY, COLLECT_RETRY, INLINE_BYTES_MAX};
+use crabcache_replication::replication::{Host, settle};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
@@ -38,9 +39,9 @@ impl Shared {
     /// Subscribes to new records, waiting clients and the rounds of the workers.
     pub(super) fn start_batching(self: &Arc<Shared>) {
         let [of_engine, of_commits] = [(); 2].map(|()| Arc::downgrade(self));
-        self.engine.on_log(move || {
+        self.driver.engine.on_log(move || {
             let Some(shared) = of_engine.upgrade() else { return };
-            shared.followers.note_record();
+            shared.driver.followers.note_record(now);
             shared.request_batch(RECORDED);
         });
         self.commits.on_hurry(Box::new(move || {
@@ -88,13 +89,13 @@ impl Shared {
 
     /// The size of the waiting records, without those that the last batch could not collect.
     fn collectable_bytes(&self) -> u64 {
-        self.engine.log_bytes().saturating_sub(self.batching.left_bytes.load(Relaxed))
+        self.driver.engine.log_bytes().saturating_sub(self.batching.left_bytes.load(Relaxed))
     }
 
     /// Collects and sends the new records without blocking.
     pub(super) fn send_batch(self: &Arc<Shared>) {
         // Collecting encodes large collections, which can take a second.
-        if self.engine.log_bytes() > INLINE_BYTES_MAX as u64 {
+        if self.driver.engine.log_bytes() > INLINE_BYTES_MAX as u64 {
             return self.send_batch_from_pool();
         }
         let reasons = self.batching.pending.swap(0, AcqRel);
@@ -125,7 +126,7 @@ impl Shared {
         let is_complete = held.as_ref().is_some_and(Vec::is_empty);
         let mut state = self.lock();
         let has_sent = self.send_records(&mut state, reasons & AWAITED != 0);
-        self.settle(&mut state);
+        settle(&**self, &mut state);
         // A long command must not end the batching of all other shards.
         let is_brief = held.is_none()
             || state.uncollected.values().all(|since| now().since(*since) < REPLICATION_RETRY_MS);
@@ -133,7 +134,7 @@ impl Shared {
         if has_sent || !is_complete {
             due_nanos.store(clock::monotonic_nanos() + BATCH_DELAY.as_nanos() as u64, Relaxed);
         }
-        left_bytes.store(if is_complete { 0 } else { self.engine.log_bytes() }, Relaxed);
+        left_bytes.store(if is_complete { 0 } else { self.driver.engine.log_bytes() }, Relaxed);
         if !is_complete {
             let is_awaited = is_brief && reasons & AWAITED != 0;
             pending.fetch_or(if is_awaited { AWAITED } else { RECORDED }, AcqRel);

@@ -14,6 +14,7 @@ use crate::peer::{Channel, ChannelHandler, Driver};
 use bytes::Bytes;
 use cluster::message::Message;
 use cluster::node::NodeId;
+use crabcache_replication::replication::{Host, receive, settle};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,12 +51,12 @@ impl Shared {
     /// Opens missing channels for messages, and spreads the flows over the serving workers.
     pub(super) fn use_lanes(self: &Arc<Shared>) {
         let (mut state, now) = (self.lock(), now());
-        let (Some(lanes), State { core: Some(core), streams, .. }) = (&self.lanes, &mut *state)
+        let (Some(lanes), State { core: Some(core), peers, .. }) = (&self.lanes, &mut *state)
         else {
             return;
         };
-        for (&node, streams) in streams.0.iter_mut().filter(|(_, streams)| streams.up) {
-            let session = &mut streams.session;
+        for (&node, peer) in peers.0.iter_mut().filter(|(_, peer)| peer.is_up) {
+            let session = &mut peer.link;
             if session.is_confirmed {
                 session.outlets.spread(lanes.active(), node, core, now);
             } else if session.dialled.is_none() && session.redial_at <= now {
@@ -89,20 +90,19 @@ impl ChannelHandler for Acceptor {
     fn on_event(&self, channel: &Channel, _: Driver) {
         while let Some(body) = channel.next().transpose() {
             let mut state = self.0.lock();
-            let streams = state.streams.of(channel.node());
+            let peer = state.peers.of(channel.node());
             let Ok(Ok(Message::Attach { token })) = body.as_deref().map(Message::decode) else {
-                let session = &mut streams.session;
-                session.is_broken |=
-                    session.accepted.as_ref().is_some_and(|it| it.channel == *channel);
-                self.0.settle(&mut state);
+                peer.is_broken |=
+                    peer.link.accepted.as_ref().is_some_and(|it| it.channel == *channel);
+                settle(&*self.0, &mut state);
                 return channel.close();
             };
-            if !streams.up || streams.session.accepted.is_some() {
+            if !peer.is_up || peer.link.accepted.is_some() {
                 return channel.close();
             }
             channel.set_priority(MESSAGES_PRIORITY);
-            streams.send(&Message::Attach { token });
-            streams.session.accepted = Some(Attached { channel: channel.clone(), token });
+            peer.send(&Message::Attach { token }, now());
+            peer.link.accepted = Some(Attached { channel: channel.clone(), token });
         }
     }
 }
@@ -116,15 +116,15 @@ struct Reader {
 
 impl ChannelHandler for Reader {
     fn on_event(&self, channel: &Channel, _: Driver) {
-        let (shared, node, mut early) = (&self.shared, channel.node(), self.early.lock());
+        let (shared, node, mut early) = (&*self.shared, channel.node(), self.early.lock());
         for _ in 0..MESSAGES_PER_TURN_MAX {
             let Some(body) = early.take().map(Ok).or_else(|| channel.next().transpose()) else {
                 return;
             };
             let mut state = shared.lock();
-            let session = &mut state.streams.of(node).session;
-            if session.is_broken || session.dialled.as_ref().is_none_or(|it| it.channel != *channel)
-            {
+            let peer = state.peers.of(node);
+            let session = &mut peer.link;
+            if peer.is_broken || session.dialled.as_ref().is_none_or(|it| it.channel != *channel) {
                 return;
             }
             if !session.is_confirmed {
@@ -132,10 +132,10 @@ impl ChannelHandler for Reader {
                 *early = body.ok();
                 return;
             }
-            if !body.is_ok_and(|body| shared.receive(&mut state, node, &body).is_ok()) {
-                state.streams.of(node).session.is_broken = true;
+            if !body.is_ok_and(|body| receive(shared, &mut state, node, &body).is_ok()) {
+                state.peers.of(node).is_broken = true;
             }
-            shared.settle(&mut state);
+            settle(shared, &mut state);
         }
         channel.wake_after(Duration::ZERO);
     }

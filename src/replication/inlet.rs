@@ -1,14 +1,15 @@
 //! Reads a channel of records, one thread at a time. The lane's driver applies them itself, and
 //! passes a message that is large or has to wait to the pool. The channel is not read meanwhile.
 
-use super::apply::{Applier, Origin, Progress};
 use super::drive::RETRY;
-use super::messages::Invalid;
 use super::shared::Shared;
 use crate::limits::flows::INLINE_BYTES_MAX;
 use crate::peer::{Channel, ChannelHandler, Driver};
 use bytes::Bytes;
 use cluster::message::{HEAD_BYTES, Message};
+use crabcache_replication::replication::{
+    Applier, Host, Invalid, Origin, Progress, acknowledge, apply,
+};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -28,7 +29,7 @@ impl Inlet {
 
     /// Reads for one turn. Returns a frame that the pool must apply before the next message.
     fn read(&self, channel: &Channel) -> Result<Option<(Origin, Bytes)>, Invalid> {
-        let (shared, node, mut bytes) = (&self.shared, channel.node(), 0);
+        let (shared, node, mut bytes) = (&*self.shared, channel.node(), 0);
         while bytes < INLINE_BYTES_MAX {
             if shared.source.expects_space() {
                 channel.wake_after(RETRY);
@@ -40,11 +41,11 @@ impl Inlet {
                 (Ok(Message::Attach { token }), None) => {
                     self.token.set(token).map_err(|_| Invalid)?
                 }
-                (Ok(Message::AckRequest), Some(_)) => shared.acknowledge(&mut shared.lock(), node),
+                (Ok(Message::AckRequest), Some(_)) => acknowledge(shared, &mut shared.lock(), node),
                 (Ok(Message::Append(_)), token @ Some(_)) => {
                     let (origin, frame) = (Origin { node, token }, body.slice(HEAD_BYTES..));
                     if frame.len() > INLINE_BYTES_MAX
-                        || shared.apply(origin, &frame, Applier::Driver)? == Progress::Blocked
+                        || apply(shared, origin, &frame, Applier::Worker)? == Progress::Blocked
                     {
                         return Ok(Some((origin, frame)));
                     }
@@ -69,7 +70,7 @@ impl ChannelHandler for Inlet {
                 let (shared, events, channel) =
                     (self.shared.clone(), self.events.clone(), channel.clone());
                 self.shared.run_in_pool(move || {
-                    if shared.apply(origin, &frame, Applier::Background).is_err() {
+                    if apply(&*shared, origin, &frame, Applier::Background).is_err() {
                         return channel.close();
                     }
                     events.store(0, Ordering::Release);

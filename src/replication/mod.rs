@@ -1,35 +1,19 @@
-//! Carries out the decisions of `cluster::replication`. Decides nothing itself; knows neither Raft
-//! nor clients. See `docs/internals/decisions/0053-replication-flows.md`.
+//! Runs the replication driver of `crates/replication` on threads and QUIC. Knows neither Raft nor
+//! clients. See `docs/internals/decisions/0053-replication-flows.md`.
 //!
-//! Workers collect, send, apply and acknowledge records: follow `batching`, `source`, `outlets`,
-//! `inlet`, `apply`, `commits` and `messages`. The thread `data` (`drive`) connects nodes, ticks,
-//! copies groups and gives the engine its roles. The thread `data-wire` drives the data plane's
-//! endpoint and answers calls.
+//! Workers collect, send, apply and acknowledge records: follow `batching`, `source`, `outlets`
+//! and `inlet`. The thread `data` (`drive`) connects nodes, ticks, copies groups and gives the
+//! engine its roles. The thread `data-wire` drives the data plane's endpoint and answers calls.
 
-mod apply;
 mod batching;
-mod busy;
 mod channels;
-mod commits;
 mod drive;
-mod failures;
-mod followers;
-mod incoming;
 mod inlet;
-mod inner;
-mod memory;
-mod messages;
-mod outgoing;
 mod outlets;
-mod pace;
-mod prefetch;
 mod resync;
 mod shared;
 mod source;
-mod staging;
-mod standby;
 mod streams;
-mod unsent;
 
 use crate::clock;
 use crate::engine::Engine;
@@ -40,18 +24,17 @@ use crate::security::{Identity, Peer};
 use crate::wal::commits::Commits;
 use crate::wal::log::Log;
 use bytes::Bytes;
-use cluster::control::{ControlState, GroupChange, Position};
+use cluster::control::{GroupChange, Position};
 use cluster::database::DatabaseSet;
 use cluster::group_set::GroupSet;
-use cluster::node::{Member, NodeId};
+use cluster::node::NodeId;
 use cluster::slot::Group;
+use crabcache_replication::replication::{self as driver, DiscardReply, Driver};
+pub use crabcache_replication::replication::{Followers, Lags, StandbyBacklog, Traffic, World};
 use drive::Drive;
-pub use followers::{Followers, Lags};
-pub use pace::Traffic;
 use parking_lot::Mutex;
-use shared::{Shared, State};
+use shared::Shared;
 use source::Source;
-pub use standby::StandbyBacklog;
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc as std_mpsc;
@@ -60,15 +43,6 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::LocalSet;
-
-/// This node's place in its cluster, as published by the control plane.
-#[derive(Clone, Debug)]
-pub struct World {
-    /// Registration of this process.
-    pub me: Member,
-    /// State of the control log.
-    pub state: Arc<ControlState>,
-}
 
 /// Answers calls of other nodes on the data plane.
 pub type Calls = Arc<dyn Fn(NodeId, u8, Bytes) -> Answer + Send + Sync>;
@@ -183,8 +157,8 @@ enum Event {
     Down(NodeId),
     /// A node has opened a stream of this kind.
     Stream(NodeId, u8, Receiver),
-    /// A `DiscardReply` has arrived while the streams with the node had this `number`.
-    Discard { from: NodeId, number: u64, group: Group, id: u64, is_granted: bool },
+    /// A primary has decided whether this node may drop a replica.
+    Discard(DiscardReply),
 }
 
 struct Incoming {
@@ -250,17 +224,14 @@ impl Replicator {
         let (started, begun) = std_mpsc::sync_channel(1);
         let (ends, ended) = oneshot::channel::<()>();
         let (data, of_thread) = (runtime()?, endpoint.clone());
-        let on_delay = Some(std::mem::replace(&mut options.on_delay, Box::new(drop)));
+        let on_delay = std::mem::replace(&mut options.on_delay, Box::new(drop));
+        let (engine, followers) = (options.engine.clone(), options.followers.clone());
         let shared = Arc::new_cyclic(|shared| Shared {
-            state: Mutex::new(State { on_delay, ..State::default() }),
-            released: Default::default(),
-            engine: options.engine.clone(),
+            driver: driver::Shared::new(engine, followers, options.standby.clone(), on_delay),
             source: Source::new(options.log.clone(), shared.clone()),
             batching: Default::default(),
             lanes: endpoint.lanes().cloned(),
-            followers: options.followers.clone(),
             commits: options.commits.clone(),
-            standby: options.standby.clone(),
             pool: data.handle().clone(),
             wire: wire.handle().clone(),
             events,
@@ -315,11 +286,6 @@ impl Drop for Replicator {
     }
 }
 
-/// Most memory that one queue of unsent changes may take before it drops them.
-fn unsent_bytes_max(engine: &Engine) -> u64 {
-    engine.max_memory().unwrap_or(limits::UNSENT_BYTES_UNLIMITED).max(limits::UNSENT_BYTES_MIN)
-}
-
 fn runtime() -> io::Result<Runtime> {
     tokio::runtime::Builder::new_current_thread()
         .thread_name("data-pool")
@@ -355,6 +321,7 @@ async fn run(
     let tick = Duration::from_millis(cluster::replication::TICK_MS);
     let mut ticks = tokio::time::interval(tick);
     let mut retry_at = tokio::time::Instant::now();
+    let awaits_shard = || drive.call(|driver| driver.awaited_shard().is_some());
     let mut rests = false;
     let mut wanted = Wanted::default();
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -372,7 +339,7 @@ async fn run(
             // Check this before the inputs that are nearly always ready.
             Ok(()) = leaving.changed() => {
                 wanted = *leaving.borrow_and_update();
-                drive.leave(wanted.leaves);
+                drive.call(|driver| driver.leave(wanted.leaves));
             }
             _ = ticks.tick() => {
                 drive.tick();
@@ -381,13 +348,13 @@ async fn run(
                     ticks.reset_after(drive.pause());
                 }
                 // Cancelling a handover also releases its waiters.
-                let is_done = !(wanted.leaves && drive.has_heirs());
+                let is_done = !(wanted.leaves && drive.call(|driver| driver.has_heirs()));
                 if is_done && *hands_over.borrow() < wanted.number {
                     hands_over.send_replace(wanted.number);
                 }
             }
-            () = tokio::time::sleep_until(retry_at), if drive.awaits_shards() => {
-                drive.retry_shards();
+            () = tokio::time::sleep_until(retry_at), if awaits_shard() => {
+                drive.call(Driver::retry_shards);
                 retry_at = tokio::time::Instant::now() + drive::RETRY;
             }
             () = shared.is_active.notified(), if rests => {
@@ -400,6 +367,6 @@ async fn run(
             }
         }
     }
-    drive.end();
+    drive.call(Driver::end);
     endpoint.close().await;
 }

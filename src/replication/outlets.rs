@@ -2,7 +2,7 @@
 //! messages, and then those of one database on a channel of a lane.
 
 use super::channels::RECORDS;
-use super::shared::{Core, Locked, Shared, State, now};
+use super::shared::{Locked, Shared, State, now};
 use crate::limits::flows::{
     CHANNEL_AHEAD_BYTES, COPIED_BYTES_MAX, INLINE_BYTES_MAX, REASSIGN_MS_MIN,
 };
@@ -14,6 +14,7 @@ use cluster::node::NodeId;
 use cluster::record::select::{OpenSelection, Selection};
 use cluster::replication::Flows;
 use cluster::time::Millis;
+use crabcache_replication::replication::{Core, Host};
 use std::cell::RefCell;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
@@ -153,26 +154,23 @@ impl Outlets {
     }
 }
 
-impl State {
-    fn lose_sink(&mut self, node: NodeId, sink: &Arc<Sink>) {
-        if let Sink::Channel(channel) = &**sink {
-            return self.lose_outlet(channel);
-        }
-        let session = &mut self.streams.of(node).session;
-        session.is_broken |= session.outlets.list.iter().any(|outlet| outlet.uses(sink));
+fn lose_sink(state: &mut State, node: NodeId, sink: &Arc<Sink>) {
+    if let Sink::Channel(channel) = &**sink {
+        return lose_outlet(state, channel);
     }
+    let peer = state.peers.of(node);
+    peer.is_broken |= peer.link.outlets.list.iter().any(|outlet| outlet.uses(sink));
+}
 
-    /// Handles the end of a channel. Its flows continue on a new one, and no others are affected.
-    fn lose_outlet(&mut self, channel: &Channel) {
-        let mut outlets = self.streams.of(channel.node()).session.outlets.list.iter_mut();
-        let outlet = outlets
-            .find(|it| matches!(it.sink.as_deref(), Some(Sink::Channel(own)) if own == channel));
-        let (Some(outlet), Some(core)) = (outlet, &mut self.core) else { return };
-        let (Outlet { flows, lane, .. }, reopen_at) =
-            (&*outlet, now().after(REPLICATION_REOPEN_MS));
-        core.rewind(channel.node(), *flows, now());
-        *outlet = Outlet { flows: *flows, lane: *lane, reopen_at, ..Outlet::default() };
-    }
+/// Handles the end of a channel. Its flows continue on a new one, and no others are affected.
+fn lose_outlet(state: &mut State, channel: &Channel) {
+    let mut outlets = state.peers.of(channel.node()).link.outlets.list.iter_mut();
+    let outlet =
+        outlets.find(|it| matches!(it.sink.as_deref(), Some(Sink::Channel(own)) if own == channel));
+    let (Some(outlet), Some(core)) = (outlet, &mut state.core) else { return };
+    let (Outlet { flows, lane, .. }, reopen_at) = (&*outlet, now().after(REPLICATION_REOPEN_MS));
+    core.rewind(channel.node(), *flows, now());
+    *outlet = Outlet { flows: *flows, lane: *lane, reopen_at, ..Outlet::default() };
 }
 
 impl Shared {
@@ -180,7 +178,7 @@ impl Shared {
     /// If they are `awaited`, their acknowledgements are requested.
     pub(super) fn send_records(self: &Arc<Shared>, state: &mut Locked<'_>, awaited: bool) -> bool {
         let (mut has_sent, mut after) = (false, Unbounded);
-        while let Some((&node, _)) = state.streams.0.range((after, Unbounded)).next() {
+        while let Some((&node, _)) = state.peers.0.range((after, Unbounded)).next() {
             after = Excluded(node);
             let mut index = 0;
             while let Some(sink) = self.next_outlet(state, node, &mut index, awaited) {
@@ -199,8 +197,7 @@ impl Shared {
         index: &mut usize,
         awaited: bool,
     ) -> Option<Arc<Sink>> {
-        let (unsent, session) =
-            (state.core.as_ref()?.unsent(node), &mut state.streams.of(node).session);
+        let (unsent, session) = (state.core.as_ref()?.unsent(node), &mut state.peers.of(node).link);
         loop {
             let outlet = session.outlets.list.get_mut(*index)?;
             *index += 1;
@@ -241,11 +238,11 @@ fn fill(
     let mut has_sent = false;
     loop {
         let Ok(measured) = sent.take().transpose() else {
-            locked.lose_sink(node, sink);
+            lose_sink(locked, node, sink);
             return has_sent;
         };
-        let State { core: Some(core), streams, .. } = &mut **locked else { return has_sent };
-        let mut outlets = streams.of(node).session.outlets.list.iter_mut();
+        let State { core: Some(core), peers, .. } = &mut **locked else { return has_sent };
+        let mut outlets = peers.of(node).link.outlets.list.iter_mut();
         let Some(outlet) = outlets.find(|outlet| outlet.uses(sink)) else { return has_sent };
         if let Some(queued_bytes) = measured {
             if outlet.is_full() && queued_bytes < outlet.queued_bytes {
@@ -285,7 +282,7 @@ impl ChannelHandler for Refill {
         let is_open = matches!(channel.next(), Ok(None));
         let mut state = self.0.lock();
         if !is_open {
-            state.lose_outlet(channel);
+            lose_outlet(&mut state, channel);
         }
         self.0.send_records(&mut state, false);
     }

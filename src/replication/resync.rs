@@ -1,40 +1,29 @@
-//! Copies whole groups: walks them on the sending side, and receives the result on the other.
-//! Decides neither which groups nor when.
+//! Carries the copies of whole groups over streams, while the driver produces and applies them.
 
-use super::drive::{Drive, ResyncId};
-use super::incoming::Next;
+use super::drive::{Drive, RETRY};
 use super::streams::RESYNC;
-use super::unsent_bytes_max;
 use crate::clock;
-use crate::command::Time;
-use crate::engine::{Count, Engine, WalkChunk, WalkId, WalkStep};
+use crate::engine::{Engine, WalkChunk, WalkId};
 use crate::limits;
 use crate::peer::{PeerError, Receiver, Sender};
 use crate::wal::snapshot::chunk;
 use bytes::Bytes;
-use cluster::control::Position;
-use cluster::message::{Message, ResyncBegin, ResyncChunk, ResyncEnd};
+use cluster::message::{Message, ResyncBegin, ResyncChunk};
 use cluster::node::NodeId;
-use cluster::record::{Epoch, GroupTime, Seq};
-use cluster::replication::Digest;
-use cluster::slot::Group;
+use cluster::record::Epoch;
+use crabcache_replication::replication::{IncomingResync, Invalid, Next, ResyncId, Step, Walk};
+use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use tokio::task::yield_now;
+use tokio::time::sleep;
 
-/// Replaces the number of items if they could not be counted, because the group changed all the
-/// time.
-pub(super) const NOT_COUNTED: u64 = u64::MAX;
+/// Ends a walk in the engine when it is dropped.
+struct EndWalk(Arc<Engine>, WalkId);
 
-/// A walk, which ends when this is dropped.
-struct Walk {
-    engine: Arc<Engine>,
-    id: WalkId,
-}
-
-impl Drop for Walk {
+impl Drop for EndWalk {
     fn drop(&mut self) {
-        let (engine, id) = (self.engine.clone(), self.id);
+        let (engine, id) = (self.0.clone(), self.1);
         let is_held = engine.try_lock(engine.shard_of_group(id.group)).is_none();
         match tokio::runtime::Handle::try_current() {
             Ok(runtime) if is_held => drop(runtime.spawn_blocking(move || engine.end_walk(id))),
@@ -43,14 +32,15 @@ impl Drop for Walk {
     }
 }
 
-/// Sends a copy of a group. `waiting` receives the size of the changes that are yet to be sent.
-pub(super) async fn send(drive: Drive, resync: ResyncId, epoch: Epoch, waiting: Arc<AtomicUsize>) {
+/// Sends a copy of a group.
+pub(super) async fn send(drive: Rc<Drive>, resync: ResyncId, epoch: Epoch) {
     let (to, group, _) = resync;
-    let sent = walk(&drive, resync, epoch, waiting).await;
+    let sent = walk(&drive, resync, epoch).await;
     if let Err(error) = &sent {
         tracing::debug!(node = to.number(), group = group.number(), ?error, "a full sync failed");
     }
-    drive.resync_ended(resync, sent.is_ok());
+    drive.sending.borrow_mut().remove(&resync);
+    drive.call(|driver| driver.resync_ended(resync, sent.is_ok()));
     if let Ok(sender) = sent {
         // The other side reports the result, or the copy times out.
         let _ = sender.finish().await;
@@ -71,104 +61,59 @@ impl From<PeerError> for Failed {
     }
 }
 
-async fn walk(
-    drive: &Drive,
-    resync: ResyncId,
-    epoch: Epoch,
-    waiting: Arc<AtomicUsize>,
-) -> Result<Sender, Failed> {
+async fn walk(drive: &Rc<Drive>, resync: ResyncId, epoch: Epoch) -> Result<Sender, Failed> {
     let (to, group, id) = resync;
-    let (endpoint, engine) = (drive.endpoint(), drive.engine());
     let time = Duration::from_millis(limits::REPLICATION_OPEN_MS_MAX);
-    let sender = endpoint.open(to, RESYNC, time).await?;
+    let sender = drive.endpoint.open(to, RESYNC, time).await?;
     say(&sender, &Message::ResyncBegin(ResyncBegin { group, epoch, id })).await?;
     drive.shard_turn(group).await;
-    let walk = Walk { id: engine.begin_walk(group), engine: engine.clone() };
-    engine.meter_walk(walk.id, unsent_bytes_max(&engine), waiting.clone());
-    let (mut chunk, mut took_ns, mut chunk_bytes) = (WalkChunk::default(), 0, 0);
+    let (mut walk, mut took_ns) = (drive.call(|driver| Walk::begin(driver, resync)), 0);
+    let _end = EndWalk(drive.shared.driver.engine.clone(), walk.id);
     loop {
         // All waiting copies wake together. The first one must pay for its chunk before it yields,
         // or the others would pass too, and their chunks would reach the receiver in one burst.
-        if chunk.is_empty() {
-            drive.resync_turn(resync).await;
+        if walk.begins_chunk() {
+            wait_for_turn(drive, resync).await;
         }
         drive.shard_turn(group).await;
         // This excludes time in which other threads have the CPU.
         let begun = clock::thread_nanos();
-        let (is_first, before) = (chunk.is_empty(), waiting.load(Ordering::Relaxed));
-        let step = engine.walk_step(walk.id, clock::now(), &mut chunk);
-        if is_first {
-            // Items get as much of the link as changes do, or busy writers would starve the walk.
-            let changes = before.saturating_sub(waiting.load(Ordering::Relaxed));
-            chunk_bytes =
-                changes + changes.clamp(limits::RESYNC_CHUNK_BYTES, limits::RESYNC_BATCH_BYTES_MAX);
-        }
-        if let WalkStep::End { seq, .. } = step {
-            drive.resync_walked(resync, seq);
-        }
+        let step = drive.call(|driver| walk.advance(driver));
         took_ns += clock::thread_nanos() - begun;
-        if step == WalkStep::Overrun {
-            return Err(Failed::Overrun);
+        match step {
+            Step::Continue => {}
+            Step::Send => {
+                note_spent(drive, resync, std::mem::take(&mut took_ns), 0);
+                send_chunk(drive, &sender, resync, &walk.chunk).await?;
+                walk.chunk.clear();
+            }
+            Step::End(end) => {
+                say(&sender, &Message::ResyncEnd(end)).await?;
+                return Ok(sender);
+            }
+            Step::Overrun => return Err(Failed::Overrun),
         }
-        let is_end = matches!(step, WalkStep::End { .. });
-        if is_end || chunk.len() >= chunk_bytes {
-            drive.resync_spent(resync, std::mem::take(&mut took_ns), 0);
-            send_chunk(drive, &sender, resync, &chunk).await?;
-            chunk.clear();
-        }
-        if let WalkStep::End { epoch, seq, time } = step {
-            let position = Position { epoch, seq };
-            // Later than any time by which one of the two may have given up an item.
-            let latest = clock::now().0.max(time.0);
-            let counted = Time(latest + limits::RESYNC_COUNT_MS_MAX);
-            let (items, digest) = count(drive, &engine, position, group, counted).await;
-            let counted = GroupTime(counted.0);
-            let end = ResyncEnd { group, id, position, time, counted, items, digest };
-            // Do this first, because a worker may receive the reply at any time.
-            drive.resync_sent(resync, position);
-            say(&sender, &Message::ResyncEnd(end)).await?;
-            return Ok(sender);
-        }
-        if chunk.is_empty() || took_ns > limits::RESYNC_TURN_NANOS_MAX {
-            tokio::task::yield_now().await;
+        if walk.chunk.is_empty() || took_ns > limits::RESYNC_TURN_NANOS_MAX {
+            yield_now().await;
         }
     }
 }
 
-/// Digest of the items in the group that expire after `time`, at this record of its log, if the
-/// group is still there.
-async fn count(
-    drive: &Drive,
-    engine: &Engine,
-    at: Position,
-    group: Group,
-    time: Time,
-) -> (u64, u128) {
-    match counted(drive, engine, group, time).await {
-        Some((seq, digest)) if seq == at.seq => (digest.items, digest.sum),
-        _ => (NOT_COUNTED, 0),
+/// Waits until another part of a copy may be sent, and checks the limit now and then.
+async fn wait_for_turn(drive: &Rc<Drive>, resync: ResyncId) {
+    let most = Duration::from_millis(limits::RESYNC_LOOK_MS);
+    while let wait_ns @ 1.. = drive.call(|it| it.resync_wait_ns(resync, clock::monotonic_nanos())) {
+        sleep(Duration::from_nanos(wait_ns).min(most)).await;
     }
 }
 
-/// Digest of the items in a group that expire after `time`. Other work can run in between.
-pub(super) async fn counted(
-    drive: &Drive,
-    engine: &Engine,
-    group: Group,
-    time: Time,
-) -> Option<(Seq, Digest)> {
-    let (mut count, digester) = (Count::new(group, time), drive.digester());
-    drive.shard_turn(group).await;
-    while engine.count_some(&mut count, &digester) {
-        tokio::task::yield_now().await;
-        drive.shard_turn(group).await;
-    }
-    count.end()
+fn note_spent(drive: &Rc<Drive>, resync: ResyncId, took_ns: u64, bytes: usize) {
+    drive.call(|driver| driver.resync_spent(resync, clock::monotonic_nanos(), took_ns, bytes));
 }
 
 /// Sends the result of a walk. Large values are sent in pieces, at the pace of copies.
 async fn send_chunk(
-    drive: &Drive,
+    drive: &Rc<Drive>,
     sender: &Sender,
     resync: ResyncId,
     walked: &WalkChunk,
@@ -184,13 +129,13 @@ async fn send_chunk(
             value.cloned().unwrap_or_else(|| Bytes::copy_from_slice(part))
         }));
         if parts.len() <= 2 {
-            drive.resync_spent(resync, 0, parts.last().map_or(0, Bytes::len));
+            note_spent(drive, resync, 0, parts.last().map_or(0, Bytes::len));
             sender.send(&parts).await?;
             continue;
         }
         let turn = async |bytes: usize| {
-            drive.resync_turn(resync).await;
-            drive.resync_spent(resync, bytes as u64 / limits::RESYNC_BYTES_PER_NS, bytes);
+            wait_for_turn(drive, resync).await;
+            note_spent(drive, resync, bytes as u64 / limits::RESYNC_BYTES_PER_NS, bytes);
         };
         sender.send_in_turns(&parts, limits::RESYNC_PIECE_BYTES, turn).await?;
     }
@@ -206,51 +151,24 @@ fn message(of: &Message<'_>) -> Bytes {
 }
 
 /// Receives a copy of a group.
-pub(super) async fn receive(drive: Drive, from: NodeId, mut receiver: Receiver) {
-    let (mut begun, mut refused) = (None, false);
-    while let Ok(Some(body)) = receiver.next().await {
-        refused = take_message(&drive, from, &body, &mut begun).await.is_err();
-        if refused {
-            break;
-        }
+pub(super) async fn receive(drive: Rc<Drive>, from: NodeId, mut receiver: Receiver) {
+    let (mut incoming, mut is_refused) = (IncomingResync::new(from), false);
+    while !is_refused && let Ok(Some(body)) = receiver.next().await {
+        incoming.push(body);
+        is_refused = take_message(&drive, &mut incoming).await.is_err();
     }
-    if let Some((group, id)) = begun {
-        drive.resync_over(from, group, id, refused);
-    }
-}
-
-/// Handles a message of an incoming resync. The first one sets `begun`.
-async fn take_message(
-    drive: &Drive,
-    from: NodeId,
-    body: &Bytes,
-    begun: &mut Option<(Group, u64)>,
-) -> Result<(), ()> {
-    let message = Message::decode(body).map_err(drop)?;
-    let (group, id) = match message {
-        Message::ResyncBegin(ResyncBegin { group, id, .. }) => *begun.insert((group, id)),
-        Message::ResyncChunk(ResyncChunk { group, id, .. })
-        | Message::ResyncEnd(ResyncEnd { group, id, .. }) => (group, id),
-        _ => return Err(()),
-    };
-    drive.shard_turn(group).await;
-    drive.change_replica(group, |inner| inner.resync_message(from, message, body))?;
-    apply_buffered(drive, (from, group, id)).await
+    drive.call(|driver| incoming.end(driver, is_refused));
 }
 
 /// Returns when an incoming resync can take its next message.
-async fn apply_buffered(drive: &Drive, (from, group, id): ResyncId) -> Result<(), ()> {
-    let deadline = clock::boot_millis() + limits::DISCARD_WAIT_MS_MAX;
+async fn take_message(drive: &Rc<Drive>, incoming: &mut IncomingResync) -> Result<(), Invalid> {
     let mut has_yielded = false;
     loop {
-        drive.shard_turn(group).await;
-        match drive.advance_resync(from, group, id)? {
+        match drive.call(|driver| incoming.advance(driver))? {
             Next::Message if has_yielded => return Ok(()),
-            Next::Message | Next::Step => tokio::task::yield_now().await,
-            Next::Decision if clock::boot_millis() >= deadline => return Err(()),
-            Next::Decision => {
-                tokio::time::sleep(Duration::from_millis(limits::DISCARD_POLL_MS)).await
-            }
+            Next::Message | Next::Step => yield_now().await,
+            Next::Decision => sleep(Duration::from_millis(limits::DISCARD_POLL_MS)).await,
+            Next::Shard => sleep(RETRY).await,
         }
         has_yielded = true;
     }

@@ -1,7 +1,6 @@
 //! Collects the records of the shards into the backlog, through the log's queue if there is a log
 //! on disk. Waits neither for the disk nor for a shard that a long command holds.
 
-use super::commits::AfterSync;
 use super::shared::{Shared, now};
 use crate::engine::{Collect, LogPiece};
 use crate::limits;
@@ -10,9 +9,11 @@ use crate::wal::log::Log;
 use cluster::record::Seq;
 use cluster::slot::Group;
 use cluster::time::Millis;
+use crabcache_replication::replication::{Host, collected, settle};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::task::Wake;
 
 /// The log as replication sees it.
 pub(super) struct Source {
@@ -31,7 +32,7 @@ impl Source {
             let rounds = log.listen();
             rounds.register(&Arc::new(AfterSync(shared.clone())).into());
             log.set_tap(Box::new(move |pieces, held| {
-                shared.upgrade().inspect(|shared| shared.collected(pieces.to_vec(), held));
+                shared.upgrade().inspect(|shared| collected(&**shared, pieces.to_vec(), held));
             }));
             rounds
         });
@@ -85,24 +86,20 @@ impl Shared {
             return log.collect(mode);
         }
         let (mut spare, mut pieces) = (mode.lock(&self.source.spare)?, Vec::new());
-        let held = self.engine.collect_log(mode, &mut spare, &mut pieces);
-        self.collected(pieces, &held);
+        let held = self.driver.engine.collect_log(mode, &mut spare, &mut pieces);
+        collected(self, pieces, &held);
         Some(held)
     }
+}
 
-    fn collected(&self, pieces: Vec<LogPiece>, held: &[usize]) {
-        self.standby.add(&pieces);
-        let mut state = self.state.lock();
-        let now = now();
-        let since = self.followers.take_oldest_record().unwrap_or(now);
-        let late = state.uncollected.extract_if(.., |shard, _| !held.contains(shard));
-        let executed = late.map(|(_, since)| since).fold(since, Millis::min);
-        for shard in held {
-            state.uncollected.entry(*shard).or_insert(since);
-        }
-        if let Some(core) = &mut state.core {
-            pieces.into_iter().for_each(|piece| core.logged_since(piece, executed, now));
-        }
-        state.publish_delay();
+/// Acknowledges records on the log's thread, as soon as it has synced them.
+struct AfterSync(Weak<Shared>);
+
+impl Wake for AfterSync {
+    fn wake(self: Arc<AfterSync>) {
+        let Some(shared) = self.0.upgrade() else { return };
+        let mut state = shared.lock();
+        state.awaits_log = false;
+        settle(&*shared, &mut state);
     }
 }

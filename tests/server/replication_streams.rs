@@ -179,7 +179,7 @@ fn records_are_collected_while_the_data_thread_stands_still() {
         eventually("what was written is taken", || engine.log_bytes() <= BACKLOG / 2);
     }
     drop(gate);
-    eventually("no record is forgotten", || followers.lags().records > 800);
+    eventually("no record is forgotten", || followers.lags(cluster::time::Millis(0)).records > 800);
     drop(replicator);
 }
 

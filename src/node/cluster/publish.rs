@@ -139,7 +139,10 @@ impl Glue {
         let state = &published.state;
         let before = self.worlds.borrow().as_ref().map(|world| world.state.clone());
         let before = before.filter(|_| published.me.is_some());
-        let note = || before.iter().any(|b| self.copies.followers.note_takeovers(b, state));
+        let followers = &self.copies.followers;
+        let note = || {
+            before.iter().any(|it| followers.note_takeovers(it, state, clock::monotonic_nanos()))
+        };
         let given = self.shared.views.get().map(|view| {
             let led = |group| view.topology().holders(group).epoch;
             let was_taken = |group| state.group(group).taken_over > led(group);

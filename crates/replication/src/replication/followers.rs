@@ -2,7 +2,6 @@
 //! replicas itself. Replication writes it; anyone can read it. Decides nothing.
 
 use super::unsent::UnsentRecords;
-use crate::clock;
 use crate::limits::LAG_LOOK_MS;
 use cluster::control::{ControlState, Position};
 use cluster::group_set::GroupSet;
@@ -62,8 +61,8 @@ impl Followers {
         Seq(word.unwrap_or(0).saturating_sub(1))
     }
 
-    /// Whether any of these groups was taken over, not handed over, since this time of
-    /// [`crate::clock::monotonic_nanos`]. Writes that no replica had by then are lost.
+    /// Whether any of these groups was taken over, not handed over, since this monotonic
+    /// time. Writes that no replica had by then are lost.
     pub fn took(&self, groups: &GroupSet, since_nanos: u64) -> bool {
         let taken = self.taken.lock();
         taken.iter().any(|(group, at)| *at >= since_nanos && groups.contains(*group))
@@ -71,11 +70,10 @@ impl Followers {
 
     /// Records which groups were taken over between two states of the cluster, and returns whether
     /// there are any.
-    pub fn note_takeovers(&self, before: &ControlState, now: &ControlState) -> bool {
+    pub fn note_takeovers(&self, before: &ControlState, now: &ControlState, nanos: u64) -> bool {
         let is_new = |group: &Group| now.group(*group).taken_over > before.group(*group).taken_over;
-        let at = clock::monotonic_nanos();
         let taken: Vec<Group> = now.changed_since(before).filter(is_new).collect();
-        self.taken.lock().extend(taken.iter().map(|group| (*group, at)));
+        self.taken.lock().extend(taken.iter().map(|group| (*group, nanos)));
         !taken.is_empty()
     }
 
@@ -104,10 +102,10 @@ impl Followers {
     }
 
     /// How far they are behind, as of a moment ago.
-    pub fn lags(&self) -> Lags {
+    pub fn lags(&self, now: Millis) -> Lags {
         let mut lags = self.lags.lock().clone();
         let since = self.oldest_record_ms.load(Ordering::Relaxed);
-        let waited_ms = clock::boot_millis().saturating_sub(since);
+        let waited_ms = now.since(Millis(since));
         // A collector that is held up cannot report that itself.
         if since > 0 && waited_ms >= LAG_LOOK_MS {
             let streaming = lags.nodes.iter_mut().filter(|(_, lag)| lag.groups > 0);
@@ -117,15 +115,16 @@ impl Followers {
     }
 
     /// The age of the oldest record that some replica has not acknowledged, or 0.
-    pub fn unreplicated_ms(&self) -> u64 {
-        let unsent_ms = self.unsent.lock().age_ms(Millis(clock::boot_millis()));
-        self.lags().nodes.iter().map(|(_, lag)| lag.ms).fold(unsent_ms, u64::max)
+    pub fn unreplicated_ms(&self, now: Millis) -> u64 {
+        let unsent_ms = self.unsent.lock().age_ms(now);
+        self.lags(now).nodes.iter().map(|(_, lag)| lag.ms).fold(unsent_ms, u64::max)
     }
 
     /// Notes that a command has left a record to collect.
-    pub(super) fn note_record(&self) {
+    #[inline]
+    pub fn note_record(&self, now: impl FnOnce() -> Millis) {
         if self.oldest_record_ms.load(Ordering::Relaxed) == 0 {
-            self.oldest_record_ms.store(clock::boot_millis(), Ordering::Relaxed);
+            self.oldest_record_ms.store(now().0, Ordering::Relaxed);
         }
     }
 
@@ -150,7 +149,7 @@ impl Followers {
     }
 
     /// The position of a group that this node has received completely, but is still applying.
-    pub(crate) fn placing(&self, group: Group) -> Option<Position> {
+    pub fn placing(&self, group: Group) -> Option<Position> {
         self.placing.lock().get(&group).copied()
     }
 

@@ -1,12 +1,9 @@
 //! Replication's part in a pair of clusters: it keeps the backlog for the standby, and gives the
 //! engine the cluster's role before any group is served.
 
-use super::busy::SHARD_WAIT;
-use super::inner::Inner;
-use super::shared::now;
-use crate::clock;
+use super::{Driver, Host};
 use crate::engine::{Engine, LogPiece};
-use crate::limits::standby::{POPS_GRACE_MS, SHARED_PAYLOAD_BYTES_MIN};
+use crate::limits::{POPS_GRACE_MS, SHARED_PAYLOAD_BYTES_MIN};
 use bytes::Bytes;
 use cluster::control::Position;
 use cluster::record::Epoch;
@@ -48,15 +45,15 @@ impl StandbyBacklog {
 
     /// Adds the records of collected pieces.
     #[inline]
-    pub(super) fn add(&self, pieces: &[LogPiece]) {
+    pub(super) fn add(&self, pieces: &[LogPiece], now: impl Fn() -> Millis) {
         if self.is_on.load(Ordering::Acquire) {
-            pieces.iter().for_each(|piece| self.add_piece(piece));
+            pieces.iter().for_each(|piece| self.add_piece(piece, now()));
         }
     }
 
     #[inline(never)]
-    fn add_piece(&self, piece: &LogPiece) {
-        let (mut records, now) = (self.records.lock(), now());
+    fn add_piece(&self, piece: &LogPiece, now: Millis) {
+        let mut records = self.records.lock();
         for frame in Piece::frames(piece) {
             // A record that is left out is a gap, which makes the standby copy its group.
             let _ = frame.each_record(|header, mut payload| {
@@ -83,7 +80,7 @@ impl StandbyBacklog {
     }
 }
 
-impl Inner {
+impl<H: Host> Driver<H> {
     /// Follows the cluster's role. The groups of a draining cluster are sealed a little later.
     pub(super) fn follow_pairing(&mut self, pairing: Pairing) {
         let is_known = self.pairing.draining.is_some_and(|(pending, _)| pending == pairing);
@@ -91,18 +88,20 @@ impl Inner {
             return;
         }
         match pairing.role.switchover() {
-            Some(_) => self.pairing.draining = Some((pairing, now().after(POPS_GRACE_MS))),
+            Some(_) => {
+                self.pairing.draining = Some((pairing, self.host.now().after(POPS_GRACE_MS)))
+            }
             None => self.apply_pairing(pairing),
         }
     }
 
     /// Does what is due with time.
     pub(super) fn tick_pairing(&mut self) {
-        if let Some((pairing, _)) = self.pairing.draining.filter(|(_, at)| *at <= now()) {
+        if let Some((pairing, _)) = self.pairing.draining.filter(|(_, at)| *at <= self.host.now()) {
             self.apply_pairing(pairing);
         }
         if self.pairing.pairing.peer.is_some() {
-            self.shared.standby.records.lock().expire(now());
+            self.shared().standby.records.lock().expire(self.host.now());
         }
     }
 
@@ -113,20 +112,17 @@ impl Inner {
             self.apply_pairing(pairing);
         }
         if self.pairing.pairing.peer.is_some() && self.engine.is_incomplete(group) {
-            self.shared.standby.records.lock().break_before(group, epoch);
+            self.shared().standby.records.lock().break_before(group, epoch);
         }
     }
 
     fn apply_pairing(&mut self, pairing: Pairing) {
         self.pairing = AppliedPairing { pairing, draining: None };
         for shard in self.engine.all_shards() {
-            // Records keep leaving while a long command holds the shard.
-            while self.engine.lock_soon(shard, SHARD_WAIT).is_none() {
-                self.shared.send_batch();
-            }
-            self.engine.set_pairing(shard, pairing, clock::now());
+            self.wait_for_shard(shard);
+            self.engine.set_pairing(shard, pairing, self.host.wall_time());
         }
-        self.shared.standby.set_on(pairing.peer.is_some(), &self.engine);
-        (self.on_roles)();
+        self.shared().standby.set_on(pairing.peer.is_some(), &self.engine);
+        (self.options.on_roles)();
     }
 }

@@ -1,13 +1,13 @@
 //! Measures this node's memory for the admission of full syncs, and publishes the result.
 //! `cluster::replication::Intake` decides.
 
-use super::inner::Inner;
-use super::shared::now;
+use super::{Driver, Host};
 use crate::limits;
+use crate::logging::log;
 use cluster::replication::Capacity;
 use cluster::slot::Group;
 
-impl Inner {
+impl<H: Host> Driver<H> {
     /// Measures the memory that cannot be freed by eviction.
     pub(super) fn measure(&mut self) {
         // The engine leaves out empty databases, such as one that is awaited or was refused.
@@ -41,11 +41,12 @@ impl Inner {
             self.measure();
         }
         let was_full = self.intake.is_full();
-        if self.intake.admit(group, bytes, now()) {
+        if self.intake.admit(group, bytes, self.host.now()) {
             return true;
         }
         if !was_full {
-            tracing::warn!(
+            log!(
+                WARN,
                 group = group.number(),
                 "refused a replica: it does not fit into memory.max_memory"
             );
@@ -56,7 +57,7 @@ impl Inner {
 
     /// Publishes now and then whether this node has memory for more replicas.
     pub(super) fn check_memory(&mut self) {
-        let now = now();
+        let now = self.host.now();
         if self.measured.is_some_and(|at| now.since(at) < limits::CAPACITY_CHECK_MS) {
             return;
         }
@@ -65,6 +66,6 @@ impl Inner {
         self.measure();
         self.intake.expire(&world.state, world.me.node, now);
         let shortage = self.intake.shortage(&world.state, world.me.node);
-        self.followers.set_memory(self.intake.is_full(), shortage);
+        self.shared().followers.set_memory(self.intake.is_full(), shortage);
     }
 }

@@ -1,9 +1,9 @@
 //! Logs why the full sync of a group fails repeatedly. A single failure is normal, for example
 //! while the primary changes.
 
-use super::inner::Inner;
-use super::shared::now;
+use super::{Driver, Host};
 use crate::limits::{RESYNC_FAILURES_LOGGED_MIN, RESYNC_WARNING_MS};
+use crate::logging::log;
 use cluster::message::{Message, ResyncDone};
 use cluster::node::NodeId;
 use cluster::replication::Input;
@@ -25,23 +25,23 @@ pub(super) struct ResyncFailures {
 
 impl ResyncFailures {
     /// Notes the result of an incoming sync, which this node sends to the primary.
-    pub(super) fn note_reply(&mut self, to: NodeId, message: &Message<'_>) {
+    pub(super) fn note_reply(&mut self, to: NodeId, message: &Message<'_>, now: Millis) {
         if let Message::ResyncDone(done) = message {
             let reason = self.reasons.remove(&done.group).unwrap_or(UNEXPECTED);
-            self.note(to, done.group, (!done.complete).then_some(reason));
+            self.note(to, done.group, (!done.complete).then_some(reason), now);
         }
     }
 
     /// Notes the result of an outgoing sync.
-    pub(super) fn note_result(&mut self, from: NodeId, done: &ResyncDone) {
+    pub(super) fn note_result(&mut self, from: NodeId, done: &ResyncDone, now: Millis) {
         let reason = "the replica refused it, and logs why";
-        self.note(from, done.group, (!done.complete).then_some(reason));
+        self.note(from, done.group, (!done.complete).then_some(reason), now);
     }
 
-    fn note(&mut self, node: NodeId, group: Group, reason: Option<&str>) {
-        if let Some(failures) = self.count((node, group), reason.is_some(), now()) {
+    fn note(&mut self, node: NodeId, group: Group, reason: Option<&str>, now: Millis) {
+        if let Some(failures) = self.count((node, group), reason.is_some(), now) {
             let (node, group) = (node.number(), group.number());
-            tracing::warn!(node, group, failures, reason, "a full sync keeps failing");
+            log!(WARN, node, group, failures, reason, "a full sync keeps failing");
         }
     }
 
@@ -62,14 +62,14 @@ impl ResyncFailures {
     }
 }
 
-impl Inner {
+impl<H: Host> Driver<H> {
     /// Notes an event that may end a full sync, before replication handles it.
     pub(super) fn note_resync_event(&mut self, input: &Input<'_>) {
         let awaits = |group, id| self.core_is(|core| core.awaits(group, id));
         let (group, reason) = match *input {
             Input::ResyncFailed(to, group, _) => {
                 let reason = "the replica or the link ended the stream, or writes outpaced it";
-                return self.shared.lock().failures.note(to, group, Some(reason));
+                return self.host.lock().failures.note(to, group, Some(reason), self.host.now());
             }
             Input::Message(_, Message::ResyncEnd(ref end)) => match awaits(end.group, end.id) {
                 true => (end.group, "this node has later records than the primary's copy"),
@@ -78,7 +78,7 @@ impl Inner {
             Input::ResyncRefused(_, group, _) if self.intake.has_refused(group) => {
                 (group, NO_MEMORY)
             }
-            Input::ResyncRefused(_, group, _) if self.shared.source.is_stuck() => {
+            Input::ResyncRefused(_, group, _) if self.host.is_log_stuck() => {
                 (group, "this node's WAL cannot be written")
             }
             Input::ResyncRefused(_, group, id) => match awaits(group, id) {
@@ -92,7 +92,7 @@ impl Inner {
             Input::Saved(group, _, false) => (group, "the copy cannot be written to data.dir"),
             _ => return,
         };
-        self.shared.lock().failures.reasons.insert(group, reason);
+        self.host.lock().failures.reasons.insert(group, reason);
     }
 }
 

@@ -1,0 +1,10 @@
+//! The replication driver, which applies the decisions of `cluster::replication` to the engine.
+//!
+//! This crate is a part of CrabCache and may change in any release. Programs use `crabcache`.
+
+pub mod limits;
+mod logging;
+pub mod replication;
+
+use crabcache_engine::engine;
+use crabcache_protocol::command;
