@@ -48,7 +48,7 @@ pub(super) struct NodeState {
     pub(super) paused: PausedCommands,
     /// Whether the node delays writes, because it saves its data before it ends.
     pub(super) is_held: bool,
-    /// Whether the node delays writes, because too many changes wait for replicas.
+    /// Whether the node delays writes, because too many changes wait for replicas or the log.
     pub(super) is_backlogged: bool,
     /// Whether its cluster refuses writes, because another one is active.
     pub(super) is_standby: bool,

@@ -81,6 +81,14 @@ impl NodeContext {
         self.status.set_backlogged(delay_ms >= cluster::replication::DELAY_MS_STOPPED);
     }
 
+    /// Stops writers if the log has become full. Call it before a batch of commands.
+    #[inline]
+    pub(crate) fn check_log(&self) {
+        if let Some(log) = &self.log {
+            log.announce_fullness();
+        }
+    }
+
     /// The error with which the node's state makes it refuse a client's command now, if any.
     pub(crate) fn refusal(&self, spec: &Spec) -> Option<Cow<'static, str>> {
         self.state(self.status.flags()).refuses(spec, Origin::Client)

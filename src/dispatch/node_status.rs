@@ -126,7 +126,9 @@ const SHEDDING_SHIFT: u32 = 7;
 const SHEDDING: u64 = 3 << SHEDDING_SHIFT;
 /// No write may begin, because too many changes wait for replicas.
 const BACKLOGGED: u64 = 512;
-const STEP: u64 = 1024;
+/// No write may begin, because the log has too much to write.
+const LOG_FULL: u64 = 1024;
+const STEP: u64 = 2048;
 
 /// How far a node that stops or is being removed has got with sending its standalone and Sentinel
 /// clients to other nodes. Each stage includes the earlier ones.
@@ -149,12 +151,17 @@ pub struct NodeFlags(u64);
 impl NodeFlags {
     /// Whether some commands must wait.
     pub fn is_paused(self) -> bool {
-        self.0 & (PAUSED | BACKLOGGED) != 0
+        self.0 & (PAUSED | BACKLOGGED | LOG_FULL) != 0
     }
 
-    /// Whether writes wait until replicas have caught up.
+    /// Whether writes wait until replicas or the log have caught up.
     pub(crate) fn is_backlogged(self) -> bool {
-        self.0 & BACKLOGGED != 0
+        self.0 & (BACKLOGGED | LOG_FULL) != 0
+    }
+
+    /// Whether writes wait for the log.
+    pub(crate) fn is_log_full(self) -> bool {
+        self.0 & LOG_FULL != 0
     }
 
     /// Whether the node is still loading its data.
@@ -185,7 +192,7 @@ impl NodeFlags {
     /// Whether the state of the node may keep a command from running.
     #[inline]
     pub(crate) fn restricts_commands(self) -> bool {
-        self.0 & (PAUSED | BACKLOGGED | LOADING | REFUSING | BUSY | FULL) != 0
+        self.0 & (PAUSED | BACKLOGGED | LOG_FULL | LOADING | REFUSING | BUSY | FULL) != 0
     }
 
     /// Whether no more commands are accepted.
@@ -326,8 +333,17 @@ impl NodeStatus {
 
     /// Sets whether writes wait until replicas have caught up.
     pub(crate) fn set_backlogged(&self, backlogged: bool) {
-        if self.flags().is_backlogged() != backlogged {
-            self.set(BACKLOGGED, backlogged);
+        self.set_delay(BACKLOGGED, backlogged);
+    }
+
+    /// Sets whether writes wait for the log.
+    pub(crate) fn set_log_full(&self, is_full: bool) {
+        self.set_delay(LOG_FULL, is_full);
+    }
+
+    fn set_delay(&self, flag: u64, is_set: bool) {
+        if (self.flags().0 & flag != 0) != is_set {
+            self.set(flag, is_set);
             self.resumed.notify_waiters();
         }
     }

@@ -11,7 +11,7 @@ use super::space::Names;
 use super::waiters::WaitClient;
 use super::{NO_ANSWER, NotDone, Outcome, Request, error};
 use crate::clock;
-use crate::command::error_codes::{LOG_FULL, QUEUE_FULL};
+use crate::command::error_codes::QUEUE_FULL;
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
 use crate::dispatch::{
     Awaited, Caller, ClusterView, Registration, RemoteReplies, RemoteRequest, RemoteWait,
@@ -183,7 +183,7 @@ impl Exchange {
         for (unit, sent) in units.iter().zip(sent) {
             outcomes.push(match sent {
                 Sent::Away(node, ticket) => self.receive(unit, node, ticket).await,
-                Sent::Here => Err(NotDone::again(LOG_FULL)),
+                Sent::Here => unreachable!("it was executed"),
                 Sent::Over(outcome) => outcome,
             });
         }
@@ -233,10 +233,10 @@ impl Exchange {
         queues.entry((node, class)).or_insert_with(new).clone()
     }
 
-    /// Executes the units that belong to this node, unless the log does not accept more.
+    /// Executes the units that belong to this node.
     async fn execute_here(&self, units: &[Unit<'_>], sent: &mut [Sent]) {
         let is_here = |sent: &Sent| matches!(sent, Sent::Here);
-        if !sent.iter().any(is_here) || !self.server.wait_for_log_space().await {
+        if !sent.iter().any(is_here) {
             return;
         }
         let mut condition = ReplyCondition::new(clock::monotonic_nanos());

@@ -13,12 +13,12 @@ use super::{ClusterAccess, channels};
 use crate::acl::UserId;
 use crate::dispatch::{
     Caller, HeldBytes, NoSession, NodeContext, Origin, RemoteReplies, RemoteRequest,
-    ReplyCondition, WakeupBudget, needs_worker, primary_wait_ms, spare_buffers,
+    ReplyCondition, WakeupBudget, needs_worker, spare_buffers,
 };
 use crate::engine::Prefetcher;
 use crate::limits::{
     BATCH_COMMANDS_MAX, FEED_ATTACHED_BYTES_MAX, FEED_ATTACHED_READS_BYTES_MAX,
-    FORWARD_REPLY_BYTES_MAX, FORWARD_SPACES_MAX, FORWARD_TURN_NANOS_MAX,
+    FORWARD_REPLY_BYTES_MAX, FORWARD_SPACES_MAX, FORWARD_TURN_NANOS_MAX, LOG_FULL_FORWARD_MS_MAX,
     PEER_DATA_MESSAGE_BYTES_MAX, STOPPED_FORWARD_MS_MAX,
 };
 use crate::resp::{Version, likely_key, outcomes, value_end};
@@ -111,7 +111,6 @@ impl ForwardServer {
         let feed = from.zip(self.feeds.get());
         let position = || feed.map(|(node, feeds)| feeds.position(node));
         let (before, mut has_reads) = (position(), false);
-        let log_has_space = self.wait_for_log_space().await;
         let mut turn = clock::monotonic_nanos();
         let mut condition = ReplyCondition::new(turn);
         let (mut budget, began) = (WakeupBudget::default(), turn);
@@ -129,7 +128,6 @@ impl ForwardServer {
             has_reads |= reports.reads;
             let forward = decode(&bytes)?;
             let executed = match (self.user(&forward), &forward.groups) {
-                _ if !log_has_space => Err(Undone::Full),
                 _ if out.len() >= FORWARD_REPLY_BYTES_MAX => Err(Undone::Refused),
                 // The user is gone, or so new that the sender's next attempt will find it.
                 (None, _) => Err(Undone::Refused),
@@ -140,7 +138,7 @@ impl ForwardServer {
                     request.reply_bytes_max = reply_bytes_max;
                     loop {
                         let executed = self.execute(request, from, &mut budget).await;
-                        if !matches!(executed, Err(Undone::Paused))
+                        if !matches!(executed, Err(Undone::Paused | Undone::Full))
                             || !self.wait_for_backlog(began).await
                         {
                             break executed;
@@ -220,7 +218,11 @@ impl ForwardServer {
         sender: Option<NodeId>,
         budget: &mut WakeupBudget,
     ) -> Executed {
-        let mut all = self.execute_part(request, sender).await?;
+        self.node().check_log();
+        let mut all = self.execute_part(request, sender).await.map_err(|why| match why {
+            Undone::Paused if self.node().status.flags().is_log_full() => Undone::Full,
+            why => why,
+        })?;
         let mut from = 0;
         while let Some(wakeup) = all.wakeup.take() {
             wakeup.served_within(budget).await;
@@ -276,30 +278,19 @@ impl ForwardServer {
         tokio::task::spawn_blocking(execute).await.ok()?
     }
 
-    /// Returns whether writes were stopped for lagging replicas, and have resumed in time for a
-    /// call. Waiting here keeps the sender from repeating large values over the congested link.
+    /// Returns whether writes were stopped for lagging replicas or the log, and have resumed in
+    /// time for a call. Waiting here keeps the sender from repeating large values over a congested
+    /// link, but also delays the reads in the same call.
     async fn wait_for_backlog(&self, began_nanos: u64) -> bool {
-        let status = &self.node().status;
+        let (status, flags) = (&self.node().status, self.node().status.flags());
+        let wait_ms =
+            if flags.is_log_full() { LOG_FULL_FORWARD_MS_MAX } else { STOPPED_FORWARD_MS_MAX };
         let waited = Duration::from_nanos(clock::monotonic_nanos() - began_nanos);
-        let left = Duration::from_millis(STOPPED_FORWARD_MS_MAX).saturating_sub(waited);
+        let left = Duration::from_millis(wait_ms).saturating_sub(waited);
         let resumed = status.until(|flags| !flags.is_backlogged());
-        status.flags().is_backlogged() && tokio::time::timeout(left, resumed).await.is_ok()
-    }
-
-    /// Waits for a limited time until the log accepts more writes, and returns whether it does.
-    pub(super) async fn wait_for_log_space(&self) -> bool {
-        let Some(log) = self.node().log.as_deref().filter(|log| log.is_full()) else { return true };
-        let emptied = async {
-            loop {
-                let round = log.rounds();
-                if !log.is_full() {
-                    break;
-                }
-                log.ring();
-                log.round_behind(round).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_millis(primary_wait_ms()), emptied).await.is_ok()
+        flags.is_backlogged()
+            && !left.is_zero()
+            && tokio::time::timeout(left, resumed).await.is_ok()
     }
 }
 

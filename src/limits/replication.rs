@@ -51,6 +51,8 @@ pub const REPLICATION_REST_MS: u64 = 200;
 pub const REPLICATION_QUIET_MS: u64 = 1000;
 /// Longest time that a forwarded write waits on the primary while writers are stopped.
 pub const STOPPED_FORWARD_MS_MAX: u64 = 5000;
+/// The same while they wait for its log. The sender then tries again.
+pub const LOG_FULL_FORWARD_MS_MAX: u64 = 20;
 /// The interval at which a replica checks whether it may drop its old data for a full sync.
 pub const DISCARD_POLL_MS: u64 = 2;
 /// Longest time that a connection waits behind a write because copies are far behind, in

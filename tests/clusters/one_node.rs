@@ -215,21 +215,28 @@ fn a_full_log_is_called_by_its_name() {
     });
     eventually("a full log", || stuck.holds_a_sync() && log.is_full());
     full.store(true, Ordering::Relaxed);
-    let forward = Forward {
-        resp3: false,
-        readonly: false,
-        caller: Default::default(),
-        groups: None,
-        transaction: false,
-        request: b"*1\r\n$4\r\nPING\r\n",
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let is_refused = |request: &str| {
+        let (caller, request) = (Default::default(), request.as_bytes());
+        let forward = Forward {
+            resp3: false,
+            readonly: false,
+            caller,
+            groups: None,
+            transaction: false,
+            request,
+        };
+        let message = Message::Forward(forward).to_bytes();
+        let call = [&(message.len() as u32).to_le_bytes()[..], &message].concat();
+        let answer = runtime.block_on(node::forward::server(shared).answer(call.into())).unwrap();
+        Message::decode(&answer[4..]).unwrap()
+            == Message::Forwarded(Forwarded::Undone(Undone::Full))
     };
-    let message = Message::Forward(forward).to_bytes();
-    let call = [&(message.len() as u32).to_le_bytes()[..], &message].concat();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let here = node::forward::server(shared);
-    let answer = runtime.expect("a runtime").block_on(here.answer(call.into())).expect("an answer");
-    let told = Message::decode(&answer[4..]).expect("a message");
-    assert_eq!(told, Message::Forwarded(Forwarded::Undone(Undone::Full)));
+    assert!(is_refused("*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n"));
+    assert!(!is_refused("*2\r\n$3\r\nGET\r\n$1\r\nk\r\n"));
+    let mut reader = world.connect(0);
+    reader.check(&["PING"], "+PONG\r\n");
+    reader.check(&["STRLEN", LOW], ":100000\r\n");
     drop(stuck);
     writer.join().expect("its answers");
 }

@@ -60,6 +60,7 @@ mod scripts;
 mod server_sent_events;
 mod shell;
 mod signals;
+mod small_disk;
 mod stopping;
 mod stored_databases;
 mod streams;

@@ -81,6 +81,12 @@ pub const WAL_UNSYNCED_BYTES_MAX: u64 = 2 * 1024 * 1024;
 pub const WAL_SPARE_BYTES_MAX: u64 = 8 * WAL_UNSYNCED_BYTES_MAX;
 /// Interval of checking whether the log is long or old enough for a snapshot.
 pub const WAL_WEIGH_MS: u64 = 1000;
+/// The size to which segments shrink on a small disk, unless it is nearly full.
+pub const WAL_SHORT_SEGMENT_BYTES: u64 = 1024 * 1024;
+/// How long a lack of disk space causes no snapshot after one has failed.
+pub const SNAPSHOT_RETRY_MS: u64 = 5000;
+/// How often further failures double that time.
+pub const SNAPSHOT_RETRY_DOUBLINGS_MAX: u32 = 4;
 /// Interval between attempts to write to a disk that failed.
 pub const WAL_RETRY_MS: u64 = 1000;
 /// Syncs that take longer count as slow, as in Redis.

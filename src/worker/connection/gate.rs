@@ -53,15 +53,6 @@ impl Gate {
         state
     }
 
-    /// Whether writers must wait because the log is full; an alternative check before
-    /// [`Gate::wait`].
-    pub(crate) fn is_full(&self, log: &Log, node: &NodeContext) -> bool {
-        self.looked.set(rounds(node));
-        let is_full = log.is_full();
-        self.awaits_log.set(self.awaits_log.get() || is_full);
-        is_full
-    }
-
     /// Registers held replies. The log and replication are asked after all connections with input
     /// had their turn, so that one sync and one message serve them all.
     pub(crate) fn ask(&self, condition: &ReplyCondition) {
@@ -70,8 +61,8 @@ impl Gate {
     }
 
     /// Gives the connection with this index a turn after the next round of the log. [`Gate::look`]
-    /// or [`Gate::is_full`] must have been called for it just before. `since` remembers the check
-    /// for which a turn was already requested.
+    /// must have been called for it just before. `since` remembers the check for which a turn was
+    /// already requested.
     pub(crate) fn wait(&self, connection: usize, since: &mut u64) {
         let looked = self.looked.get();
         if *since != looked + 1 {

@@ -167,13 +167,13 @@ impl Connection {
             || self.state.direct.is_some()
             || self.sender.is_behind()
             || shared.load.is_moving(self.worker.index)
-            || shared.log.as_ref().is_some_and(|log| log.is_full())
             || self.client().is_ended()
             || self.client().is_timed()
             || self.client().has_mail();
         if busy {
             return None;
         }
+        shared.check_log();
         // The end of the stream and errors can be read again later.
         match self.socket.read(buffer) {
             Poll::Ready(Ok(n)) if n > 0 => Some(n),
@@ -230,10 +230,9 @@ impl Connection {
 
     /// Whether the server still owes the client a reply after a turn that ends with this pause.
     fn waits_for_server(&self, pause: Pause) -> bool {
-        let is_log_full = || self.worker.shared.log.as_ref().is_some_and(|log| log.is_full());
         match pause {
             Pause::Event | Pause::Yield | Pause::Woken => {
-                self.held.is_some() || self.state.direct.is_some() || is_log_full()
+                self.held.is_some() || self.state.direct.is_some()
             }
             pause => awaits_server(Next::Pause(pause)),
         }
@@ -367,22 +366,10 @@ impl Connection {
         Continue(())
     }
 
-    /// Waits until held replies may be sent, and until the log accepts more. Execution then
-    /// continues where it stopped.
+    /// Waits until held replies may be sent. Execution then continues where it stopped.
     fn wait_for_log(&mut self, worker: &Worker) -> ControlFlow<Pause> {
-        let Some(held) = &mut self.held else {
-            if let Some(log) = &worker.shared.log
-                && worker.gate.is_full(log, &worker.shared)
-            {
-                worker.gate.wait(self.index as usize, &mut self.state.rare.gate_round);
-                log.ring();
-                if self.socket.is_readable() || !self.rest.is_empty() {
-                    self.start_timer();
-                }
-                return Break(Pause::Event);
-            }
-            return Continue(());
-        };
+        worker.shared.check_log();
+        let Some(held) = &mut self.held else { return Continue(()) };
         match worker.gate.look(held, &worker.shared) {
             ReplyState::Waiting => {
                 worker.gate.wait(self.index as usize, &mut self.state.rare.gate_round);

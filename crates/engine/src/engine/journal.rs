@@ -206,10 +206,10 @@ impl Journal {
         }
     }
 
-    /// Marks a group as incomplete, because items did not fit while data was loaded.
-    pub(super) fn set_incomplete(&mut self, group: Group) {
+    /// Sets whether a group is incomplete, because items did not fit while data was loaded.
+    pub(super) fn set_incomplete(&mut self, group: Group, is_incomplete: bool) {
         let local = self.local(group);
-        self.groups[local].is_incomplete = true;
+        self.groups[local].is_incomplete = is_incomplete;
     }
 
     /// Whether the group is incomplete, because items did not fit while data was loaded.

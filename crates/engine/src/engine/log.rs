@@ -395,9 +395,15 @@ impl Engine {
         is_incomplete
     }
 
+    /// Undoes [`Engine::set_incomplete`], because the group is loaded again.
+    #[doc(hidden)]
+    pub fn set_complete(&self, group: Group) {
+        self.with_journal(group, |journal| journal.set_incomplete(group, false));
+    }
+
     /// Marks a group as incomplete until a new copy has arrived or this node leads it.
     pub fn set_incomplete(&self, group: Group) {
-        self.with_journal(group, |journal| journal.set_incomplete(group));
+        self.with_journal(group, |journal| journal.set_incomplete(group, true));
     }
 
     /// Number of bytes to collect, accurate to one frame per shard.

@@ -8,10 +8,11 @@
 //! another file.
 
 mod pool;
+mod start;
 
-use super::files::{AlignedBytes, Files, LogFile};
+use super::files::{AlignedBytes, LogFile};
 use super::segment::{HEADER_BYTES, Header};
-use crate::limits::sync::{WAL_FILL_AHEAD_BYTES, WAL_FILL_STEP_BYTES};
+use crate::limits::sync::WAL_FILL_AHEAD_BYTES;
 use crate::limits::{WAL_BLOCK_BYTES, WAL_LANE_BUFFER_BYTES};
 use cluster::record::frame::FrameWriter;
 use cluster::record::{Epoch, GroupTime, Header as RecordHeader, Kind, Salt, Seq};
@@ -19,7 +20,6 @@ use cluster::slot::Group;
 use pool::{Pool, Taken};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 /// Largest size of a frame that records how far the file is synced.
 const NOTE_BYTES_MAX: u64 = 32;
@@ -57,6 +57,10 @@ pub struct Lane {
     frame_left: usize,
     /// Whether the segment must not be written any more.
     failed: bool,
+    /// The frame with which the log must begin, until it is on disk.
+    first_frame: Option<Vec<u8>>,
+    /// The numbers and sizes of the segments that were left since [`Lane::take_closed`].
+    closed: Vec<(u64, u64)>,
 }
 
 /// The segment being written. `synced <= whole <= position <= bytes`, apart from an unfinished
@@ -140,27 +144,6 @@ impl LaneError {
 }
 
 impl Lane {
-    /// Starts the first segment, creating the folder if necessary.
-    ///
-    /// # Errors
-    /// When the folder or the segment cannot be made, or a segment of this or a higher number is
-    /// there.
-    pub fn open(
-        files: Arc<dyn Files>,
-        options: LaneOptions,
-        mut salts: Salts,
-        mut now_ms: NowMs,
-    ) -> Result<Lane, LaneError> {
-        let number = options.first_number;
-        let bytes = options.segment_bytes.next_multiple_of(WAL_BLOCK_BYTES as u64);
-        let bytes = bytes.max(2 * WAL_BLOCK_BYTES as u64);
-        let mut pool = Pool::open(files, options.folder, bytes, number)?;
-        let segment = Segment::begin(&mut pool, number, bytes, &mut salts, &mut now_ms)?;
-        let buffer = Buffer::new();
-        let zeros = options.fill.then(|| AlignedBytes::zeroed(WAL_FILL_STEP_BYTES));
-        Ok(Lane { pool, salts, now_ms, segment, buffer, zeros, frame_left: 0, failed: false })
-    }
-
     /// Starts a frame of exactly this size and returns the salt that it must contain. If it does
     /// not fit into the current segment, the next one begins, after the current one was synced. A
     /// frame larger than any segment gets one of its own size.
@@ -327,7 +310,32 @@ impl Lane {
         self.begin_segment(self.pool.segment_bytes())?;
         self.frame_left = 0;
         self.failed = false;
+        self.write_first_frame()?;
         Ok(lost)
+    }
+
+    /// Sets the size of further segments. Only those of the configured size are made in advance.
+    pub(super) fn resize(&mut self, bytes: u64) {
+        self.pool.resize(bytes);
+    }
+
+    pub(super) fn folder(&self) -> &Path {
+        self.pool.folder()
+    }
+
+    /// The size of the current segment's file.
+    pub(super) fn segment_bytes(&self) -> u64 {
+        self.segment.bytes
+    }
+
+    /// The size of the files that wait to become segments.
+    pub(super) fn spare_bytes(&self) -> u64 {
+        self.pool.spare_bytes()
+    }
+
+    /// The numbers and sizes of the segments that were left since the last call.
+    pub(super) fn take_closed(&mut self) -> Vec<(u64, u64)> {
+        std::mem::take(&mut self.closed)
     }
 
     /// Whether the current segment was abandoned.
@@ -352,9 +360,11 @@ impl Lane {
     }
 
     fn begin_segment(&mut self, bytes: u64) -> Result<(), LaneError> {
-        let number = self.segment.header.number + 1;
+        let number = self.segment.header.number.wrapping_add(1);
         let (pool, salts, now_ms) = (&mut self.pool, &mut self.salts, &mut self.now_ms);
-        self.segment = Segment::begin(pool, number, bytes, salts, now_ms)?;
+        let next = Segment::begin(pool, number, bytes, salts, now_ms)?;
+        let left = std::mem::replace(&mut self.segment, next);
+        self.closed.extend((left.bytes > 0).then_some((left.header.number, left.bytes)));
         self.buffer.restart();
         Ok(())
     }

@@ -5,6 +5,7 @@
 mod figures;
 mod put;
 mod queue;
+mod space;
 mod stall;
 mod waits;
 mod writer;
@@ -16,6 +17,7 @@ use super::bell::{Bell, Listener, Rounds};
 use super::collect::Collector;
 use super::files::CallCounter;
 use super::lane::Lane;
+use super::snapshotter::Snapshotter;
 use crate::clock;
 use crate::config::{OnError, Wal, WalPolicy};
 use crate::engine::{Collect, Engine};
@@ -28,7 +30,7 @@ use queue::Queue;
 use stall::StallDetector;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread::{self, JoinHandle};
 use writer::Writer;
 
@@ -58,6 +60,9 @@ pub struct Hooks {
 
 /// Called at each change of state.
 pub type OnState = Box<dyn Fn(&LogState) + Send + Sync>;
+
+/// Called when [`Log::is_full`] has changed.
+pub type OnFull = Box<dyn Fn(bool) + Send>;
 
 /// The log as seen by workers.
 pub struct Log {
@@ -97,6 +102,14 @@ pub struct Log {
     detector: Mutex<StallDetector>,
     stalled: AtomicBool,
     offline: AtomicBool,
+    /// Whether the log must not grow until the current snapshot has freed disk space.
+    lacks_space: AtomicBool,
+    /// `wal.buffer_bytes`, or less on a small disk.
+    buffer_bytes: AtomicU64,
+    snapshots: OnceLock<Weak<Snapshotter>>,
+    /// The value that `on_full` was last called with. It changes under that callback's lock.
+    announced_full: AtomicBool,
+    on_full: Mutex<Option<OnFull>>,
 }
 
 impl Log {
@@ -104,6 +117,7 @@ impl Log {
     pub fn new(engine: Arc<Engine>, options: Wal) -> Log {
         Log {
             gating: AtomicBool::new(options.policy == WalPolicy::Sync),
+            buffer_bytes: AtomicU64::new(options.buffer_bytes),
             engine,
             options,
             durable: Group::with_pinned().map(|_| AtomicU64::new(0)).collect(),
@@ -128,12 +142,48 @@ impl Log {
             detector: Mutex::default(),
             stalled: AtomicBool::new(false),
             offline: AtomicBool::new(false),
+            lacks_space: AtomicBool::new(false),
+            snapshots: OnceLock::new(),
+            announced_full: AtomicBool::new(false),
+            on_full: Mutex::default(),
         }
     }
 
     /// Also passes every piece to `tap`. Call it before the start.
     pub fn set_tap(&self, tap: Tap) {
         let _ = self.queue.tap.set(tap);
+    }
+
+    /// Connects the log to the snapshots that free its space, and to the writers that it stops.
+    /// Call it before the start.
+    pub fn connect(&self, snapshots: Weak<Snapshotter>, on_full: OnFull) {
+        let _ = self.snapshots.set(snapshots);
+        *self.on_full.lock() = Some(on_full);
+    }
+
+    /// Calls [`OnFull`] if [`Log::is_full`] has changed. Writers call this before they write.
+    #[inline]
+    pub fn announce_fullness(&self) {
+        if self.is_full() != self.announced_full.load(Ordering::Relaxed) {
+            self.announce_change();
+        }
+    }
+
+    #[cold]
+    fn announce_change(&self) {
+        let on_full = self.on_full.lock();
+        let is_full = self.is_full();
+        self.announced_full.store(is_full, Ordering::Relaxed);
+        on_full.iter().for_each(|on_full| on_full(is_full));
+        if is_full {
+            self.bell.ring();
+        }
+    }
+
+    /// Lets everyone who waits for the log check again.
+    fn end_round(&self) {
+        self.announce_fullness();
+        self.rounds.end();
     }
 
     /// Passes new records to the tap and queues them for the disk, without waiting for it. Returns
@@ -143,7 +193,9 @@ impl Log {
         let held = self.queue.collect(&self.engine, mode);
         // Under `sync`, the clients that wait for the disk request a round themselves.
         let is_due = self.queue.bytes() > 0 && !self.is_gating();
-        if is_due && self.idle.swap(false, Ordering::Relaxed) || self.is_full() {
+        if is_due && self.idle.swap(false, Ordering::Relaxed)
+            || self.is_full() && !self.lacks_space()
+        {
             self.bell.ring();
         }
         held
@@ -184,13 +236,22 @@ impl Log {
     /// fails or is offline: writes are refused then, and all else goes on.
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.holds_too_much() && self.takes_writes()
+        (self.holds_too_much() || self.lacks_space()) && self.takes_writes()
     }
 
-    /// Whether work in the background should wait. A full log delays all clients, also readers.
+    /// Whether work in the background should wait, so that it does not delay clients.
     #[doc(hidden)]
     pub fn is_half_full(&self) -> bool {
-        self.fills_part(2) && self.takes_writes()
+        (self.fills_part(2) || self.lacks_space()) && self.takes_writes()
+    }
+
+    fn is_disk_small(&self) -> bool {
+        self.buffer_bytes.load(Ordering::Relaxed) < self.options.buffer_bytes
+    }
+
+    #[inline]
+    fn lacks_space(&self) -> bool {
+        self.lacks_space.load(Ordering::Relaxed)
     }
 
     #[inline]
@@ -206,8 +267,9 @@ impl Log {
 
     /// Whether there is space for records of other nodes.
     pub fn accepts_replicated(&self) -> bool {
-        let bytes_max = self.options.buffer_bytes + limits::WAL_REPLICATED_EXTRA_BYTES;
-        !self.is_stuck() && self.waiting_bytes() < bytes_max
+        let extra_bytes = if self.is_disk_small() { 0 } else { limits::WAL_REPLICATED_EXTRA_BYTES };
+        let bytes_max = self.buffer_bytes.load(Ordering::Relaxed) + extra_bytes;
+        !self.is_stuck() && !self.lacks_space() && self.waiting_bytes() < bytes_max
     }
 
     /// The size of the records that the thread has not begun to write.
@@ -238,7 +300,7 @@ impl Log {
     /// Whether the waiting records have reached `1 / parts` of the limit on their bytes or frames.
     #[inline]
     fn fills_part(&self, parts: u64) -> bool {
-        self.waiting_bytes() >= self.options.buffer_bytes / parts
+        self.waiting_bytes() >= self.buffer_bytes.load(Ordering::Relaxed) / parts
             || self.engine.log_frames() >= limits::LOG_FRAMES_MAX / parts
     }
 
@@ -309,8 +371,8 @@ impl Log {
         self.engine.start_log();
         self.logged_until_ms.store(clock::boot_millis(), Ordering::Relaxed);
         collector.begin(last_snapshot_ms);
-        self.segment.store(lane.number(), Ordering::Release);
-        let writer = Writer::new(self.clone(), lane, collector, want_snapshot);
+        let mut writer = Writer::new(self.clone(), lane, collector, want_snapshot);
+        writer.begin();
         thread::Builder::new().name("log".into()).spawn(move || writer.run())
     }
 
@@ -325,7 +387,7 @@ impl Log {
         self.queue.close();
         self.gating.store(false, Ordering::Relaxed);
         self.set_state(LogState::GivenUp(reason));
-        self.rounds.end();
+        self.end_round();
         logging::error!("continuing without a WAL: new writes are not persisted");
     }
 

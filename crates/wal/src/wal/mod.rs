@@ -9,6 +9,7 @@
 
 pub mod backup;
 pub mod bell;
+mod budget;
 pub mod collect;
 pub mod commits;
 pub mod files;

@@ -138,6 +138,9 @@ struct State {
     began_nanos: u64,
     /// Number of callers that wait for the current one, which is then written without pauses.
     awaited: u32,
+    /// The size of the current one so far, and whether writers wait for the space that it frees.
+    current_bytes: u64,
+    is_urgent: bool,
     /// Number of attempts that ended, and the last successful one.
     ended: u64,
     written: u64,
@@ -293,6 +296,17 @@ impl Snapshotter {
         (status.last_bytes, status.last_positions) = (bytes, positions.into());
     }
 
+    /// The size of the current snapshot so far, if there is one, and whether the last one failed.
+    pub(super) fn progress(&self) -> (Option<u64>, bool) {
+        let State { status, current_bytes, .. } = &*self.desk.state.lock();
+        (status.in_progress.map(|_| *current_bytes), status.last_error.is_some())
+    }
+
+    /// Writes the rest of the current snapshot without pauses.
+    pub(super) fn hurry(&self) {
+        self.desk.state.lock().is_urgent = true;
+    }
+
     /// The current status.
     pub fn status(&self) -> SaveStatus {
         let state = self.desk.state.lock();
@@ -324,7 +338,8 @@ impl Drop for Snapshotter {
 impl State {
     fn begin(&mut self, purpose: Purpose) {
         self.status.in_progress = Some(purpose);
-        self.began_nanos = clock::monotonic_nanos();
+        (self.began_nanos, self.current_bytes) = (clock::monotonic_nanos(), 0);
+        self.is_urgent = false;
     }
 
     fn end(&mut self, saved: &Result<SnapshotDone, SnapshotError>) {
@@ -468,12 +483,13 @@ impl Host for Pacer<'_> {
             self.due_nanos = self.due_nanos.max(now).saturating_add(nanos);
         }
         let mut state = self.desk.state.lock();
+        state.current_bytes += bytes;
         loop {
             if state.stop || state.superseded {
                 return ControlFlow::Break(());
             }
             let ahead = self.due_nanos.saturating_sub(clock::monotonic_nanos());
-            if ahead < SNAPSHOT_PAUSE_US_MIN * 1000 || state.awaited > 0 {
+            if ahead < SNAPSHOT_PAUSE_US_MIN * 1000 || state.awaited > 0 || state.is_urgent {
                 return ControlFlow::Continue(());
             }
             let pause = Duration::from_nanos(ahead);

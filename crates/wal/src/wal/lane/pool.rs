@@ -2,7 +2,7 @@
 //! Knows nothing of frames.
 
 use super::{LaneError, Operation};
-use crate::limits::WAL_SPARE_SEGMENTS_MAX;
+use crate::limits::{WAL_BLOCK_BYTES, WAL_SPARE_SEGMENTS_MAX};
 use crate::wal::files::{AlignedBytes, Files, LogFile};
 use crate::wal::segment::{
     FileKind, HEADER_BYTES, Header, VERSION, file_name, is_spare, number_of, spare_name,
@@ -15,7 +15,9 @@ use std::sync::Arc;
 pub(super) struct Pool {
     files: Arc<dyn Files>,
     folder: PathBuf,
+    /// The size of new segments, and what it is while the disk has enough space.
     segment_bytes: u64,
+    configured_bytes: u64,
     /// The format version of the next segments.
     pub(super) version: u32,
     /// Spare files of `segment_bytes` each.
@@ -55,7 +57,35 @@ impl Pool {
         for spare in listed.iter().filter(|file| is_spare(&file.name)) {
             files.remove(&folder.join(&spare.name)).map_err(failed)?;
         }
-        Ok(Pool { files, folder, segment_bytes, version: VERSION, spares: Vec::new() })
+        let (segment_bytes, spares) = (in_blocks(segment_bytes), Vec::new());
+        Ok(Pool {
+            files,
+            folder,
+            segment_bytes,
+            configured_bytes: segment_bytes,
+            version: VERSION,
+            spares,
+        })
+    }
+
+    pub(super) fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    pub(super) fn spare_bytes(&self) -> u64 {
+        self.spares.len() as u64 * self.segment_bytes
+    }
+
+    /// Sets the size of further segments, and deletes the spares of another size.
+    pub(super) fn resize(&mut self, bytes: u64) {
+        if std::mem::replace(&mut self.segment_bytes, in_blocks(bytes)) != self.segment_bytes {
+            std::mem::take(&mut self.spares).iter().for_each(|spare| self.discard(&spare.path));
+        }
+    }
+
+    /// The most spare files. A small disk has none.
+    fn spares_max(&self) -> usize {
+        if self.segment_bytes < self.configured_bytes { 0 } else { WAL_SPARE_SEGMENTS_MAX }
     }
 
     pub(super) fn files(&self) -> &dyn Files {
@@ -113,7 +143,7 @@ impl Pool {
 
     /// Makes a spare, if there is none.
     pub(super) fn prepare(&mut self, number: u64) -> Result<(), LaneError> {
-        if self.spares.is_empty() {
+        if self.spares.is_empty() && self.spares_max() > 0 {
             let path = self.folder.join(spare_name(number));
             let made = self.files.create(&path, self.segment_bytes);
             made.inspect_err(|_| self.discard(&path))
@@ -154,7 +184,7 @@ impl Pool {
         };
         // A prepared file may have the name, if another one was used instead.
         let taken = self.spares.iter().any(|other| other.path == spare);
-        if taken || bytes != self.segment_bytes || self.spares.len() >= WAL_SPARE_SEGMENTS_MAX {
+        if taken || bytes != self.segment_bytes || self.spares.len() >= self.spares_max() {
             return self.files.remove(path).map(|()| false);
         }
         self.files.rename(path, spare).map(|()| true)
@@ -165,4 +195,9 @@ impl Pool {
     fn discard(&self, path: &Path) {
         let _ = self.files.remove(path);
     }
+}
+
+/// Rounds the size of a segment up to whole blocks.
+fn in_blocks(bytes: u64) -> u64 {
+    bytes.next_multiple_of(WAL_BLOCK_BYTES as u64).max(2 * WAL_BLOCK_BYTES as u64)
 }

@@ -78,7 +78,7 @@ impl Log {
     /// Sets [`Log::is_offline`].
     pub fn set_offline(&self, is_offline: bool) {
         if self.offline.swap(is_offline, Ordering::Relaxed) != is_offline {
-            self.rounds.end();
+            self.end_round();
         }
     }
 }

@@ -14,7 +14,7 @@ impl Log {
     /// abandoned or restarted from an earlier record.
     ///
     /// # Errors
-    /// When the node is ending.
+    /// When the node is ending, or the log has run out of disk space.
     pub fn wait_durable(&self, groups: &[(Group, Epoch, Seq)]) -> io::Result<()> {
         self.wait_durable_until(groups, u64::MAX)
     }
@@ -30,6 +30,10 @@ impl Log {
         while !groups.iter().all(|&(group, _, seq)| is_done(group, seq)) {
             if let LogState::GivenUp(_) = &*state {
                 return Ok(());
+            }
+            // A snapshot that waited would keep the space that the log needs.
+            if let (LogState::Failing(reason), true) = (&*state, self.is_disk_small()) {
+                return Err(io::Error::other(reason.clone()));
             }
             if self.ended.load(Ordering::Acquire) || self.waits_cancelled.load(Ordering::Acquire) {
                 return Err(io::Error::other("the node is shutting down"));

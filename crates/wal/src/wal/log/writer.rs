@@ -1,6 +1,7 @@
 //! The log's thread, which writes and syncs records in rounds and retires old segments.
 
 use super::put::put;
+use super::space::Space;
 use super::{Log, LogState, WantSnapshot};
 use crate::config::{OnError, Wal, WalPolicy};
 use crate::engine::{Collect, LogPiece};
@@ -33,7 +34,9 @@ pub(super) struct Writer {
     last: Marks,
     collector: Collector,
     want_snapshot: WantSnapshot,
-    weighed_nanos: u64,
+    /// When the size of the log and the disk must be checked again.
+    weigh_at_nanos: u64,
+    space: Space,
     gather: Gather,
     /// Number of replies served by the last round.
     served: u64,
@@ -61,9 +64,22 @@ impl Writer {
             last: Marks::default(),
             collector,
             want_snapshot,
-            weighed_nanos: 0,
+            weigh_at_nanos: 0,
+            space: Space::default(),
             gather: Gather::default(),
             served: 0,
+        }
+    }
+
+    /// Publishes the state of the lane, which has no segment yet if the disk is full.
+    pub(super) fn begin(&mut self) {
+        if self.lane.is_failed() {
+            self.failing = true;
+            logging::error!("cannot write the WAL: the disk is full");
+            self.round(false);
+        } else {
+            self.log.segment.store(self.lane.number(), Ordering::Release);
+            self.collect();
         }
     }
 
@@ -118,7 +134,8 @@ impl Writer {
         if matches!(*self.log.state.lock(), LogState::GivenUp(_)) {
             (self.failing, self.unsynced) = (true, Vec::new());
             self.collect_records();
-            return self.log.rounds.end();
+            self.log.lacks_space.store(false, Ordering::Relaxed);
+            return self.log.end_round();
         }
         let is_asked = self.log.asked.swap(false, Ordering::AcqRel);
         let began_ms = clock::boot_millis();
@@ -133,11 +150,9 @@ impl Writer {
             }
             Err(error) => self.failed(&error),
         }
-        if !self.failing {
-            self.collect();
-        }
+        self.collect();
         self.log.became_durable.notify_all();
-        self.log.rounds.end();
+        self.log.end_round();
     }
 
     fn collect_records(&mut self) {
@@ -155,6 +170,7 @@ impl Writer {
         if self.failing {
             self.lane.fail_over()?;
             self.written = 0;
+            self.close_segments();
         }
         let was_full = self.log.holds_too_much();
         self.collect_records();
@@ -168,7 +184,7 @@ impl Writer {
         self.log.writing.store(!self.unsynced.is_empty(), Ordering::Relaxed);
         if was_full {
             // Writers that wait for space can continue now, before the data is on disk.
-            self.log.rounds.end();
+            self.log.end_round();
         }
         while let Some(piece) = self.unsynced.get(self.written) {
             self.lane.use_version(version_for(FileKind::Segment, &self.log.engine))?;
@@ -250,8 +266,10 @@ impl Writer {
     /// Records that the lane has moved to another segment. The current piece may be in either one,
     /// so it counts for both.
     fn close_segments(&mut self) {
-        let (now_ms, bytes) = (clock::now().0, self.log.options.segment_bytes);
-        for number in self.segment..self.lane.number() {
+        let now_ms = clock::now().0;
+        // The disk must be measured again before this segment is full.
+        self.weigh_at_nanos = 0;
+        for (number, bytes) in self.lane.take_closed() {
             self.collector.close(number, bytes, self.began_ms, self.last.list());
         }
         (self.segment, self.began_ms) = (self.lane.number(), now_ms);
@@ -265,6 +283,7 @@ impl Writer {
     fn collect(&mut self) {
         let saved = self.log.saved.lock().take();
         if let Some(needed_from) = saved {
+            self.weigh_at_nanos = 0;
             self.collector.need_from(needed_from);
             self.collector.saved(clock::now().0);
             for number in self.collector.retirable() {
@@ -280,15 +299,18 @@ impl Writer {
         figures.segments.store(self.collector.segments() + 1, Ordering::Relaxed);
         figures.log_bytes.store(log_bytes, Ordering::Relaxed);
         let nanos = clock::monotonic_nanos();
-        if nanos.saturating_sub(self.weighed_nanos) < limits::WAL_WEIGH_MS * 1_000_000 {
+        let is_short = self.failing || self.log.lacks_space();
+        if !is_short && nanos < self.weigh_at_nanos {
             return;
         }
-        self.weighed_nanos = nanos;
+        self.weigh_at_nanos = nanos + limits::WAL_WEIGH_MS * 1_000_000;
         let data_bytes = self.log.engine.data_bytes();
         let need = self.collector.need(clock::now().0, log_bytes, data_bytes);
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let Wal { wal_ttl, snapshot_ttl, .. } = self.log.options;
-        if wants_snapshot(&need, &Ages { wal_ms: ms(wal_ttl), snapshot_ms: ms(snapshot_ttl) }) {
+        let ages = Ages { wal_ms: ms(wal_ttl), snapshot_ms: ms(snapshot_ttl) };
+        let needs_space = self.space.check(&self.log, &mut self.lane, self.collector.bytes());
+        if needs_space || !self.failing && wants_snapshot(&need, &ages) {
             (self.want_snapshot)();
         }
     }
