@@ -3,6 +3,7 @@
 use super::Server;
 use super::peers::PeerQuery;
 use crate::clock;
+use crate::config::Config;
 use crate::config::shared::{self, StoredCopy, Values};
 use crate::limits::operators::{
     SHARED_SETTINGS_IMPORT_MS_MAX, SHARED_SETTINGS_POLL_MS, SHARED_SETTINGS_RETRY_MS,
@@ -208,8 +209,22 @@ impl Server {
         if !(is_named(MAX_CLIENTS) && values.contains_key(MAX_CLIENTS)) {
             next.server.max_clients = now.server.max_clients;
         }
-        let (name, reason) = self.check(&now, &next).err()?;
+        let (name, reason) =
+            self.check(&now, &next).err().or_else(|| self.overflow(&now, &next))?;
         Some(if reason.starts_with(name) { reason } else { format!("{name}: {reason}") })
+    }
+
+    /// Why the data that this node cannot evict would not fit into a lower memory limit.
+    fn overflow(&self, now: &Config, next: &Config) -> Option<(&'static str, String)> {
+        let before = now.memory.max_bytes().unwrap_or(u64::MAX);
+        let limit = next.memory.max_bytes().filter(|limit| *limit < before)?;
+        let used = self.shared.engine.unevictable_bytes();
+        let is_same_policy = now.memory.policy == next.memory.policy
+            && now.databases.policy == next.databases.policy;
+        (used > limit && is_same_policy).then(|| {
+            let mib = used.div_ceil(1 << 20);
+            ("memory.max_memory", format!("the node has {mib} MiB of data that it cannot evict"))
+        })
     }
 }
 

@@ -47,18 +47,29 @@ impl Engine {
         if self.max_memory().is_none() && max_items.is_none() {
             return None;
         }
-        self.refresh(|store| *store.published.unevictable.lock() = store.unevictable());
-        let shards = self.published.iter().map(|shard| *shard.unevictable.lock()).enumerate();
-        let (used_bytes, items) = shards
-            .filter(|(index, shard)| *index < self.shard_count() || shard.items > 0)
-            .filter(|(_, shard)| !shard.is_evicting)
-            .map(|(_, shard)| (shard.bytes, shard.items))
-            .reduce(|sum, shard| (sum.0 + shard.0, sum.1 + shard.1))?;
+        let (used_bytes, items) = self.unevictable()?;
         let by_items = max_items.and_then(|max| {
             let bytes = (u128::from(used_bytes) * u128::from(max)).checked_div(items.into())?;
             u64::try_from(bytes).ok()
         });
         let limit_bytes = self.max_memory().into_iter().chain(by_items).min().unwrap_or(u64::MAX);
         Some(Capacity { limit_bytes, used_bytes })
+    }
+
+    /// The memory of the data that cannot be evicted, also if there is no limit.
+    #[doc(hidden)]
+    pub fn unevictable_bytes(&self) -> u64 {
+        self.unevictable().map_or(0, |(bytes, _)| bytes)
+    }
+
+    /// The memory and the number of those items.
+    fn unevictable(&self) -> Option<(u64, u64)> {
+        self.refresh(|store| *store.published.unevictable.lock() = store.unevictable());
+        let shards = self.published.iter().map(|shard| *shard.unevictable.lock()).enumerate();
+        shards
+            .filter(|(index, shard)| *index < self.shard_count() || shard.items > 0)
+            .filter(|(_, shard)| !shard.is_evicting)
+            .map(|(_, shard)| (shard.bytes, shard.items))
+            .reduce(|sum, shard| (sum.0 + shard.0, sum.1 + shard.1))
     }
 }
