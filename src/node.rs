@@ -297,6 +297,8 @@ impl Parts {
         };
         drop(self.maintenance);
         self.api.into_iter().chain(self.http).for_each(HttpServer::stop);
+        let loss =
+            self.cluster.as_ref().and_then(|cluster| cluster.loss_at_stop(storage.is_some()));
         // A control plane whose disk is slow may take long to end: the data is closed beside it.
         let control = self.cluster.map(Cluster::stop_data);
         self.log.iter().for_each(Running::cancel_waits);
@@ -314,7 +316,7 @@ impl Parts {
             None if !kept => Err(NodeError::Log),
             None => {
                 tracing::info!("stopped");
-                refused.map_or(Ok(()), |reason| Err(NodeError::Cluster(reason)))
+                refused.map(NodeError::Cluster).or(loss).map_or(Ok(()), Err)
             }
         }
     }

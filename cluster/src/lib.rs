@@ -14,7 +14,8 @@ pub mod freshness;
 pub mod group_set;
 pub mod liveness;
 pub mod message;
-mod mutant;
+#[doc(hidden)]
+pub mod mutant;
 pub mod node;
 pub mod published;
 pub mod record;

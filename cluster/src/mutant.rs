@@ -1,10 +1,10 @@
-//! Deliberate bugs, one for each safety rule of synchronous replication and of standby clusters.
-//! The simulations turn them on to show that they would notice. Outside this crate's unit tests
-//! they are compiled out.
+//! Deliberate bugs, one for each rule of replication, failure handling and standby clusters. The
+//! simulations turn them on to show that they would notice. Release builds leave them out.
 
 /// A way to break a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mutant {
+#[allow(missing_docs, reason = "each is explained by the rule that it breaks")]
+pub enum Mutant {
     AckBeforeSync,
     PromoteLearner,
     CommitBelowMinIsr,
@@ -35,22 +35,28 @@ pub(crate) enum Mutant {
     ResumePartialGroup,
     AnySealResumes,
     CopyWhileDraining,
+    NoRecordsForSuccessor,
+    NoAsyncCatchUp,
+    PlacementIgnoresLinks,
+    AnyReplyProvesLink,
+    MinorityRemovesReplicas,
+    CutOffPrimaryStays,
+    NoRelayedHandover,
+    ReadyWithBrokenLink,
+    LeaderIsNeverChallenged,
+    LeaselessIsGone,
+    CaughtUpIsIgnored,
+    BusyReplicaBlocksSync,
 }
 
-#[cfg(test)]
 thread_local! {
-    pub(crate) static ACTIVE: std::cell::Cell<Option<Mutant>> = Default::default();
+    /// The mutant that is on in this thread.
+    pub static ACTIVE: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
 }
 
 impl Mutant {
-    #[cfg(test)]
-    pub(crate) fn is_on(self) -> bool {
-        ACTIVE.get() == Some(self)
-    }
-
-    #[cfg(not(test))]
     #[inline(always)]
-    pub(crate) const fn is_on(self) -> bool {
-        false
+    pub(crate) fn is_on(self) -> bool {
+        cfg!(any(test, debug_assertions)) && ACTIVE.get() == Some(self)
     }
 }

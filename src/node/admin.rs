@@ -5,7 +5,7 @@ use crate::worker::{ClusterAdmin, Ordered, Recovery};
 use cluster::control::ControlCommand;
 use cluster::control::majority::Census;
 use cluster::group_set::GroupSet;
-use cluster::liveness::Impairments;
+use cluster::liveness::{Impairments, Reachability};
 use cluster::node::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,6 +24,10 @@ impl ClusterAdmin for Admin {
 
     fn impairments(&self) -> Impairments {
         self.0.impairments()
+    }
+
+    fn reachability(&self) -> Reachability {
+        self.0.reachability()
     }
 
     fn propose(&self, command: ControlCommand) -> Ordered {

@@ -27,7 +27,8 @@ use crate::forward::ForwardServer;
 use crate::limits;
 use crate::peer::{self, Plane};
 use crate::replication::{
-    Calls, Followers, Replicator, ReplicatorOptions, SaveCopy, StandbyBacklog, Traffic, World,
+    Calls, Followers, LocalReplicas, Replicator, ReplicatorOptions, SaveCopy, StandbyBacklog,
+    Traffic, World,
 };
 use crate::security::{Certificates, Identity, JoinToken};
 use crate::server::Server;
@@ -42,7 +43,6 @@ use cluster::control::{GroupChange, Position, Settings, TokenHash};
 use cluster::group_set::GroupSet;
 use cluster::liveness::Withdrawal;
 use cluster::node::{Addresses, ClientAddress, NodeId, Protocols};
-use cluster::record::Seq;
 use cluster::slot::Group;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -60,6 +60,7 @@ pub(super) struct Cluster {
     control: Arc<Control>,
     replicator: Arc<Replicator>,
     call_thread: Arc<CallThread>,
+    known: Known,
     stop: watch::Sender<bool>,
     /// Why the cluster refuses this node, if it does.
     refused: Arc<OnceLock<String>>,
@@ -141,13 +142,13 @@ impl Cluster {
         let (me, run) = (membership.node(), (start, !restored.is_empty()));
         let (propose, proposals) = mpsc::channel(limits::CLUSTER_PROPOSALS_MAX);
         let (followers, heard) = (Arc::new(Followers::default()), Arc::new(Heard::default()));
-        let control =
-            start_control(config, &membership, shared, followers.clone(), announced, run)?;
+        let replicas = Arc::<LocalReplicas>::default();
+        let control = start_control(config, &membership, replicas.clone(), announced, run)?;
         let _ = shared.others.admin.set(Box::new(Admin(control.clone())));
         let functions = Functions::new(control.clone(), shared.clone(), &config.data.dir);
         let (asked, here) = (snapshots.cloned(), forward::server(shared));
-        let (notified, pressed, post) = (shared.clone(), shared.clone(), Post::new(shared));
-        let told = (followers.clone(), heard.clone());
+        let (notified, pressed) = (shared.clone(), shared.clone());
+        let (told, post) = ((followers.clone(), heard.clone()), Post::new(shared));
         let call_thread = Arc::new(CallThread::start("forwarded", here.clone())?);
         let forwarded = (here.clone(), call_thread.clone());
         let standby = standby(config, shared, followers.clone(), &server);
@@ -169,6 +170,7 @@ impl Cluster {
             standby: standby.backlog(),
             damaged,
             followers: followers.clone(),
+            replicas,
             commits: shared.commits.clone(),
             on_modes: super::modes::follow(&server, &config.data.dir),
             on_delay: Box::new(move |ms| pressed.set_write_delay(ms)),
@@ -178,9 +180,6 @@ impl Cluster {
         let voter = (control.clone(), may_lose_vote(config));
         let known = Known::new(voter, shared.clone(), followers, heard, &replicator, &call_thread);
         introduce(&known, &server);
-        if shared.log.is_none() {
-            shared.engine.start_log();
-        }
         let (refused, (stop, stopped)) = (Arc::<OnceLock<_>>::default(), watch::channel(false));
         functions.start(replicator.endpoint().clone(), stopped.clone())?;
         let pair = standby.start(stopped.clone()).map_err(NodeError::System)?;
@@ -192,7 +191,7 @@ impl Cluster {
             announce_replicas: config.clients.announce_replicas,
             worlds,
             ready: ready.clone(),
-            copies: known,
+            copies: known.clone(),
             told_index: Cell::new(0),
             handovers: RefCell::default(),
             refused: refused.clone(),
@@ -206,7 +205,21 @@ impl Cluster {
             standby,
         };
         let (glue, replicator) = (glue.start(proposals, stopped)?, Arc::new(replicator));
-        Ok(Cluster { control, replicator, call_thread, stop, refused, glue, pair })
+        Ok(Cluster { control, replicator, call_thread, known, stop, refused, glue, pair })
+    }
+
+    /// The error for a node that stops with the last copies of some groups, and has no disk.
+    pub(super) fn loss_at_stop(&self, has_disk: bool) -> Option<NodeError> {
+        let count = Some(self.known.stranded_groups()).filter(|count| *count > 0)?;
+        let groups = config::plural(count as u64, "group", "groups");
+        if has_disk {
+            tracing::warn!("this node has the only copy of {groups}: start it again to serve them");
+            return None;
+        }
+        Some(NodeError::System(std::io::Error::other(format!(
+            "stopped with the only copy of {groups}, whose keys are lost; drain a node before you \
+             stop it, or raise cluster.leave_wait"
+        ))))
     }
 
     /// Ends everything that changes data, and begins to end the rest.
@@ -285,10 +298,13 @@ fn save_copy(shared: &Shared, snapshots: Option<&Arc<Snapshotter>>) -> SaveCopy 
     })
 }
 
-/// Lets this node query other nodes and count their replicas.
+/// Lets this node query other nodes and count their replicas, and starts to record for them.
 fn introduce(known: &Known, server: &Arc<Server>) {
     let _ = known.shared.others.copies.set(Box::new(known.clone()));
     server.set_neighbours(Arc::new(Neighbourhood(known.endpoint.clone())));
+    if known.shared.log.is_none() {
+        known.shared.engine.start_log();
+    }
 }
 
 /// Lets the workers use the data plane once it is there.
@@ -378,8 +394,7 @@ fn backlog_bytes(config: &Config) -> u64 {
 fn start_control(
     config: &Config,
     membership: &Membership,
-    shared: &Arc<Shared>,
-    followers: Arc<Followers>,
+    replicas: Arc<LocalReplicas>,
     clients: Vec<ClientAddress>,
     (start, restored): (Option<u64>, bool),
 ) -> Result<Arc<Control>, NodeError> {
@@ -392,7 +407,6 @@ fn start_control(
     let mut endpoint = peer::EndpointOptions::new(at(cluster.port), Plane::Control);
     endpoint.gso = cluster.gso;
     let folder = &config.data.dir;
-    let engine = shared.engine.clone();
     Control::start(ControlOptions {
         node: membership.node(),
         store: match folder.as_os_str().is_empty() {
@@ -413,18 +427,7 @@ fn start_control(
         settings,
         token: join_token(&cluster.join_token)?,
         bind: quic::bind(endpoint, membership.identity.clone()),
-        positions: Box::new(move |groups| {
-            let position = |group: &Group| {
-                if let Some(position) = followers.placing(*group) {
-                    return Some((*group, position));
-                }
-                let (epoch, seq, _) = engine.log_position(*group);
-                // An incomplete replica ranks after complete ones at the same log position.
-                let seq = Seq(seq.0.saturating_sub(u64::from(engine.is_incomplete(*group))));
-                engine.is_whole(*group).then_some((*group, Position { epoch, seq }))
-            };
-            groups.iter().filter_map(position).collect()
-        }),
+        positions: Box::new(move |groups| replicas.describe(groups)),
     })
     .map_err(|error| NodeError::Cluster(error.to_string()))
 }

@@ -53,6 +53,8 @@ pub(super) struct Known {
     may_lose_vote: bool,
     /// Whether this node was asked to shut down.
     pub(super) leaving: Arc<AtomicBool>,
+    /// Whether the handover before its shutdown has timed out.
+    is_overdue: Arc<AtomicBool>,
     /// See [`super::returned`].
     pub(super) settled: Arc<AtomicBool>,
     reported: Arc<Mutex<LastReport>>,
@@ -172,6 +174,7 @@ impl Copies for Known {
 
     fn stay(&self) {
         self.leaving.store(false, Ordering::Release);
+        self.is_overdue.store(false, Ordering::Release);
         self.leave.stay();
         self.tell_end(false);
     }
@@ -190,7 +193,9 @@ impl Copies for Known {
             known.leaving.store(true, Ordering::Release);
             known.tell_end(true);
             tokio::select! {
-                () = known.leave.leave(known.shared.status.settings().leave) => {}
+                is_done = known.leave.hand_over(known.shared.status.settings().leave) => {
+                    known.is_overdue.store(!is_done, Ordering::Release);
+                }
                 () = known.cut_off() => {
                     tracing::warn!("no quorum: stopping without handing over groups");
                 }
@@ -227,7 +232,7 @@ impl Known {
         calls: &Arc<CallThread>,
     ) -> Known {
         let (endpoint, leave) = (replicator.endpoint().clone(), replicator.leaver());
-        let (leaving, settled, reported) = Default::default();
+        let (leaving, is_overdue, settled, reported) = Default::default();
         let calls = calls.clone();
         Known {
             shared,
@@ -238,10 +243,21 @@ impl Known {
             control,
             may_lose_vote,
             leaving,
+            is_overdue,
             settled,
             reported,
             calls,
         }
+    }
+
+    /// The number of groups with keys that only this node has, after its handover has timed out.
+    pub(super) fn stranded_groups(&self) -> usize {
+        let published = self.control.published();
+        let is_overdue = self.is_overdue.load(Ordering::Acquire);
+        let Some(me) = published.me.filter(|_| is_overdue) else { return 0 };
+        let groups = published.state.groups_with_pinned();
+        let only_here = groups.filter(|(_, config)| config.in_sync == [me]);
+        only_here.filter(|(group, _)| !self.shared.engine.is_group_empty(*group)).count()
     }
 
     /// Announces to the other nodes whether this one is shutting down. A node that misses this

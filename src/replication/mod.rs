@@ -24,7 +24,7 @@ use crate::security::{Identity, Peer};
 use crate::wal::commits::Commits;
 use crate::wal::log::Log;
 use bytes::Bytes;
-use cluster::control::{GroupChange, Position};
+use cluster::control::{GroupChange, Position, Replicas};
 use cluster::database::DatabaseSet;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
@@ -36,8 +36,8 @@ use parking_lot::Mutex;
 use shared::Shared;
 use source::Source;
 use std::io;
-use std::sync::Arc;
 use std::sync::mpsc as std_mpsc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use tokio::runtime::Runtime;
@@ -84,6 +84,8 @@ pub struct ReplicatorOptions {
     pub damaged: GroupSet,
     /// Receives how far replicas are.
     pub followers: Arc<Followers>,
+    /// Is connected to the replicas once replication runs.
+    pub replicas: Arc<LocalReplicas>,
     /// Receives the progress of synchronous groups.
     pub commits: Arc<Commits>,
     /// Receives the synchronous databases when they change, before any of them is served.
@@ -92,6 +94,20 @@ pub struct ReplicatorOptions {
     pub on_delay: Box<dyn Fn(u64) + Send>,
     /// Returns the node's recent client traffic. Full syncs slow down while it is high.
     pub traffic: Box<dyn Fn() -> Traffic + Send>,
+}
+
+/// Describes this node's replicas to the control plane, which starts before replication does.
+#[derive(Default)]
+pub struct LocalReplicas(OnceLock<Weak<Shared>>);
+
+impl LocalReplicas {
+    /// The state of these groups. All of them are busy unless replication runs.
+    pub fn describe(&self, groups: &[Group]) -> Replicas {
+        match self.0.get().and_then(Weak::upgrade) {
+            Some(host) => driver::replicas(&*host, groups),
+            None => Replicas { busy: groups.to_vec(), ..Replicas::default() },
+        }
+    }
 }
 
 /// Asks the thread to hand over this node's groups.
@@ -115,16 +131,23 @@ impl Leave {
     /// Returns once other nodes lead every group that they can fully replicate, or after `longest`.
     /// The node should then shut down: it no longer follows any primary.
     pub async fn leave(&self, longest: Duration) {
+        self.hand_over(longest).await;
+    }
+
+    /// Like [`Leave::leave`], and returns whether it has finished in time.
+    pub(crate) async fn hand_over(&self, longest: Duration) -> bool {
         let number = self.want(true);
         let mut handed_over = self.handed_over.clone();
         // An error: the thread has ended.
         let done = handed_over.wait_for(|done| *done >= number);
-        if tokio::time::timeout(longest, done).await.is_err() {
+        let is_done = tokio::time::timeout(longest, done).await.is_ok();
+        if !is_done {
             tracing::warn!(
                 waited_ms = longest.as_millis(),
                 "could not hand over all groups of this node within cluster.leave_wait"
             );
         }
+        is_done
     }
 
     /// The node continues to run after all.
@@ -239,6 +262,7 @@ impl Replicator {
             is_active: Notify::new(),
             active_ms: clock::boot_millis().into(),
         });
+        let _ = options.replicas.0.set(Arc::downgrade(&shared));
         let run = move || {
             // Dropped last: until then the endpoint is driven.
             let _ends = ends;

@@ -5,7 +5,7 @@ use crate::script::Edit;
 use cluster::control::majority::{Census, Summary};
 use cluster::control::{ControlCommand, Outcome};
 use cluster::group_set::GroupSet;
-use cluster::liveness::Impairments;
+use cluster::liveness::{Impairments, Reachability};
 use cluster::node::NodeId;
 use cluster::published::Published;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +39,11 @@ pub trait ClusterAdmin: Send + Sync {
     /// The nodes that report a fault or a broken data link.
     fn impairments(&self) -> Impairments {
         Impairments::new()
+    }
+
+    /// Which nodes run and reach each other.
+    fn reachability(&self) -> Reachability {
+        Reachability::default()
     }
 
     /// By how many milliseconds the clocks of other nodes are ahead of this one's, where known.

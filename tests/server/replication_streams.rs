@@ -76,6 +76,7 @@ fn replicator_with(
         backlog_bytes: 1 << 20,
         damaged: GroupSet::default(),
         followers: Arc::default(),
+        replicas: Arc::default(),
         commits: Arc::default(),
         on_modes: Box::new(drop),
         on_delay: Box::new(drop),

@@ -97,10 +97,12 @@ fn a_restarted_survivor_keeps_its_data_and_fences_the_old_majority() {
     nodes.start_one(3);
     nodes.until_well();
     assert!(run(&nodes, 3, recover).contains("already runs without nodes 1, 2"));
+    std::fs::remove_dir_all(nodes.folder(2).join("data/control")).expect("a directory");
     (1..=2).for_each(|number| nodes.start_one(number));
     for number in 1..=2 {
         nodes.ended(number);
         assert!(nodes.said(number).contains(FENCED));
+        assert!(nodes.folder(number).join("data/FENCED").exists(), "node {number}");
     }
     std::fs::remove_dir_all(nodes.folder(2).join("data/control")).expect("a directory");
     nodes.start_one(2);

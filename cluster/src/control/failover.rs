@@ -1,5 +1,5 @@
-//! Plans the failover of groups whose primary is dead: promotes a complete replica or recreates the
-//! group. Knows neither how failures are detected nor what a replica contains.
+//! Plans the failover of groups whose primary is dead or cut off: promotes a complete replica or
+//! recreates the group. Knows neither how failures are detected nor what a replica contains.
 
 use super::command::Change;
 use super::departures::data_wait_ms;
@@ -14,23 +14,27 @@ use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// How long the failover of a synchronous group waits for a busy replica, which would need a resync
+/// if it had more records than the new primary.
+const BUSY_WAIT_MS: u64 = 200;
+
 /// For each node, the groups whose positions it must be asked for before [`super::plan`] can choose
 /// new primaries. Plan once all have answered or the wait has timed out; the choice is among the
 /// nodes that answered.
 pub fn positions_wanted(state: &ControlState, health: &Health) -> BTreeMap<NodeId, Vec<Group>> {
     let mut wanted: BTreeMap<NodeId, Vec<Group>> = BTreeMap::new();
     for (group, config) in state.groups_with_pinned() {
-        if !state.has_dead_primary(config, health) {
+        if !state.needs_successor(group, config, health) {
             continue;
         }
-        for member in state.live_holders(group, health) {
+        for member in state.successors(group, health) {
             wanted.entry(member.node).or_default().push(group);
         }
     }
     wanted
 }
 
-/// The change to propose for the group, if its primary is dead.
+/// The change to propose for the group, if its primary is dead or cut off.
 pub(crate) fn fail_over(
     state: &ControlState,
     health: &Health,
@@ -38,33 +42,47 @@ pub(crate) fn fail_over(
     group: Group,
 ) -> Option<Change> {
     let config = state.group(group);
-    if !state.has_dead_primary(config, health) {
+    if !state.needs_successor(group, config, health) {
         return None;
     }
-    // It may have writes that no other replica has.
-    if config.in_sync.iter().any(|member| health.busy.contains(&member.node)) {
+    // A busy replica may have writes that no other has, but no acknowledged synchronous ones.
+    let is_busy = |member: &Member| health.busy.contains(&(member.node, group));
+    let down_since = config.primary.and_then(|primary| health.down_since.get(&primary.node));
+    let awaits_busy = !state.is_sync(group)
+        || down_since.is_some_and(|at| now.since(*at) < BUSY_WAIT_MS)
+        || Mutant::BusyReplicaBlocksSync.is_on();
+    if awaits_busy && config.in_sync.iter().any(is_busy) {
         return None;
     }
-    let copies = state.live_holders(group, health).filter_map(|member| {
+    let copies = state.successors(group, health).filter_map(|member| {
         let position = health.positions.get(&(member.node, group))?;
         Some((member, *position))
     });
     let from = config.primary;
     let copies: Vec<(Member, Position)> = copies.filter(|(to, _)| Some(*to) != from).collect();
-    let in_sync = copies.iter().any(|(member, _)| config.in_sync.contains(member));
+    let has_caught_up = |member: &Member| {
+        config.primary.is_some_and(|it| health.reachability.running.contains(&it.node))
+            && health.caught_up.contains(&(member.node, group))
+            && !Mutant::CaughtUpIsIgnored.is_on()
+    };
+    let in_sync = copies.iter().any(|(it, _)| config.in_sync.contains(it) || has_caught_up(it));
+    if !in_sync && !state.has_dead_primary(config, health) {
+        return None;
+    }
     // A lagging replica is better than none, but worse than an in-sync one that may return.
     // One that was in sync until it restarted lacks no more than after any failover.
     let is_overdue = |node| {
-        health.is_down_for(node, state.settings.lost_group_after_ms, now)
+        health.is_gone_for(node, state.settings.lost_group_after_ms, now)
             && !is_stale(state, group, &copies)
     };
-    let is_expected = |it: &Member| state.may_return(*it, health, now) && !is_overdue(it.node);
+    let is_expected =
+        |it: &Member| state.may_return(*it, group, health, now) && !is_overdue(it.node);
     if !in_sync && config.in_sync.iter().any(is_expected) {
         return None;
     }
     // A pinned database may hold jobs. While a node with its latest writes may return, only an
     // operator gives up on them.
-    let is_silent = |node| !health.is_up(node) || !health.answered.contains(&node);
+    let is_silent = |node| !health.is_up(node) || !health.has_answered(node, group);
     let is_awaited = || state.latest_holders(group).any(|member| is_silent(member.node));
     if group.is_pinned() && !in_sync && is_stale(state, group, &copies) && is_awaited() {
         return None;
@@ -77,7 +95,7 @@ pub(crate) fn fail_over(
         None if state.is_sync(group) && !Mutant::RecreateLostGroup.is_on() => None,
         // Even a stale replica of a pinned database is worth waiting for.
         None if state.has_absent_holder(config, health) && !may_discard(unreachable) => None,
-        None => begin_anew(state, health, now, config),
+        None => begin_anew(state, health, now, group),
     }
 }
 
@@ -115,14 +133,10 @@ fn most_complete(
 
 /// Recreates a group without replicas on the first available node, preferring its target. Waits for
 /// learners that have not reported a position, up or down: they may have a lagging replica.
-fn begin_anew(
-    state: &ControlState,
-    health: &Health,
-    now: Millis,
-    config: &GroupConfig,
-) -> Option<Change> {
+fn begin_anew(state: &ControlState, health: &Health, now: Millis, group: Group) -> Option<Change> {
+    let config = state.group(group);
     let mut learners = config.learners.iter().filter_map(|&node| state.member(node));
-    if learners.any(|member| state.may_return(member, health, now)) {
+    if learners.any(|member| state.may_return(member, group, health, now)) {
         return None;
     }
     let able = |node: &NodeId| {
@@ -167,12 +181,35 @@ impl ControlState {
                 .is_none_or(|primary| !self.is_current(primary) || health.is_down(primary.node))
     }
 
+    fn needs_successor(&self, group: Group, config: &GroupConfig, health: &Health) -> bool {
+        self.has_dead_primary(config, health)
+            || self.has_cut_off_primary(group, health)
+                && self.successors(group, health).next().is_some()
+    }
+
+    /// Whether the primary is sidelined, and reaches too few nodes to hand the group over.
+    fn has_cut_off_primary(&self, group: Group, health: &Health) -> bool {
+        let (config, view) = (self.group(group), &health.reachability);
+        let is_sidelined = |primary: &Member| view.sidelined.contains(&primary.node);
+        let Some(primary) = config.primary.filter(is_sidelined) else { return false };
+        let reaches = |node: NodeId| health.is_up(node) && view.connects(primary.node, node);
+        let reached = config.in_sync.iter().filter(|member| reaches(member.node)).count();
+        let is_cut_off = self.is_sync(group) && reached < self.settings.floor(group.database())
+            || !health.up.difference(&view.sidelined).any(|node| reaches(*node));
+        is_cut_off && !Mutant::CutOffPrimaryStays.is_on()
+    }
+
     /// Live members that may have a complete replica: those in sync and, in asynchronous mode,
-    /// learners.
-    fn live_holders(&self, group: Group, health: &Health) -> impl Iterator<Item = Member> {
+    /// learners. A primary that is up is replaced only by an in-sync member that is not sidelined.
+    fn successors(&self, group: Group, health: &Health) -> impl Iterator<Item = Member> {
         let config = self.group(group);
-        let in_sync = config.in_sync.iter().copied().filter(|member| self.is_current(*member));
-        let learners = config.learners.iter().filter(move |_| self.promotes_learners(group));
+        let is_dead = self.has_dead_primary(config, health);
+        let in_sync = config.in_sync.iter().copied().filter(move |member| {
+            self.is_current(*member)
+                && (is_dead || !health.reachability.sidelined.contains(&member.node))
+        });
+        let learners =
+            config.learners.iter().filter(move |_| is_dead && self.promotes_learners(group));
         let learners = learners.filter_map(|node| self.member(*node));
         in_sync.chain(learners).filter(|member| health.is_up(member.node))
     }
@@ -185,15 +222,15 @@ impl ControlState {
     }
 
     /// Whether this member's replica may still return: it is not known to be lost.
-    fn may_return(&self, member: Member, health: &Health, now: Millis) -> bool {
+    fn may_return(&self, member: Member, group: Group, health: &Health, now: Millis) -> bool {
         let given_up_after = data_wait_ms(self, health, member.node);
         if !self.is_current(member) {
             return false;
         }
         if health.is_up(member.node) {
-            return !health.answered.contains(&member.node);
+            return !health.has_answered(member.node, group);
         }
-        !health.is_down_for(member.node, given_up_after, now)
+        !health.is_gone_for(member.node, given_up_after, now)
     }
 
     /// Whether a failover may choose a replica that is not in sync.

@@ -2,6 +2,8 @@
 //! detected nor what follows from it.
 
 use crate::group_set::GroupSet;
+use crate::liveness::Reachability;
+use crate::mutant::Mutant;
 use crate::node::NodeId;
 use crate::record::{Epoch, Seq};
 use crate::slot::Group;
@@ -26,8 +28,14 @@ pub struct Health {
     pub down_since: BTreeMap<NodeId, Millis>,
     /// Nodes whose newest incarnation has reported the positions of its complete replicas.
     pub answered: BTreeSet<NodeId>,
-    /// Nodes that have answered that they cannot read their positions now.
-    pub busy: BTreeSet<NodeId>,
+    /// Replicas whose positions their nodes cannot read now, because a long command holds them.
+    pub busy: BTreeSet<(NodeId, Group)>,
+    /// Learners that have all writes of a primary which is down but still sends records.
+    pub caught_up: BTreeSet<(NodeId, Group)>,
+    /// Which nodes run and reach each other.
+    pub reachability: Reachability,
+    /// When nodes that are down were last known to run, if they ran on without a lease.
+    pub ran_until: BTreeMap<NodeId, Millis>,
     /// The reported positions: only of complete replicas of the requested groups.
     pub positions: BTreeMap<(NodeId, Group), Position>,
     /// Nodes that cannot take another replica.
@@ -42,7 +50,40 @@ pub struct Health {
     pub empty_groups: GroupSet,
 }
 
+/// A node's answer when the leader asks for the positions of its replicas.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Replicas {
+    /// The positions of its complete replicas.
+    pub positions: Vec<(Group, Position)>,
+    /// See [`Health::busy`].
+    pub busy: Vec<Group>,
+    /// See [`Health::caught_up`].
+    pub caught_up: Vec<Group>,
+}
+
 impl Health {
+    /// Adds the answer of a node.
+    pub fn add_answer(&mut self, node: NodeId, replicas: Replicas) {
+        self.answered.insert(node);
+        self.positions
+            .extend(replicas.positions.into_iter().map(|(group, at)| ((node, group), at)));
+        self.busy.extend(replicas.busy.into_iter().map(|group| (node, group)));
+        self.caught_up.extend(replicas.caught_up.into_iter().map(|group| (node, group)));
+    }
+
+    /// Whether the node has said what it holds of the group.
+    pub fn has_answered(&self, node: NodeId, group: Group) -> bool {
+        self.answered.contains(&node) && !self.busy.contains(&(node, group))
+    }
+
+    /// Whether no node has received anything from this one for at least `ms`. Only then may a
+    /// timeout give up its data.
+    pub fn is_gone_for(&self, node: NodeId, ms: u64, now: Millis) -> bool {
+        let may_run = self.reachability.running.contains(&node)
+            || self.ran_until.get(&node).is_some_and(|at| now.since(*at) < ms);
+        self.is_down_for(node, ms, now) && (!may_run || Mutant::LeaselessIsGone.is_on())
+    }
+
     /// Whether the node is believed alive.
     pub fn is_up(&self, node: NodeId) -> bool {
         self.up.contains(&node)

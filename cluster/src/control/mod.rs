@@ -47,7 +47,7 @@ pub use functions::{
     FUNCTIONS_BYTES_MAX, FUNCTIONS_CHANGE_BYTES_MAX, Functions, FunctionsChange, Source,
     change_bytes,
 };
-pub use health::{Health, Position};
+pub use health::{Health, Position, Replicas};
 pub use history::{
     Conflict, HeldGroup, History, HistoryId, Holdings, Origin, common_origin, fingerprint,
     missing_groups,
@@ -66,7 +66,9 @@ pub use shared::{SHARED_BYTES_MAX, SharedChange, SharedSettings, shared_change_b
 pub use state::{ControlState, GroupConfig};
 pub use swaps::{Resource, Swap};
 pub use users::{LoginKey, Rules, USERS_BYTES_MAX, Users, UsersChange};
-pub use voters::{TOLERANT_NODES_MIN, has_spare_voter, voters_after_stops, wanted_voters};
+pub use voters::{
+    TOLERANT_NODES_MIN, awaited_voters, has_spare_voter, voters_after_stops, wanted_voters,
+};
 #[cfg(test)]
 pub(crate) use {failover::fail_over, moves::next_steps};
 

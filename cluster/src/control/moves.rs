@@ -21,6 +21,16 @@ pub(crate) fn next_steps(state: &ControlState, health: &Health, group: Group) ->
     if !steps.is_empty() {
         return steps;
     }
+    let relieved = relieved_target(health, config).filter(|_| !group.is_pinned());
+    if let Some(target) = relieved.filter(|target| state.check_target(target).is_ok()) {
+        return vec![Change::Target(target)];
+    }
+    let primary = config.primary.map(|primary| primary.node);
+    if let Some((from, &to)) = primary.zip(config.target.first())
+        && !health.reachability.connects(from, to)
+    {
+        return relay(state, health, config, [from, to]).into_iter().collect();
+    }
     let superfluous = config.superfluous(state, health);
     if !state.is_sync(group) {
         return superfluous.map(Change::RemoveReplica).into_iter().collect();
@@ -28,7 +38,8 @@ pub(crate) fn next_steps(state: &ControlState, health: &Health, group: Group) ->
     // A synchronous group is unavailable below its floor, so it cannot wait for `down_to_lost`.
     let is_usable = |node: &NodeId| {
         let is_complete = config.in_sync(*node).is_some();
-        health.may_vote(*node) && (is_complete || state.has_room(*node, health))
+        let is_usable = health.may_vote(*node) && config.reaches(*node, health);
+        is_usable && (is_complete || state.has_room(*node, health))
     };
     let floor = state.settings.floor(group.database());
     if config.nodes().filter(is_usable).count() < floor {
@@ -40,6 +51,53 @@ pub(crate) fn next_steps(state: &ControlState, health: &Health, group: Group) ->
     let members = config.in_sync.iter().map(|member| member.node).filter(is_usable);
     let is_spare = members.filter(|node| Some(*node) != superfluous).count() >= floor;
     superfluous.filter(|_| is_spare).map(Change::RemoveReplica).into_iter().collect()
+}
+
+/// The target with an in-sync replica in place of a sidelined primary. That copies nothing, so it
+/// does not wait for other moves.
+fn relieved_target(health: &Health, config: &GroupConfig) -> Option<Vec<NodeId>> {
+    let sidelined = &health.reachability.sidelined;
+    config.target.first().filter(|first| sidelined.contains(first))?;
+    let can_lead = |node: &NodeId| {
+        let is_usable = health.may_vote(*node) && config.reaches(*node, health);
+        is_usable && !sidelined.contains(node) && config.in_sync(*node).is_some()
+    };
+    let mut target = config.target.clone();
+    target.swap(0, config.target.iter().position(can_lead)?);
+    Some(target)
+}
+
+/// Adds a learner that reaches both the primary and its successor, unless the group has one. The
+/// group is handed over by way of that node, because the link between the two is broken.
+fn relay(
+    state: &ControlState,
+    health: &Health,
+    config: &GroupConfig,
+    ends: [NodeId; 2],
+) -> Option<Change> {
+    let can_relay = |node: &NodeId| {
+        health.is_up(*node) && ends.iter().all(|end| health.reachability.connects(*node, *end))
+    };
+    if config.nodes().any(|node| can_relay(&node)) {
+        return None;
+    }
+    let mut nodes = state.nodes.keys().copied().filter(can_relay);
+    nodes.find(|node| state.has_room(*node, health)).map(Change::AddLearner)
+}
+
+/// Fills a short target with sidelined nodes, whose replicas are better than none.
+pub(super) fn add_sidelined(
+    state: &ControlState,
+    health: &Health,
+    group: Group,
+    target: &mut Vec<NodeId>,
+) {
+    let (config, factor) = (state.group(group), state.settings.factor_of(group.database()));
+    let is_active = |node: &NodeId| state.nodes.get(node).is_some_and(Node::takes_copies);
+    let mut nodes: Vec<_> =
+        health.reachability.sidelined.iter().copied().filter(is_active).collect();
+    nodes.sort_by_key(|node| !config.target.contains(node));
+    target.extend(nodes.into_iter().take(factor.saturating_sub(target.len())));
 }
 
 /// Adds as learners the nodes of `target` that have no replica and can take one now.
@@ -75,6 +133,9 @@ pub(super) fn next_targets(
     if spreads {
         spread(&mut wanted, &candidates, Tolerance::Double, state.settings.moves_max.into());
     }
+    for (group, target) in Group::all().zip(&mut wanted) {
+        add_sidelined(state, health, group, target);
+    }
     let differ = state.groups().zip(wanted).filter(|((_, config), then)| config.target != *then);
     let mut differ: Vec<_> =
         differ.map(|((group, config), then)| (group, &config.target, then)).collect();
@@ -83,9 +144,10 @@ pub(super) fn next_targets(
         then.len() >= factor || !gives_up_replica(now, then, &candidates, health)
     });
     // Groups that lack a primary or a replica take priority over balancing.
-    differ.sort_by_key(|(_, now, then)| {
+    differ.sort_by_key(|(group, now, then)| {
         let kept = now.iter().filter(|node| candidates.iter().any(|one| one.id == **node));
-        kept.count() >= then.len()
+        let is_repair = kept.count() < then.len();
+        (!is_repair, if is_repair { state.group(*group).in_sync.len() } else { 0 })
     });
     differ.retain(|(_, _, then)| !then.is_empty());
     // Nothing can be copied from a group that waits for its nodes.
@@ -122,10 +184,11 @@ pub(super) fn gives_up_replica(
         && now.iter().any(|node| !then.contains(node) && health.is_up(*node))
 }
 
-/// The nodes that may hold groups: active and not lost.
+/// The nodes that may hold groups: active, not lost and not sidelined.
 pub(super) fn candidates(state: &ControlState, health: &Health, now: Millis) -> Vec<Candidate> {
     let mut nodes = state.candidates(|id| state.has_room(id, health));
-    nodes.retain(|node| !is_lost(state, health, node.id, now));
+    let sidelined = &health.reachability.sidelined;
+    nodes.retain(|node| !is_lost(state, health, node.id, now) && !sidelined.contains(&node.id));
     nodes
 }
 
@@ -176,12 +239,14 @@ impl<'a> MoveLimit<'a> {
 }
 
 /// Whether the group counts towards the limit on concurrent moves. It does not while it waits for a
-/// node that is down, refuses replicas or is draining, so that it does not block others. Nor does
-/// it if only a surplus replica remains to be removed: the next move may begin in the same command.
+/// node that is down, unreachable, full or draining, so that it does not block others. Nor does it
+/// if only a surplus replica remains to be removed: the next move may begin in the same command.
 fn is_moving(state: &ControlState, config: &GroupConfig, health: &Health) -> bool {
     let stuck = |node: &NodeId| config.in_sync(*node).is_none() && !state.has_room(*node, health);
     let takes = |node: &NodeId| state.nodes.get(node).is_some_and(Node::takes_copies);
-    let waits = |node: &NodeId| stuck(node) || !takes(node) || !health.is_up(*node);
+    let waits = |node: &NodeId| {
+        stuck(node) || !takes(node) || !health.is_up(*node) || !config.reaches(*node, health)
+    };
     if config.target.is_empty()
         || config.target.iter().any(waits)
         || state.has_dead_primary(config, health)
@@ -202,17 +267,26 @@ impl ControlState {
 }
 
 impl GroupConfig {
+    /// Whether the primary's data link to the node works.
+    fn reaches(&self, node: NodeId, health: &Health) -> bool {
+        self.primary.is_none_or(|primary| health.reachability.connects(primary.node, node))
+    }
+
     /// A replica that is neither in the target nor needed. An in-sync one stays until all target
     /// replicas are in sync. A learner is removed once enough replicas are in sync, on any nodes;
     /// until then it may be the last one left if the primary dies. Replicas on nodes that are
-    /// shutting down do not count.
+    /// shutting down or unreachable do not count.
     fn superfluous(&self, state: &ControlState, health: &Health) -> Option<NodeId> {
         if self.target.is_empty() {
             return None;
         }
         let unwanted = |node: &NodeId| !self.target.contains(node);
         let learner = self.learners.iter().copied().find(unwanted);
-        let stays = |it: Member| state.is_current(it) && !health.ending.contains(&it.node);
+        let stays = |it: Member| {
+            state.is_current(it)
+                && !health.ending.contains(&it.node)
+                && self.reaches(it.node, health)
+        };
         let complete = |node: &NodeId| self.in_sync(*node).is_some_and(stays);
         let primary = self.primary.map(|primary| primary.node);
         let done = primary.is_some() && self.target.iter().all(complete);

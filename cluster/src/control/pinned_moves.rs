@@ -4,7 +4,7 @@
 
 use super::command::{Change, ControlCommand};
 use super::health::Health;
-use super::moves::{candidates, gives_up_replica, new_copies};
+use super::moves::{add_sidelined, candidates, gives_up_replica, new_copies};
 use super::placement::Candidate;
 use super::state::{ControlState, GroupConfig};
 use crate::database::Database;
@@ -115,6 +115,7 @@ fn wanted(
     if target.len() < factor && gives_up_replica(&config.target, &target, nodes, health) {
         return config.target.clone();
     }
+    add_sidelined(state, health, group, &mut target);
     target
 }
 

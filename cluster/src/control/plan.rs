@@ -25,7 +25,9 @@ pub fn plan(state: &ControlState, health: &Health, now: Millis) -> Vec<ControlCo
     let urgent: Changes = groups()
         .filter_map(|group| Some((group, vec![fail_over(state, health, now, group)?])))
         .collect();
-    let alive = |group: &Group| !state.has_dead_primary(state.group(*group), health);
+    let alive = |group: &Group| {
+        !state.has_dead_primary(state.group(*group), health) && !urgent.contains_key(group)
+    };
     let mut steps: Changes = groups()
         .filter(alive)
         .map(|group| (group, next_steps(state, health, group)))
@@ -37,7 +39,8 @@ pub fn plan(state: &ControlState, health: &Health, now: Millis) -> Vec<ControlCo
         }
     }
     // Steps towards a target that is being replaced would be wasted.
-    steps.extend(pinned_moves::next_targets(state, health, now));
+    let pinned = pinned_moves::next_targets(state, health, now).into_iter();
+    steps.extend(pinned.filter(|(group, _)| !urgent.contains_key(group)));
     let mut commands = batched(state, urgent);
     commands.extend(pinned_moves::creation(state, health, now));
     commands.extend(batched(state, steps));

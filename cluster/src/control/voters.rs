@@ -20,13 +20,27 @@ pub fn has_spare_voter(live: usize, all: usize) -> bool {
 
 /// The nodes that should vote now. A voter stays unless it leaves, another zone lacks a voter, it
 /// is lost and can be replaced, or [`voters_after_stops`] applies. Crashes do not reduce the number
-/// of voters.
+/// of voters, and neither does a removal while a node that could vote instead is down.
 pub fn wanted_voters(state: &ControlState, health: &Health, now: Millis) -> BTreeSet<NodeId> {
     voters_after_stops(state, health).unwrap_or_else(|| {
         // Non-voters that are down or stopping do not count: they could turn one voter into two.
         let able = eligible(state).filter(|(id, node)| node.voter || health.may_vote(*id));
-        choose(state, health, now, able.collect())
+        let mut able: Vec<_> = able.collect();
+        let missing = seats(eligible(state).count()).saturating_sub(able.len());
+        let leaving = state.nodes.iter().filter(|(_, it)| it.voter && it.phase == Phase::Leaving);
+        able.extend(leaving.take(missing).map(|(id, node)| (*id, node)));
+        choose(state, health, now, able)
     })
+}
+
+/// The nodes that are down, and for which `leaving` keeps its vote.
+pub fn awaited_voters(state: &ControlState, up: &BTreeSet<NodeId>, leaving: NodeId) -> Vec<NodeId> {
+    let others = || eligible(state).filter(|(id, _)| *id != leaving);
+    let down: Vec<_> = others().filter(|(id, it)| !it.voter && !up.contains(id)).collect();
+    let is_needed = state.voters().any(|id| id == leaving)
+        && up.contains(&leaving)
+        && others().count() - down.len() < seats(others().count());
+    down.into_iter().filter(|_| is_needed).map(|(id, _)| id).collect()
 }
 
 /// New voters from among the nodes that stay, if voters have stopped or are stopping, the others
@@ -41,6 +55,12 @@ pub fn voters_after_stops(state: &ControlState, health: &Health) -> Option<BTree
     helps.then(|| choose(state, health, Millis(0), staying))
 }
 
+/// The number of voters among this many nodes. An even number tolerates no more failures than one
+/// less.
+fn seats(nodes: usize) -> usize {
+    VOTERS_MAX.min((nodes.max(1) - 1) | 1)
+}
+
 fn eligible(state: &ControlState) -> impl Iterator<Item = (NodeId, &Node)> {
     let nodes = state.nodes.iter().map(|(&id, node)| (id, node));
     nodes.filter(|(_, node)| matches!(node.phase, Phase::Active | Phase::Draining))
@@ -52,8 +72,7 @@ fn choose(
     now: Millis,
     mut able: Vec<(NodeId, &Node)>,
 ) -> BTreeSet<NodeId> {
-    // An even number tolerates no more failures than one less.
-    let wanted = VOTERS_MAX.min((able.len().max(1) - 1) | 1);
+    let wanted = seats(able.len());
     let lost = |id| health.is_down_for(id, state.settings.down_to_lost_ms, now);
     let mut chosen = Vec::new();
     while chosen.len() < wanted {
@@ -150,6 +169,21 @@ mod tests {
         assert_eq!(elect(&mut state, &health, 0), [1, 2, 3]);
         health.ending = NodeId::new(2).into_iter().collect();
         assert_eq!(elect(&mut state, &health, 0), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_leaving_node_keeps_its_vote_until_another_can_take_it() {
+        for (nodes, before, after) in
+            [(4, vec![1, 2, 3], vec![2, 3, 4]), (6, vec![1, 2, 3, 4, 5], vec![2, 3, 4, 5, 6])]
+        {
+            let (mut state, mut health) = state(&vec!["z"; nodes]);
+            assert_eq!(elect(&mut state, &health, 0), before);
+            let spare = health.up.pop_last().unwrap();
+            state.nodes.values_mut().next().unwrap().phase = Phase::Leaving;
+            assert_eq!(elect(&mut state, &health, 0), before);
+            health.up.insert(spare);
+            assert_eq!(elect(&mut state, &health, 0), after);
+        }
     }
 
     #[test]

@@ -69,7 +69,8 @@ impl Fitness {
 pub struct Impairment {
     /// Whether the node is fit to be a primary.
     pub fitness: Fitness,
-    /// The nodes that are up but do not reply on the data plane, and for how many milliseconds.
+    /// The nodes that are up but to which the data link is broken, and for how many milliseconds
+    /// that has been known.
     pub broken_links: Vec<(NodeId, u64)>,
 }
 

@@ -9,16 +9,20 @@
 mod data_links;
 mod impairment;
 mod lease;
+mod reachability;
 #[cfg(test)]
 mod tests;
 mod withdrawal;
+mod witnesses;
 
 use crate::control::ControlState;
+use crate::features::REACHABILITY_PROTOCOL;
 use crate::message::{Heartbeat, HeartbeatAck};
 use crate::node::{Incarnation, Member, NodeId};
 use crate::time::Millis;
 pub use impairment::{Fault, Fitness, Impairment, ImpairmentReports, Impairments};
 pub(crate) use lease::Grants;
+pub use reachability::{Challenge, LinkAges, Links, Reachability};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub use withdrawal::Withdrawal;
 
@@ -77,6 +81,10 @@ pub struct Liveness {
     /// The other members, each with the time since which voters have reported it as down.
     unwatched: BTreeMap<NodeId, Option<Millis>>,
     is_large: bool,
+    /// Whether all nodes understand [`Heartbeat::leaseless`].
+    lists_leaseless: bool,
+    /// The nodes that count as down, but answer on the data plane.
+    responsive: BTreeSet<NodeId>,
     /// Whether a heartbeat may have changed who is down or silent.
     has_news: bool,
     grants: Grants,
@@ -106,7 +114,12 @@ struct PeerHealth {
     leaseless: Option<Millis>,
     /// Since when this node has considered the peer down.
     down: Option<Millis>,
+    /// When the peer was last known to run while it was down.
+    ran: Option<Millis>,
+    /// The nodes that the peer reports as silent or without a lease.
     silent: BTreeSet<NodeId>,
+    /// Those of them from which it receives nothing.
+    unheard: BTreeSet<NodeId>,
     refuses_replicas: bool,
     /// The longest recent time between a heartbeat and its answer.
     round_trip_ms: u64,
@@ -129,6 +142,8 @@ impl Liveness {
             peers: BTreeMap::new(),
             unwatched: BTreeMap::new(),
             is_large: false,
+            lists_leaseless: false,
+            responsive: BTreeSet::new(),
             has_news: false,
             grants: Grants::default(),
             beat_at: now,
@@ -233,9 +248,9 @@ impl Liveness {
 
     /// Whether the node is alive, as far as this one can judge. A node is dead if it keeps
     /// reporting that it has no lease, or if it is silent here and another reachable node finds it
-    /// silent or without a lease (one broken link is not enough). This node decides alone if there
-    /// is no third node, or if it is the only voter and reaches no other node, since then no other
-    /// can have a lease.
+    /// silent or without a lease, unless most voters still hear it. This node decides alone if
+    /// there is no third node, or if it is the only voter and reaches no other node, since then no
+    /// other can have a lease.
     pub fn is_up(&self, node: NodeId, now: Millis) -> bool {
         if node == self.me.node {
             return true;
@@ -261,7 +276,7 @@ impl Liveness {
         if peer.down.is_some() && witnesses().all(is_new) {
             return false;
         }
-        !witnesses().any(|other| other.silent.contains(&node))
+        !witnesses().any(|other| other.silent.contains(&node)) || self.has_majority(node, now)
     }
 
     /// Every node of the cluster with the time it went down, or `None` if it is up, for the
@@ -327,6 +342,9 @@ impl Liveness {
             if let Some(down) = watched.or(self.unwatched.get_mut(&node)) {
                 *down = (!is_up).then(|| down.unwrap_or(now));
             }
+            if !is_up && self.is_running(node, now) {
+                self.peers.entry(node).and_modify(|peer| peer.ran = Some(now));
+            }
         }
     }
 
@@ -356,6 +374,8 @@ impl Liveness {
         let failed = |peer| self.is_silent(peer, now) || self.is_leaseless(peer, now);
         let failed = self.peers.iter().filter(|(_, peer)| failed(peer)).map(|(node, _)| *node);
         let silent: Vec<NodeId> = failed.take(SILENT_LISTED_MAX).collect();
+        let is_heard = |node: &NodeId| self.lists_leaseless && !self.accused.contains(node);
+        let leaseless: Vec<NodeId> = silent.iter().copied().filter(is_heard).collect();
         let (lease_ok, answer_ms) = (self.lease_ok(now), self.silent_ms());
         for (&node, peer) in &mut self.peers {
             if let Some(echo_sent) = peer.unacknowledged.take() {
@@ -371,6 +391,7 @@ impl Liveness {
                 lease_ok,
                 refuses_replicas: self.refuses_replicas,
                 silent: silent.clone(),
+                leaseless: leaseless.clone(),
             };
             self.outputs.push_back(Output::Heartbeat(node, heartbeat));
         }
@@ -392,7 +413,9 @@ impl Liveness {
         }
         (peer.heard, peer.is_met) = (now, true);
         peer.leaseless = if heartbeat.lease_ok { None } else { peer.leaseless.or(Some(now)) };
-        let silent = heartbeat.silent.into_iter().collect();
+        let silent: BTreeSet<NodeId> = heartbeat.silent.into_iter().collect();
+        peer.unheard =
+            silent.iter().copied().filter(|it| !heartbeat.leaseless.contains(it)).collect();
         let is_news = peer.silent != silent;
         peer.silent = silent;
         peer.refuses_replicas = heartbeat.refuses_replicas;
@@ -449,6 +472,7 @@ impl Liveness {
         self.peers.retain(|node, _| members.contains_key(node));
         self.unwatched.retain(|node, _| members.contains_key(node));
         self.is_large = state.is_large();
+        self.lists_leaseless = state.protocol >= REACHABILITY_PROTOCOL;
         let watches_all = !self.is_large || self.voters.contains(&self.me.node);
         for (node, incarnation) in members {
             if !watches_all && !self.voters.contains(&node) {
@@ -479,7 +503,9 @@ impl PeerHealth {
             answered: None,
             leaseless: None,
             down: None,
+            ran: None,
             silent: BTreeSet::new(),
+            unheard: BTreeSet::new(),
             refuses_replicas: false,
             round_trip_ms: 0,
             unacknowledged: None,

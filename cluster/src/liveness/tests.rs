@@ -62,6 +62,7 @@ fn beat(it: &mut Liveness, from: u64, silent: &[u64], lease_ok: bool, now: u64) 
         lease_ok,
         refuses_replicas: false,
         silent: silent.iter().map(|&n| id(n)).collect(),
+        leaseless: Vec::new(),
     };
     it.handle(Input::Heartbeat(heartbeat), Millis(now));
 }
@@ -151,6 +152,7 @@ fn a_dead_node_stays_dead_when_another_returns() {
             lease_ok: true,
             refuses_replicas: false,
             silent: Vec::new(),
+            leaseless: Vec::new(),
         };
         it.handle(Input::Heartbeat(heartbeat), Millis(now));
         assert_eq!(it.is_up(id(3), Millis(now)), now >= 1400, "{now}");

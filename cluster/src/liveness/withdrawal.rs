@@ -4,15 +4,15 @@
 
 use super::data_links::DataLinks;
 use super::impairment::{Fault, Fitness, Impairment, Impairments, heartbeat_ms};
+use super::reachability::CONFIRM_HEARTBEATS;
 use crate::control::{CHANGES_MAX, Change, GroupChange, GroupConfig};
+use crate::mutant::Mutant;
 use crate::node::{Member, NodeId};
 use crate::published::Published;
 use crate::slot::Group;
 use crate::time::Millis;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a node waits before it withdraws, so that the others can report the same fault.
-const CONFIRM_HEARTBEATS: u64 = 10;
 /// How long a node waits for the failover. The others may be unable to decide one, so it then
 /// requests its lease again. It gets none if there was a failover that it could not apply.
 const ATTEMPT_HEARTBEATS: u64 = 50;
@@ -39,8 +39,8 @@ pub struct Withdrawal {
     must_stay: bool,
     last_fault: Millis,
     recent_withdrawals: usize,
-    /// Proposals that wait for proof that this node's data port works, and since when.
-    held: BTreeMap<Group, (GroupChange, Millis)>,
+    /// Proposals that wait for proof that this node's data port works.
+    held: BTreeMap<Group, GroupChange>,
 }
 
 impl Withdrawal {
@@ -49,15 +49,20 @@ impl Withdrawal {
         self.links.follow(cluster);
     }
 
-    /// Takes the time of each node's last reply to a probe, and returns the nodes to probe now.
+    /// Takes the number of each node's replies to probes, and returns the nodes to probe now.
     pub fn probes(
         &mut self,
-        last_reply: impl Fn(NodeId) -> Millis,
+        replies: impl Fn(NodeId) -> u64,
         cluster: &Published,
         now: Millis,
     ) -> Vec<NodeId> {
-        let due = self.links.poll(last_reply, heartbeat_ms(&cluster.state), now);
-        if self.is_holding() { self.links.watched() } else { due }
+        let awaits_proof = self.is_holding();
+        self.links.poll(replies, awaits_proof, heartbeat_ms(&cluster.state), now)
+    }
+
+    /// The nodes that count as down, but answer probes.
+    pub fn responsive(&self) -> BTreeSet<NodeId> {
+        self.links.responsive()
     }
 
     /// Returns the node's report, given the state of its log and the reports of the others.
@@ -68,7 +73,7 @@ impl Withdrawal {
         cluster: &Published,
         now: Millis,
     ) -> Impairment {
-        let fault = log_fault.or(self.links.is_isolated().then_some(Fault::DataPortCut));
+        let fault = log_fault.or(self.links.isolated_since().map(|_| Fault::DataPortCut));
         let fitness = match fault.zip(cluster.me) {
             Some((fault, me)) => self.with_fault(fault, me, reports, cluster, now),
             None => self.without_fault(now.since(self.last_fault) / heartbeat_ms(&cluster.state)),
@@ -120,10 +125,12 @@ impl Withdrawal {
         &mut self,
         mut changes: Vec<GroupChange>,
         cluster: &Published,
-        now: Millis,
     ) -> Vec<GroupChange> {
+        if !self.is_holding() {
+            self.links.begin_proof();
+        }
         for change in changes.extract_if(.., |change| removes_live_replica(change, cluster)) {
-            self.held.insert(change.group, (change, now));
+            self.held.insert(change.group, change);
         }
         changes
     }
@@ -133,16 +140,29 @@ impl Withdrawal {
         !self.held.is_empty()
     }
 
-    /// Returns the held proposals that may be made now, because the data port has worked since, or
-    /// because this node would keep its groups in any case.
-    pub fn release(&mut self, cluster: &Published) -> Vec<GroupChange> {
-        let needs_proof = self.links.can_locate_fault() && !self.must_stay;
+    /// How many links must be proven to work before a live replica is removed.
+    fn proofs_needed(&self, cluster: &Published, now: Millis) -> usize {
+        // The leader first gets time to fail over the groups of a node that is cut off.
+        let wait_ms = 3 * CONFIRM_HEARTBEATS * heartbeat_ms(&cluster.state);
+        let broken = self.links.broken(now);
+        let has_waited = broken.iter().all(|(_, ms)| *ms >= wait_ms);
+        if !self.links.can_locate_fault() || self.must_stay && has_waited {
+            0
+        } else if has_waited && !broken.is_empty() || Mutant::MinorityRemovesReplicas.is_on() {
+            1
+        } else {
+            self.links.majority()
+        }
+    }
+
+    /// Returns the held proposals that may be made now, because this node has reached a majority
+    /// since, or because it would keep its groups in any case.
+    pub fn release(&mut self, cluster: &Published, now: Millis) -> Vec<GroupChange> {
+        let lacks_proof = self.links.proven() < self.proofs_needed(cluster, now);
         let mut released = Vec::new();
-        self.held.retain(|group, (change, since)| {
+        self.held.retain(|group, change| {
             let waits = released.len() == CHANGES_MAX
-                || needs_proof
-                    && !self.links.has_reply_since(*since)
-                    && removes_live_replica(change, cluster);
+                || lacks_proof && removes_live_replica(change, cluster);
             let is_current = change.version == cluster.state.group(*group).version;
             if is_current && !waits {
                 released.push(change.clone());

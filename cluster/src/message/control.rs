@@ -45,6 +45,8 @@ pub struct Heartbeat {
     pub refuses_replicas: bool,
     /// The nodes that the sender considers silent, or that keep reporting that they have no lease.
     pub silent: Vec<NodeId>,
+    /// Those of them whose heartbeats still arrive.
+    pub leaseless: Vec<NodeId>,
 }
 
 /// The answer to a heartbeat: a grant of the receiver's vote from the moment it was sent.
@@ -96,6 +98,9 @@ impl Heartbeat {
         to.flag(self.lease_ok);
         to.flag(self.refuses_replicas);
         to.list(&self.silent, |to, node| to.node(*node));
+        if !self.leaseless.is_empty() {
+            to.list(&self.leaseless, |to, node| to.node(*node));
+        }
     }
 
     pub(super) fn take(from: &mut Reader<'_>) -> Result<Heartbeat, MessageError> {
@@ -107,7 +112,16 @@ impl Heartbeat {
             lease_ok: from.flag()?,
             refuses_replicas: from.flag()?,
             silent: from.list(NODES_MAX, Reader::node)?,
+            leaseless: Vec::new(),
         })
+    }
+
+    pub(super) fn take_extended(from: &mut Reader<'_>) -> Result<Heartbeat, MessageError> {
+        let (heartbeat, leaseless) = (Heartbeat::take(from)?, from.list(NODES_MAX, Reader::node)?);
+        if leaseless.is_empty() {
+            return Err(MessageError::Field);
+        }
+        Ok(Heartbeat { leaseless, ..heartbeat })
     }
 }
 

@@ -112,6 +112,10 @@ pub enum Message<'a> {
     AckRequest,
     /// A node's report about its own faults. Nodes that do not know this message ignore it.
     Impairment(Member, Impairment),
+    /// All in-sync replicas have these records, so the receiver need not keep them for a failover.
+    Replicated(Vec<Acked>),
+    /// The receiver has the primary's last records, although it is not in the in-sync sets.
+    CaughtUp(Vec<Acked>),
 }
 
 /// Why bytes are not a message that this version reads.
@@ -148,6 +152,9 @@ const DISCARD_REPLY: u8 = 20;
 const ATTACH: u8 = 21;
 const ACK_REQUEST: u8 = 22;
 const IMPAIRMENT: u8 = 23;
+const EXTENDED_HEARTBEAT: u8 = 24;
+const REPLICATED: u8 = 25;
+const CAUGHT_UP: u8 = 26;
 
 /// The bytes that precede the frame of a [`Message::Append`], so that selected records can be
 /// written directly after them.
@@ -162,7 +169,10 @@ impl<'a> Message<'a> {
             Message::Heartbeat(heartbeat) => heartbeat.put(&mut to),
             Message::HeartbeatAck(ack) => ack.put(&mut to),
             Message::Append(frame) => to.rest(frame),
-            Message::Ack(list) | Message::Stored(list) => to.list(list, |to, acked| acked.put(to)),
+            Message::Ack(list)
+            | Message::Stored(list)
+            | Message::Replicated(list)
+            | Message::CaughtUp(list) => to.list(list, |to, acked| acked.put(to)),
             Message::Have(list) => to.list(list, |to, have| have.put(to)),
             Message::ResyncBegin(begin) => begin.put(&mut to),
             Message::ResyncChunk(chunk) => chunk.put(&mut to),
@@ -240,6 +250,9 @@ impl<'a> Message<'a> {
             ATTACH => Message::Attach { token: from.u64()? },
             ACK_REQUEST => Message::AckRequest,
             IMPAIRMENT => Message::Impairment(from.member()?, impairment::take(from)?),
+            EXTENDED_HEARTBEAT => Message::Heartbeat(Heartbeat::take_extended(from)?),
+            REPLICATED => Message::Replicated(from.list(GROUPS_MAX, Acked::take)?),
+            CAUGHT_UP => Message::CaughtUp(from.list(GROUPS_MAX, Acked::take)?),
             unknown => return Err(MessageError::Kind(unknown)),
         };
         from.end()?;
@@ -249,7 +262,8 @@ impl<'a> Message<'a> {
     fn kind(&self) -> u8 {
         match self {
             Message::Hello(_) => HELLO,
-            Message::Heartbeat(_) => HEARTBEAT,
+            Message::Heartbeat(heartbeat) if heartbeat.leaseless.is_empty() => HEARTBEAT,
+            Message::Heartbeat(_) => EXTENDED_HEARTBEAT,
             Message::HeartbeatAck(_) => HEARTBEAT_ACK,
             Message::Append(_) => APPEND,
             Message::Ack(_) => ACK,
@@ -269,6 +283,8 @@ impl<'a> Message<'a> {
             Message::Attach { .. } => ATTACH,
             Message::AckRequest => ACK_REQUEST,
             Message::Impairment(..) => IMPAIRMENT,
+            Message::Replicated(_) => REPLICATED,
+            Message::CaughtUp(_) => CAUGHT_UP,
         }
     }
 }

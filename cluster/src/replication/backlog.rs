@@ -213,6 +213,12 @@ impl<P: Piece> Backlog<P> {
         self.retained_bytes
     }
 
+    /// Memory of the retained pieces that have a selected range of records.
+    pub fn retained_bytes_of(&self, selects: impl Fn(&Mark) -> bool) -> u64 {
+        let pieces = self.retained.values().map(|(piece, _)| piece);
+        pieces.filter(|it| it.marks().iter().any(&selects)).map(|it| it.bytes() as u64).sum()
+    }
+
     /// An upper bound for the memory of the largest retained piece.
     pub fn largest_retained(&self) -> u64 {
         self.largest_retained

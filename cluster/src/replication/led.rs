@@ -60,6 +60,8 @@ pub(super) struct Link {
     pub(super) rewound_from: Seq,
     /// The last record of this epoch that the replica has reported as stored.
     pub(super) stored: Seq,
+    /// The last record that the replica was told it need not keep.
+    pub(super) replicated: Seq,
     /// Whether the replica must drop its data to receive a resync, and was not yet allowed to.
     pub(super) awaits_rebuild: bool,
     /// When the last resync began.

@@ -13,7 +13,8 @@
 //!
 //! `(epoch, seq)` identifies a record uniquely, since an epoch has one writer. A replica can
 //! continue with a primary's log if it ends in the primary's epoch, or exactly where that epoch
-//! began; in a synchronous group also shortly before. Any other replica needs a resync.
+//! began, or before that if the primary still has the records in between. Any other replica
+//! needs a resync.
 //!
 //! Synchronous groups also need [`Replication::report_stored`] and [`Replication::poll_commits`]
 //! before polling.
@@ -30,6 +31,7 @@ mod planned;
 mod poll;
 mod pressure;
 mod primary;
+mod progress;
 mod rebuild;
 mod replica;
 mod retention;
@@ -48,8 +50,9 @@ pub use retention::IGNORED_MS;
 use crate::control::{ControlState, GroupChange, Position};
 use crate::database::DatabaseSet;
 use crate::discard::{Grounds, may_discard};
+use crate::features::REACHABILITY_PROTOCOL;
 use crate::group_set::GroupSet;
-use crate::liveness::Impairments;
+use crate::liveness::{Impairments, Links};
 use crate::message::{Have, Message, ResyncDone, ResyncEnd};
 use crate::node::{Incarnation, Member, NodeId};
 use crate::record::{Epoch, Seq};
@@ -208,6 +211,11 @@ pub struct Replication<P> {
     /// Other nodes that have announced their shutdown.
     ending: BTreeSet<NodeId>,
     impairments: Impairments,
+    /// The broken data links in those reports.
+    broken_links: Links,
+    /// Whether all nodes understand the messages of `progress`, and when they were last sent.
+    reports_progress: bool,
+    progress_reported: Millis,
     /// When the groups were last checked for changes to propose.
     planned: Millis,
     backlog: Backlog<P>,
@@ -316,6 +324,9 @@ impl<P: Piece> Replication<P> {
             leaving: false,
             ending: BTreeSet::new(),
             impairments: Impairments::new(),
+            broken_links: Links::default(),
+            reports_progress: false,
+            progress_reported: Millis(0),
             planned: Millis(0),
             backlog: Backlog::new(backlog_bytes_max),
             acked_bytes_max: backlog_bytes_max,
@@ -358,7 +369,7 @@ impl<P: Piece> Replication<P> {
         if self.leaving && self.impairments != impairments {
             self.restless = Group::with_pinned().collect();
         }
-        self.impairments = impairments;
+        (self.broken_links, self.impairments) = (Links::reported(&impairments), impairments);
     }
 
     /// Handles an event.
@@ -452,6 +463,8 @@ impl<P: Piece> Replication<P> {
         self.request_leases(now);
         self.tick_links(now);
         self.tick_planned(now);
+        self.report_progress(now);
+        self.drop_acked();
         self.press(now);
     }
 
@@ -460,6 +473,10 @@ impl<P: Piece> Replication<P> {
             Message::Ack(list) => list.iter().for_each(|acked| self.acked(from, acked, now)),
             Message::Have(list) => list.iter().for_each(|have| self.has(from, *have, now)),
             Message::Stored(list) => list.iter().for_each(|acked| self.stored(from, acked, now)),
+            Message::Replicated(list) => list.iter().for_each(|it| self.note_replicated(from, it)),
+            Message::CaughtUp(list) => {
+                list.iter().for_each(|it| self.note_caught_up(from, it, now))
+            }
             Message::LeaseRequest { sent, wants_stored } => {
                 self.grant_lease(from, sent, now);
                 if let Some(peer) = self.peers.get_mut(&from).filter(|_| wants_stored) {
@@ -506,6 +523,7 @@ impl<P: Piece> Replication<P> {
         self.synchronous = state.settings.synchronous();
         self.sync_groups = GroupSet::of_all(self.synchronous.iter());
         self.min_isr = state.settings.extended.min_isr.into();
+        self.reports_progress = state.protocol >= REACHABILITY_PROTOCOL;
         self.leases.applied(state);
         let current = |node: &NodeId| Some((*node, state.member(*node)?.incarnation));
         self.incarnations = state.nodes.keys().filter_map(current).collect();
@@ -523,6 +541,8 @@ impl<P: Piece> Replication<P> {
             }
             self.held_mut(group).version = config.version;
             self.held_mut(group).is_in_sync = config.in_sync.contains(&self.me);
+            self.held_mut(group).has_siblings =
+                config.is_holder(self.me.node) && config.nodes().count() > 2;
             self.note_promise(group, config, now);
             self.vacant.remove(&group);
             if config.primary == Some(self.me) {

@@ -239,8 +239,8 @@ impl<P: Piece> Replication<P> {
         lag <= FENCE_LAG_MAX || self.waits_ms(group, acked, now).is_some_and(is_young)
     }
 
-    /// The in-sync member that should take over the group: the desired primary or, if this node is
-    /// leaving, the one with the least lag.
+    /// The in-sync member that should take over the group: the desired primary, or one that can
+    /// relay the group to it, or, if this node is leaving, the one with the least lag.
     fn heir(&self, group: Group, led: &Led) -> Option<Member> {
         let others = led.in_sync.iter().filter(|member| member.node != self.me.node);
         let able = others.filter(|member| {
@@ -254,7 +254,13 @@ impl<P: Piece> Replication<P> {
             }
             true => able.min_by_key(lag).copied(),
             false => able.copied().find(|member| {
-                Some(member.node) == led.wanted && self.fitness(member.node) == Fitness::Fit
+                let is_cut =
+                    |node| led.wanted.is_some_and(|it| self.broken_links.contains(node, it));
+                let relays = is_cut(self.me.node)
+                    && !is_cut(member.node)
+                    && !Mutant::NoRelayedHandover.is_on();
+                (Some(member.node) == led.wanted || relays)
+                    && self.fitness(member.node) == Fitness::Fit
             }),
         }
     }
@@ -303,7 +309,8 @@ impl<P: Piece> Replication<P> {
     /// Whether the node is connected and can take a replica.
     fn is_able(&self, node: NodeId) -> bool {
         let serves = !self.refusing.contains(&node) && !self.ending.contains(&node);
-        let works = self.fitness(node).fault().is_none();
+        let works =
+            self.fitness(node).fault().is_none() && !self.broken_links.contains(self.me.node, node);
         serves && works && node != self.me.node && self.current(node).is_some()
     }
 

@@ -46,14 +46,13 @@ impl<P: Piece> Replication<P> {
         {
             self.times.push_back((self.backlog.end(), executed));
         }
-        // A promoted replica resends only the records that arrived while its group was synchronous.
-        let is_needed = |group| self.led.get(group).is_some() || self.sync_groups.contains(group);
+        let is_needed = |group: Group| {
+            self.led.get(group).is_some()
+                || self.sync_groups.contains(group)
+                || self.groups[index(group)].has_siblings
+        };
         self.backlog.push_needed(piece, is_needed);
-        while self.backlog.bytes() > self.acked_bytes_max
-            && self.backlog.get(self.backlog.start()).is_some_and(|piece| self.is_acked(piece))
-        {
-            self.backlog.drop_oldest();
-        }
+        self.drop_acked();
         self.backlog.trim();
         let oldest = self.backlog.next_from(0).map_or(self.backlog.end(), |(number, _)| number);
         while self.times.get(1).is_some_and(|(number, _)| *number <= oldest) {
@@ -70,11 +69,22 @@ impl<P: Piece> Replication<P> {
         self.acked_bytes_max = bytes;
     }
 
+    /// Frees the oldest pieces that no replica needs, beyond [`Replication::keep_acked`].
+    pub(super) fn drop_acked(&mut self) {
+        while self.backlog.bytes() > self.acked_bytes_max
+            && self.backlog.get(self.backlog.start()).is_some_and(|piece| self.is_acked(piece))
+        {
+            self.backlog.drop_oldest();
+        }
+    }
+
     /// Whether all replicas have acknowledged all records of a piece.
     fn is_acked(&self, piece: &P) -> bool {
         piece.marks().iter().all(|mark| {
-            let holders = self.led.get(mark.group).into_iter().flat_map(Led::holders);
-            holders.filter(|node| *node != self.me.node).all(|node| {
+            let Some(led) = self.led.get(mark.group) else {
+                return mark.last <= self.reserved_after(mark.group);
+            };
+            led.holders().filter(|node| *node != self.me.node).all(|node| {
                 let link = self.peers.get(&node).and_then(|peer| peer.links.get(index(mark.group)));
                 link.and_then(|link| link.state.acked()).is_some_and(|acked| acked >= mark.last)
             })
@@ -158,7 +168,7 @@ impl<P: Piece> Replication<P> {
                 (is_exact.then_some(position), position)
             }
         };
-        if !self.is_sync(group) || base.is_none() {
+        if base.is_none() {
             self.backlog.forget(group);
         }
         let (epoch, last) = (config.epoch, position.seq);
@@ -231,10 +241,11 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// Whether to send a replica the end of the previous epoch. The alternative, a resync, blocks a
-    /// synchronous group.
+    /// Whether to send a replica the end of the previous epoch. The alternative is a resync, which
+    /// blocks a synchronous group.
     fn tries_catch_up(&mut self, node: NodeId, group: Group, at: Position) -> bool {
-        let may = self.is_sync(group) && !Mutant::NoCatchUpAcrossEpochs.is_on();
+        let may = (self.is_sync(group) || !Mutant::NoAsyncCatchUp.is_on())
+            && !Mutant::NoCatchUpAcrossEpochs.is_on();
         let Some(led) = self.led.get_mut(group).filter(|_| may) else { return false };
         let is_prefix = led.base.is_some_and(|base| base.epoch == at.epoch && at.seq < base.seq);
         let tries = is_prefix && !led.catching_up.contains(&node);

@@ -36,6 +36,12 @@ pub(super) struct ReplicaState {
     /// The resync for which the primary was asked whether the old data may be dropped.
     pub(super) requested_discard: Option<u64>,
     pub(super) is_in_sync: bool,
+    /// Whether the group has further replicas, which this node would serve after a failover.
+    pub(super) has_siblings: bool,
+    /// The last record that none of them can still need.
+    pub(super) replicated: Seq,
+    /// When the primary last confirmed that this learner has all its records.
+    pub(super) caught_up: Option<Millis>,
     pub(super) promise: Promise,
     /// The last position that was reported as stored. No resync may go back behind it.
     stored: Position,
@@ -128,7 +134,7 @@ impl ReplicaState {
             let is_streamed = is_sync && self.follows(from) && header.epoch == self.epoch;
             return if is_streamed { Fit::Gap } else { Fit::Foreign };
         };
-        let is_expected = header.epoch == self.epoch || is_sync && header.epoch == at.epoch;
+        let is_expected = header.epoch == self.epoch || header.epoch == at.epoch;
         if !self.follows(from) || !is_expected || !is_of_log {
             return Fit::Foreign;
         }
@@ -190,7 +196,12 @@ impl<P: Piece> Replication<P> {
     pub(super) fn resync_begin(&mut self, from: NodeId, begin: &ResyncBegin) {
         let is_wanted = !self.leaving || self.is_sync(begin.group);
         let held = &mut self.groups[usize::from(begin.group.number())];
-        if is_wanted && held.follows(from) && held.epoch == begin.epoch {
+        // Each resync has its own stream, so a cancelled one may arrive after its successor.
+        let is_outdated = match held.transfer {
+            Transfer::Receiving { id } | Transfer::Saving { id, abandoned: false } => begin.id < id,
+            _ => false,
+        };
+        if is_wanted && !is_outdated && held.follows(from) && held.epoch == begin.epoch {
             // Keep the old data until the resync is complete: it may be the last replica.
             held.transfer = Transfer::Receiving { id: begin.id };
             held.requested_discard = None;
@@ -202,6 +213,7 @@ impl<P: Piece> Replication<P> {
     pub fn placed(&mut self, end: &ResyncEnd) {
         let held = self.held_mut(end.group);
         (held.position, held.needs_resync) = (Some(end.position), true);
+        held.replicated = end.position.seq;
     }
 
     /// Requests a resync because a record was unusable. The replica keeps its data meanwhile.
@@ -302,7 +314,7 @@ impl<P: Piece> Replication<P> {
         let news = held.epoch != epoch || held.primary != primary || !held.keeps;
         (held.epoch, held.primary, held.keeps) = (epoch, primary, keeps);
         if news {
-            held.asked = None;
+            (held.asked, held.caught_up) = (None, None);
             held.sender_gone();
         }
         match led {

@@ -2,7 +2,8 @@
 //! writers are slowed so that these stay few.
 //!
 //! Records are retained for every connected replica while that slows no writer. Beyond that, they
-//! are retained only for replicas that respond.
+//! are retained only for replicas that respond. Records that only a failover would need are
+//! retained too, but slow no writer.
 
 use super::led::{Led, Link, LinkState};
 use super::pressure::delay_ms;
@@ -11,6 +12,7 @@ use crate::node::NodeId;
 use crate::record::Seq;
 use crate::slot::Group;
 use crate::time::Millis;
+use std::collections::BTreeMap;
 
 /// A replica acknowledges nothing while it receives and applies a large record, so it may be silent
 /// one millisecond longer for this many bytes.
@@ -77,15 +79,15 @@ impl<P: Piece> Replication<P> {
             self.peers.values_mut().for_each(|peer| peer.progressed = now);
         }
         self.ignore_slow_peers(now);
-        self.retain_for(Receivers::Connected, now);
+        let mut awaited_bytes = self.retain_for(Receivers::Connected, now);
         if self.backlog.retained_bytes() > self.backlog.bytes_max() / 2 {
-            self.retain_for(Receivers::Responsive, now);
+            awaited_bytes = self.retain_for(Receivers::Responsive, now);
         }
         while let Some(piece) = self.backlog.oldest_beyond(self.retention.bytes_max) {
             let marks = piece.marks().to_vec();
             marks.iter().for_each(|mark| self.release(mark.group, mark.last, now));
         }
-        let bytes = self.backlog.retained_bytes() + self.lag_bytes(now);
+        let bytes = awaited_bytes.min(self.backlog.retained_bytes()) + self.lag_bytes(now);
         let largest = self.backlog.largest_retained();
         self.retention.delay_ms = delay_ms(bytes, self.backlog.bytes_max(), largest);
         if self.retention.delay_ms < DELAY_MS_MAX {
@@ -117,13 +119,27 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    fn retain_for(&mut self, receivers: Receivers, now: Millis) {
+    /// Frees what is retained for no reason, and returns the size of what the `receivers` need.
+    fn retain_for(&mut self, receivers: Receivers, now: Millis) -> u64 {
+        // The groups with more records than their receivers need, and where that need begins.
+        let mut reserved = BTreeMap::new();
         for group in self.backlog.retained_groups().clone().iter() {
             let holders = self.led.get(group).into_iter().flat_map(Led::holders);
             let needs = holders.filter_map(|node| self.needed_after(node, group, receivers, now));
-            let last = needs.min().unwrap_or(Seq(u64::MAX));
+            let needed = needs.min().unwrap_or(Seq(u64::MAX));
+            // Only synchronous groups limit their writes while a replica lags.
+            let reserves = receivers == Receivers::Connected || self.is_sync(group);
+            let last = if reserves { needed.min(self.reserved_after(group)) } else { needed };
+            reserved.extend((last < needed).then_some((group, needed)));
             self.release(group, last, now);
         }
+        if reserved.is_empty() {
+            return self.backlog.retained_bytes();
+        }
+        self.backlog.retained_bytes_of(|mark| match reserved.get(&mark.group) {
+            Some(needed) => *needed < mark.last,
+            None => self.backlog.retained_groups().contains(mark.group),
+        })
     }
 
     /// The record after which the replica needs all others, if it is one of the `receivers`.

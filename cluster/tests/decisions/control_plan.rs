@@ -494,7 +494,7 @@ fn a_busy_replica_is_waited_for_since_it_may_be_the_best() {
     };
     let before = led(&world);
     world.kill(node(1));
-    world.health.busy.insert(node(2));
+    world.health.busy.extend(Group::with_pinned().map(|group| (node(2), group)));
     world.converge();
     assert!(before > 0 && led(&world) == before);
     world.health.busy.clear();

@@ -77,6 +77,7 @@ impl<'a> Deal<'a> {
             lease_ok: self.flag(),
             refuses_replicas: self.flag(),
             silent: self.list(Deal::node),
+            leaseless: if self.flag() { self.list(Deal::node) } else { Vec::new() },
         }
     }
 

@@ -28,7 +28,8 @@ fn id(number: u64) -> NodeId {
 struct Node {
     withdrawal: Withdrawal,
     reports: ImpairmentReports,
-    replies: BTreeMap<NodeId, Millis>,
+    replies: BTreeMap<NodeId, u64>,
+    delayed_replies: Vec<NodeId>,
     log_fault: Option<Fault>,
 }
 
@@ -37,7 +38,7 @@ struct World {
     nodes: BTreeMap<NodeId, Node>,
     /// The data links that are cut, in both directions, and since when.
     cuts: BTreeMap<(NodeId, NodeId), Millis>,
-    /// On the other links, only one probe in this many gets a reply.
+    /// On the other links, replies arrive in bursts, after this many steps.
     reply_every: u64,
     can_commit: bool,
     withdrawals: u32,
@@ -122,15 +123,17 @@ impl World {
         let shrinks = if is_due { self.shrinks(me) } else { Vec::new() };
         let (cluster, node) = (&self.cluster, self.nodes.get_mut(&me).unwrap());
         node.withdrawal.follow(cluster);
-        let mut changes = node.withdrawal.hold_back(shrinks, cluster, now);
-        let last_reply = |other| node.replies.get(&other).copied().unwrap_or_default();
-        let mut probed = node.withdrawal.probes(last_reply, cluster, now);
-        let is_lucky = (now.0 / STEP_MS).is_multiple_of(self.reply_every);
-        probed.retain(|other| is_lucky && !self.cuts.contains_key(&(me, *other)));
-        node.replies.extend(probed.into_iter().map(|other| (other, now)));
+        let mut changes = node.withdrawal.hold_back(shrinks, cluster);
+        let replies = |other| node.replies.get(&other).copied().unwrap_or_default();
+        let mut probed = node.withdrawal.probes(replies, cluster, now);
+        probed.retain(|other| !self.cuts.contains_key(&(me, *other)));
+        node.delayed_replies.extend(probed);
+        if (now.0 / STEP_MS).is_multiple_of(self.reply_every) {
+            node.delayed_replies.drain(..).for_each(|it| *node.replies.entry(it).or_default() += 1);
+        }
         let reports = node.reports.current(me, &cluster.state, now);
         node.reports.own = node.withdrawal.update(node.log_fault, &reports, cluster, now);
-        changes.extend(node.withdrawal.release(cluster));
+        changes.extend(node.withdrawal.release(cluster, now));
         if let Some(report) = node.reports.poll(&cluster.state, now) {
             let others = self.nodes.iter_mut().filter(|(other, _)| **other != me);
             others.for_each(|(_, other)| other.reports.receive(member, report.clone(), now));
@@ -211,16 +214,17 @@ fn single_cut_link_is_reported_and_causes_no_failover() {
     for count in [2, 3, 5] {
         let mut world = World::new(count, 2);
         world.cut_link(1, 2);
-        world.run(IN_SYNC_TIMEOUT_MS + STEP_MS);
-        assert_eq!(world.shrinks(id(1)), [], "the replica is removed without delay");
+        world.run(IN_SYNC_TIMEOUT_MS + 4 * STEP_MS);
+        assert_eq!(world.shrinks(id(1)), [], "the replica is removed promptly");
         world.run(19_500);
         assert_eq!((world.fitness(1), world.withdrawals), (Fitness::Fit, 0));
-        assert_eq!(world.nodes[&id(1)].reports.own.broken_links, [(id(2), 20_000)]);
+        let links = &world.nodes[&id(1)].reports.own.broken_links;
+        assert!(matches!(links[..], [(node, 16_000..18_000)] if node == id(2)), "{links:?}");
     }
 }
 
 #[test]
-fn lossy_links_and_time_without_cpu_are_no_fault() {
+fn slow_links_and_time_without_cpu_are_no_fault() {
     let mut world = World::new(3, 2);
     world.reply_every = 25;
     for step in 0..600 {

@@ -15,10 +15,10 @@ groups:
         labels: {severity: page}
         annotations: {summary: "{{ $labels.instance }} is not ready", playbook: "no_majority"}
       - alert: CrabNodeImpaired
-        expr: max by (job, code) (crabcache_finding{code=~"node_impaired|data_link_down|node_silent"}) > 0
+        expr: max by (job, code) (crabcache_finding{code=~"node_impaired|data_link_down|control_link_down|node_silent"}) > 0
         for: 10s
         labels: {severity: page}
-        annotations: {summary: "A node's disk or data link does not work", playbook: "node_impaired"}
+        annotations: {summary: "A node's disk or link does not work", playbook: "node_impaired"}
       - alert: CrabGroupsUnserved
         expr: max by (job) (crabcache_finding{code="groups_unserved"}) > 0
         for: 10s

@@ -126,8 +126,8 @@ pub const RECOVERY_REQUESTS_MAX: usize = 4;
 pub const RECOVERY_FORWARDS_MAX: u8 = 2;
 /// Longest wait for that survivor's reply.
 pub const RECOVERY_MS_MAX: u64 = 5000;
-/// How often a survivor waits [`CONTROL_POSITIONS_READ_MS_MAX`] for its positions.
-pub const RECOVERY_READS_MAX: u32 = 20;
+/// How often a survivor tries to read its positions while long commands hold some of them.
+pub const RECOVERY_READS_MAX: u32 = 50;
 
 const _: () = assert!(3 * RAFT_HEARTBEAT_MS / 2 < RAFT_LEASE_MS);
 const _: () =
@@ -222,3 +222,5 @@ const _: () = assert!(PEER_REDIAL_MS_MIN < PEER_REDIAL_MS_MAX);
 const _: () = assert!(PEER_COPY_BYTES_MAX < PEER_PIECE_BYTES);
 const _: () = assert!(PEER_DATA_MESSAGE_BYTES_MAX < u32::MAX as usize);
 const _: () = assert!(10 * PEER_PACKET_BYTES_MAX as usize <= 65_507);
+/// The size of a probe of a data link: nearly all that fits into QUIC's smallest packet.
+pub const PEER_PROBE_BYTES: usize = 1120;

@@ -6,6 +6,7 @@ use crate::clock;
 use crate::config::OnError;
 use crate::wal::log::{Log, LogState};
 use cluster::control::{ControlCommand, GroupChange};
+use cluster::features::REACHABILITY_PROTOCOL;
 use cluster::liveness::{Fault, Fitness, Impairment};
 use cluster::time::Millis;
 
@@ -14,15 +15,16 @@ impl Glue {
     pub(super) fn check_fitness(&self) {
         let (published, now) = (self.control.published(), Millis(clock::boot_millis()));
         let (mut withdrawal, endpoint) = (self.withdrawal.borrow_mut(), &self.copies.endpoint);
-        for node in withdrawal.probes(|node| endpoint.last_probe_reply(node), &published, now) {
-            endpoint.probe(node);
+        for node in withdrawal.probes(|node| endpoint.probe_replies(node), &published, now) {
+            endpoint.probe(node, published.state.protocol >= REACHABILITY_PROTOCOL);
         }
+        self.control.set_responsive(withdrawal.responsive());
         let log = self.shared.log.as_deref();
         let (log_fault, reports) = (log.and_then(check_log), self.control.impairments());
         let report = withdrawal.update(log_fault, &reports, &published, now);
         log_change(&self.control.set_impairment(report.clone()), &report);
         self.copies.followers.set_impairments(reports);
-        self.submit(withdrawal.release(&published));
+        self.submit(withdrawal.release(&published, now));
 
         let Some(log) = log else { return };
         let is_leased = self.shared.views.get().is_some_and(|view| view.is_leased());
@@ -39,8 +41,7 @@ impl Glue {
 
     /// Proposes changes of this node's groups. Some have to wait for [`Glue::check_fitness`].
     pub(super) fn propose(&self, changes: Vec<GroupChange>) {
-        let (published, now) = (self.control.published(), Millis(clock::boot_millis()));
-        self.submit(self.withdrawal.borrow_mut().hold_back(changes, &published, now));
+        self.submit(self.withdrawal.borrow_mut().hold_back(changes, &self.control.published()));
     }
 
     fn submit(&self, changes: Vec<GroupChange>) {

@@ -242,6 +242,8 @@ impl Glue {
         let serves = self.served.get() && leased && stays;
         let is_leaving = self.copies.leaving.load(Ordering::Acquire);
         let serves = serves && self.returned.get().admits && !is_leaving;
+        let serves =
+            serves && self.control.reachability().admits_clients(&self.control.published());
         self.ready.store(serves, Ordering::Release);
         if lease.until_ms > 0 && lease.applied_index > self.told_index.get() {
             return;

@@ -8,9 +8,10 @@ use super::{settings, synchronous};
 use crate::clock;
 use crate::config::plural;
 use crate::dispatch::NOT_UPGRADED;
+use cluster::control::majority::name_nodes;
 use cluster::control::{
     Change as OfGroup, ControlCommand, ControlState, GroupChange, GroupConfig, Rejection,
-    SettingsError, TOLERANT_NODES_MIN, Token, TokenHash,
+    SettingsError, TOLERANT_NODES_MIN, Token, TokenHash, awaited_voters,
 };
 use cluster::database::Database;
 use cluster::features::SHARED_SETTINGS_PROTOCOL;
@@ -207,12 +208,20 @@ impl Wish<'_> {
                 if self.state.nodes.values().filter(stays).count() == TOLERANT_NODES_MIN {
                     note.push_str("; two nodes have only one voter, and stop serving if it fails");
                 }
+                note.extend(self.kept_vote().map(|why| format!("; it {why}")));
                 self.phase(
                     Phase::Leaving,
                     format!("node {id} is moving its groups to other nodes{note}"),
                 )
             }
         }
+    }
+
+    /// Explains why the node must remain a voter for now, if it must.
+    fn kept_vote(&self) -> Option<String> {
+        let down = BTreeSet::from_iter(awaited_voters(self.state, self.up, self.id));
+        (!down.is_empty())
+            .then(|| format!("keeps its vote until {} can take it", name_nodes(&down)))
     }
 
     /// Number of other nodes that store groups, or an error if none can take over this node's.
@@ -263,6 +272,9 @@ impl Wish<'_> {
         }
         if self.up.contains(&self.id) && node.phase == Phase::Active {
             return Err(format!("ERR node {id} is up and could receive groups: remove it instead"));
+        }
+        if let Some(why) = self.kept_vote().filter(|_| !force) {
+            return Err(format!("ERR node {id} {why}: start or remove what is down, or use FORCE"));
         }
         let holds = |config: &GroupConfig| config.in_sync(self.id).is_some();
         let only = matching(&|c| holds(c) && live_copies(self.state, c, self.up) == 0);

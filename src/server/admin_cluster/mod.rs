@@ -237,7 +237,18 @@ impl Server {
         let leased = view.is_some_and(|view| view.is_leased());
         let commit_lag_ms = self.shared.commits.lag_ms();
         let (clocks, impairments) = (admin.clocks(), admin.impairments());
-        Seen { published, clocks, up, lags, impairments, leased, lost_majority, commit_lag_ms }
+        let reachability = admin.reachability();
+        Seen {
+            published,
+            clocks,
+            up,
+            lags,
+            impairments,
+            reachability,
+            leased,
+            lost_majority,
+            commit_lag_ms,
+        }
     }
 }
 

@@ -7,12 +7,12 @@ use crate::limits::operators::ADMIN_MOVES_TOLD_MAX;
 use crate::metrics::{Groups, StandbyFacts, SyncFacts};
 use crate::server::keyspace::SpreadSize;
 use crate::vitals::{
-    ClusterFacts, Finding, Member, NodeUsage, Row, Unavailable, Vitals, impairment_findings,
+    ClusterFacts, Finding, Member, NodeUsage, Row, Unavailable, Vitals, reachability_findings,
     tolerance_finding,
 };
 use cluster::control::{ControlState, GroupConfig};
 use cluster::database::DatabaseSet;
-use cluster::liveness::Impairments;
+use cluster::liveness::{Impairments, Reachability};
 use cluster::node::{ClientAddress, Node, NodeId, Phase};
 use cluster::published::Published;
 use cluster::replication::Lag;
@@ -46,6 +46,8 @@ pub(in crate::server) struct Seen {
     pub(in crate::server) lags: BTreeMap<NodeId, Lag>,
     /// What impaired nodes report about themselves.
     pub(in crate::server) impairments: Impairments,
+    /// Which nodes run and reach each other.
+    pub(in crate::server) reachability: Reachability,
     /// Whether this node has a lease.
     pub(in crate::server) leased: bool,
     /// Why there is no majority and what to do, if that is known.
@@ -66,6 +68,8 @@ impl Seen {
             clock_ahead_ms: clocks.get(id).copied().unwrap_or_default(),
         };
         let own = published.me.and_then(|me| self.impairments.get(&me.node));
+        // Without a majority no node has a lease, for a reason that has a finding of its own.
+        let view = if *leased { self.reachability.clone() } else { Reachability::default() };
         ClusterFacts {
             is_formed: state.is_formed(),
             asked: published.me.map(|me| me.node.number()),
@@ -82,7 +86,8 @@ impl Seen {
             awaited: databases::awaited(state, up),
             awaited_by_slots: awaited_by_slots(state, up),
             unavailable: unavailable(state, up),
-            impairments: impairment_findings(published, &self.impairments),
+            impairments: reachability_findings(published, &self.impairments, &view),
+            running: view.running.iter().map(|node| node.number()).collect(),
             tolerance: tolerance_finding(published, up),
         }
     }

@@ -8,6 +8,8 @@ use cluster::database::{Database, DatabaseSet, name_databases};
 use cluster::replication::Shortage;
 use std::collections::{BTreeMap, BTreeSet};
 
+const REPAIR_IT: &str = "which runs but has no lease: repair its disk or its links";
+
 /// A cluster as seen by one node.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterFacts {
@@ -41,6 +43,8 @@ pub struct ClusterFacts {
     pub unavailable: Unavailable,
     /// Findings about impaired nodes and broken data links.
     pub impairments: Vec<Finding>,
+    /// The nodes that count as down, but still run.
+    pub running: BTreeSet<u64>,
     /// A failure that it would not survive.
     pub tolerance: Option<Finding>,
     /// Its synchronous groups, if there are any.
@@ -165,6 +169,10 @@ impl ClusterFacts {
         let awaited = self.awaited.iter().filter(|_| self.leased);
         let wait = |(nodes, databases): (&Vec<u64>, &Vec<Database>)| {
             let numbers: Vec<String> = nodes.iter().map(u64::to_string).collect();
+            if let Some(node) = nodes.iter().find(|node| self.running.contains(node)) {
+                let databases = name_databases(databases);
+                return format!("the latest writes of {databases} are on node {node}, {REPAIR_IT}");
+            }
             let (which, number) = match &numbers[..] {
                 [only] => ("it", only.as_str()),
                 _ => ("one of them", "N"),
@@ -178,6 +186,9 @@ impl ClusterFacts {
         };
         let nodes: Vec<String> = self.awaited_by_slots.iter().map(u64::to_string).collect();
         let slots = (self.leased && !nodes.is_empty()).then(|| {
+            if let Some(node) = self.awaited_by_slots.intersection(&self.running).next() {
+                return format!("slots are waiting for node {node}, {REPAIR_IT}");
+            }
             format!(
                 "slots are waiting for node {}; to give up the keys of a node that cannot return, \
                  run `crabcache cluster forget N --force`",
@@ -333,6 +344,11 @@ mod tests {
             facts.findings()[0].detail,
             "the latest writes of databases 1 to 3, 7, 8 may be only on node 2; start it, or give \
              up those writes with `crabcache cluster forget 2 --force`"
+        );
+        assert_eq!(
+            ClusterFacts { running: [2].into(), ..facts.clone() }.findings()[0].detail,
+            "the latest writes of databases 1 to 3, 7, 8 are on node 2, which runs but has no \
+             lease: repair its disk or its links"
         );
         assert_eq!(ClusterFacts { leased: false, ..facts }.findings()[0].detail, "");
     }

@@ -33,11 +33,12 @@ impl Level {
 pub const REPLICAS_DO_NOT_FIT: &str = "replicas_do_not_fit";
 
 /// All codes, each with its level. Causes come before the symptoms that they explain.
-pub const CODES: [(&str, Level); 47] = [
+pub const CODES: [(&str, Level); 48] = [
     ("no_cluster", Level::Bad),
     ("no_majority", Level::Bad),
     ("node_impaired", Level::Bad),
     ("data_link_down", Level::Bad),
+    ("control_link_down", Level::Bad),
     ("sync_offline", Level::Bad),
     ("groups_unserved", Level::Bad),
     ("below_min_isr", Level::Bad),

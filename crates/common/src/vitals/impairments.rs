@@ -1,16 +1,48 @@
-//! Findings about nodes that run but cannot do their work, and about broken data links.
+//! Findings about nodes that run but cannot do their work, and about broken links.
 
 use super::Finding;
 use crate::limits::board::NAMED_LINKS_MAX;
-use cluster::liveness::{Fault, Fitness, Impairments};
-use cluster::node::NodeId;
+use cluster::control::majority::name_nodes;
+use cluster::liveness::{Fault, Fitness, Impairments, Links, Reachability};
+use cluster::node::{Addresses, NodeId};
 use cluster::published::Published;
 use std::collections::BTreeSet;
 
 /// The findings that follow from what the nodes have reported on the control plane.
 pub fn impairment_findings(published: &Published, reports: &Impairments) -> Vec<Finding> {
+    reachability_findings(published, reports, &Reachability::default())
+}
+
+/// Like [`impairment_findings`], with what follows from the heartbeats of all nodes.
+pub fn reachability_findings(
+    published: &Published,
+    reports: &Impairments,
+    view: &Reachability,
+) -> Vec<Finding> {
     let nodes = reports.iter().filter_map(|(id, report)| of_node(published, *id, report.fitness));
-    nodes.chain(of_links(published, reports)).collect()
+    let is_unexplained = |id: &&NodeId| reports.get(id).is_none_or(|it| it.fitness == Fitness::Fit);
+    let leaseless =
+        view.running.iter().filter(is_unexplained).map(|id| of_leaseless(published, *id));
+    let mut data = of_links(published, &Links::reported(reports), Plane::Data);
+    if let Some(finding) = data.as_mut().filter(|_| !view.sidelined.is_empty()) {
+        finding.detail +=
+            &format!("; groups move away from {} meanwhile", name_nodes(&view.sidelined));
+    }
+    let control = of_links(published, &view.lasting_control, Plane::Control);
+    nodes.chain(leaseless).chain(data).chain(control).collect()
+}
+
+#[derive(Clone, Copy)]
+enum Plane {
+    Data,
+    Control,
+}
+
+fn of_leaseless(published: &Published, id: NodeId) -> Finding {
+    let (node, address) = (id.number(), address(published, id, Plane::Control));
+    let detail = format!("check that its disk has space, and UDP traffic to {address}");
+    Finding::new("node_impaired", Some(node), format!("node {node} runs but has no lease"))
+        .detail(detail)
 }
 
 fn of_node(published: &Published, id: NodeId, fitness: Fitness) -> Option<Finding> {
@@ -23,7 +55,7 @@ fn of_node(published: &Published, id: NodeId, fitness: Fitness) -> Option<Findin
     }
     let detail = match fitness.fault()? {
         cut @ Fault::DataPortCut => {
-            format!("{} (UDP {})", cut.description(), data_address(published, id))
+            format!("{} (UDP {})", cut.description(), address(published, id, Plane::Data))
         }
         fault => fault.description().to_owned(),
     };
@@ -34,31 +66,34 @@ fn of_node(published: &Published, id: NodeId, fitness: Fitness) -> Option<Findin
     Some(finding("node_impaired", state).detail(detail))
 }
 
-fn of_links(published: &Published, reports: &Impairments) -> Option<Finding> {
-    // Both ends may report a link.
-    let mut links = BTreeSet::new();
-    for (&from, report) in reports {
-        links.extend(report.broken_links.iter().map(|&(to, _)| (from.min(to), from.max(to))));
-    }
+fn of_links(published: &Published, links: &Links, plane: Plane) -> Option<Finding> {
+    let (code, kind) = match plane {
+        Plane::Data => ("data_link_down", "data"),
+        Plane::Control => ("control_link_down", "control"),
+    };
     let mut names = Vec::new();
     let mut addresses = BTreeSet::new();
-    for &(a, b) in links.iter().take(NAMED_LINKS_MAX) {
+    for (a, b) in links.iter().take(NAMED_LINKS_MAX) {
         names.push(format!("node {} and node {}", a.number(), b.number()));
-        addresses.extend([a, b].map(|id| data_address(published, id)));
+        addresses.extend([a, b].map(|id| address(published, id, plane)));
     }
     let names = names.join(", ");
-    let title = match links.len() {
+    let title = match links.iter().count() {
         0 => return None,
-        1 => format!("the data link between {names} is down"),
-        2..=NAMED_LINKS_MAX => format!("the data links between {names} are down"),
-        count => format!("{count} data links are down, including those between {names}"),
+        1 => format!("the {kind} link between {names} is down"),
+        2..=NAMED_LINKS_MAX => format!("the {kind} links between {names} are down"),
+        count => format!("{count} {kind} links are down, including those between {names}"),
     };
     let detail = format!("check UDP traffic to {}", Vec::from_iter(addresses).join(", "));
-    Some(Finding::new("data_link_down", None, title).detail(detail))
+    Some(Finding::new(code, None, title).detail(detail))
 }
 
-fn data_address(published: &Published, id: NodeId) -> &str {
-    published.state.nodes.get(&id).map_or("unknown", |node| node.addresses.data.as_str())
+fn address(published: &Published, id: NodeId, plane: Plane) -> &str {
+    match (published.state.nodes.get(&id).map(|node| &node.addresses), plane) {
+        (Some(Addresses { data, .. }), Plane::Data) => data,
+        (Some(Addresses { control, .. }), Plane::Control) => control,
+        (None, _) => "unknown",
+    }
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ pub use finding::{CODES, Finding, Level, REPLICAS_DO_NOT_FIT, Since, headline};
 pub use fragmentation::{Fragmentation, Gaps, HeapSample};
 pub use fullness::{Unevictable, memory_nearly_full};
 pub use history::{History, Pulse, Series, Totals};
-pub use impairments::impairment_findings;
+pub use impairments::{impairment_findings, reachability_findings};
 pub use node::{Lines, NodeUsage, Overview, Row, Vitals, overview};
 pub use noisy::{NoisyClients, Sender};
 pub use outcomes::{DatabaseSample, Incidents};

@@ -399,6 +399,11 @@ impl Core {
                         NO_LEADER.clone_into(&mut reason);
                     }
                 }
+                // A node without its Raft store learns of its exclusion only in this way.
+                Ok(Ok(Joined::Refused(why))) if why == FENCED => {
+                    self.fence().await;
+                    return Some(why);
+                }
                 Ok(Ok(Joined::Refused(why))) => reason = why,
                 Ok(Err(error)) => reason = error.to_string(),
                 Err(error) => reason = format!("node {}: {error}", node.number()),

@@ -35,11 +35,9 @@ impl Core {
         let mut positions = Positions::new();
         for (node, answer) in asked.join_all().await {
             let start = state.nodes.get(&node).map(|known| known.start);
-            let Answer::Positions(answer) = answer else { continue };
-            let copies = answer.copies.into_iter().filter(|_| start == Some(answer.start));
-            for (group, epoch, seq) in copies {
-                positions.insert((node, group), Position { epoch, seq });
-            }
+            let Answer::Replicas(of, replicas) = answer else { continue };
+            let copies = replicas.positions.into_iter().filter(|_| start == Some(of));
+            positions.extend(copies.map(|(group, position)| ((node, group), position)));
         }
         changes.iter_mut().for_each(|change| choose(&state, change, &positions));
         ControlCommand::Change(changes)

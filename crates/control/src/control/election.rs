@@ -62,7 +62,10 @@ pub(super) async fn run_elections(core: Arc<Core>) {
         let is_turn = now.since(signs.voted) >= 2 * turn_ms
             && turn_of(&published, &heard, core.me(), lost, turn_ms, now)
                 .is_some_and(|ms| now.since(signs.stood) >= ms);
-        let silence_ms = silence_ms(published.leader.is_some(), tries, vote_ms, chance);
+        // A voter that reaches more nodes gets a head start.
+        let defers = core.shared.reachability.lock().better_leader(&published, core.me()).is_some();
+        let rounds = tries + 2 * u32::from(defers);
+        let silence_ms = silence_ms(published.leader.is_some(), rounds, vote_ms, chance);
         let is_led = lost.is_some() || published.leader == Some(core.me());
         let is_silent = !is_led && !signs.joins && now.since(signs.heard) >= silence_ms;
         // openraft learns of a higher term by losing. Without a retry, a node with a lower term but
@@ -98,7 +101,7 @@ pub(super) async fn run_elections(core: Arc<Core>) {
 
 impl Core {
     /// Starts an election, if this node is a voter and not the leader.
-    async fn elect(&self) {
+    pub(super) async fn elect(&self) {
         let Some(raft) = self.raft() else { return };
         self.heard_raft();
         self.signs.lock().stood = now();

@@ -128,7 +128,7 @@ impl Core {
     }
 
     /// Ends this node's lease and its process.
-    async fn fence(&self) {
+    pub(super) async fn fence(&self) {
         let directories = marked_directories(&self.options);
         let marked = spawn_blocking(move || {
             directories.into_iter().try_for_each(|path| {

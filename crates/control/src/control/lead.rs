@@ -14,7 +14,7 @@ use crate::limits::{
     RAFT_FUNCTIONS_BYTES_MAX,
 };
 use crate::logging;
-use cluster::control::{ControlState, Health, Position, plan, plan_departure, positions_wanted};
+use cluster::control::{ControlState, Health, plan, plan_departure, positions_wanted};
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::slot::Group;
 use cluster::time::Millis;
@@ -190,26 +190,15 @@ impl Core {
 
     /// Health of the other nodes as seen by this one; `None` before it is registered.
     fn health(&self) -> Option<Health> {
+        let (state, reports) = (self.state(), self.shared.impairments());
         let guard = self.liveness.lock();
         let liveness = guard.as_ref()?;
-        let empty_groups = self.shared.empty_groups.lock().clone();
-        let mut health = Health {
+        Some(Health {
             ending: self.shared.ending(),
-            empty_groups,
-            unseen: liveness.unseen().collect(),
+            empty_groups: self.shared.empty_groups.lock().clone(),
             has_disks: !matches!(self.options.store, Store::Memory),
-            ..Health::default()
-        };
-        for (node, down) in liveness.nodes() {
-            match down {
-                Some(since) => drop(health.down_since.insert(node, since)),
-                None => drop(health.up.insert(node)),
-            }
-            if liveness.is_pressed(node) {
-                health.refuses_replicas.insert(node);
-            }
-        }
-        Some(health)
+            ..liveness.health(liveness.reachability(&state, &reports, now()))
+        })
     }
 
     /// Asks possible successors for their log positions. Nodes that do not answer in time are not
@@ -221,23 +210,20 @@ impl Core {
         health: &mut Health,
     ) {
         let mut asked = JoinSet::new();
-        for (node, groups) in wanted {
+        for (node, groups) in wanted.clone() {
             let (core, ask) = (self.clone(), AskPositions { groups });
             asked.spawn(async move { (node, core.positions_of(node, ask).await) });
         }
         for (node, answer) in asked.join_all().await {
             let start = state.nodes.get(&node).map(|known| known.start);
-            let answer = match answer {
-                Answer::Positions(answer) if start == Some(answer.start) => answer,
-                Answer::Positions(_) | Answer::Silent => continue,
-                Answer::Busy => {
-                    health.busy.insert(node);
-                    continue;
+            match answer {
+                Answer::Replicas(of, replicas) if start == Some(of) => {
+                    health.add_answer(node, replicas)
                 }
-            };
-            health.answered.insert(node);
-            for (group, epoch, seq) in answer.copies {
-                health.positions.insert((node, group), Position { epoch, seq });
+                Answer::Busy => {
+                    health.busy.extend(wanted[&node].iter().map(|group| (node, *group)))
+                }
+                Answer::Replicas(..) | Answer::Silent => {}
             }
         }
     }

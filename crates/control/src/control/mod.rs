@@ -57,9 +57,9 @@ use crate::clock;
 use crate::limits::CONTROL_PROPOSALS_MAX;
 use crate::nonblocking::NonBlocking;
 use cluster::control::majority::Census;
-use cluster::control::{ControlCommand, Outcome, Position, Settings, TokenHash};
+use cluster::control::{ControlCommand, Outcome, Replicas, Settings, TokenHash};
 use cluster::group_set::GroupSet;
-use cluster::liveness::{Impairment, Impairments};
+use cluster::liveness::{Impairment, Impairments, Reachability};
 use cluster::node::{Addresses, ClusterId, Fingerprint, NodeId, Protocols, Registration};
 use cluster::slot::Group;
 use parking_lot::Mutex;
@@ -73,9 +73,8 @@ use std::thread::{self, JoinHandle};
 use tokio::sync::{mpsc, oneshot, watch};
 use transport::Bind;
 
-/// Returns the log positions of this node's complete replicas of these groups. It may block:
-/// the node then answers that it is busy.
-pub type PositionsHook = Box<dyn Fn(&[Group]) -> Vec<(Group, Position)> + Send + Sync>;
+/// Describes this node's replicas of these groups. While it blocks, all of them count as busy.
+pub type PositionsHook = Box<dyn Fn(&[Group]) -> Replicas + Send + Sync>;
 
 /// Settings of a control plane.
 pub struct ControlOptions {
@@ -325,9 +324,17 @@ impl Control {
 
     /// The nodes that report a fault or a broken data link, including this one.
     pub fn impairments(&self) -> Impairments {
-        let published = self.shared.get();
-        let Some(me) = published.me else { return Impairments::new() };
-        self.shared.impairments.lock().current(me.node, &published.state, pulse::now())
+        self.shared.impairments()
+    }
+
+    /// Sets the nodes that count as down, but answer on the data plane.
+    pub fn set_responsive(&self, nodes: BTreeSet<NodeId>) {
+        *self.shared.responsive.lock() = nodes;
+    }
+
+    /// Which nodes run and reach each other, as of the last heartbeat.
+    pub fn reachability(&self) -> Reachability {
+        self.shared.reachability.lock().clone()
     }
 
     /// Notes that another node is about to end, or continues to run after all. One that ends does

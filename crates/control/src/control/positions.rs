@@ -9,7 +9,8 @@ use crate::limits::{
     CONTROL_POSITIONS_KEPT_MS_MAX, CONTROL_POSITIONS_MS_MAX, CONTROL_POSITIONS_READ_MS_MAX,
 };
 use bytes::Bytes;
-use cluster::control::Position;
+use cluster::control::{Position, Replicas};
+use cluster::features::REACHABILITY_PROTOCOL;
 use cluster::node::NodeId;
 use cluster::slot::Group;
 use cluster::time::Millis;
@@ -20,12 +21,14 @@ use tokio::time::timeout;
 /// [`Answer::Busy`] between nodes. No [`Positions`] are encoded like this, so a node that does not
 /// know it takes it for no answer.
 const BUSY: &[u8] = b"\xff";
+/// Precedes [`Positions`] that are followed by the busy groups and those that have caught up.
+const EXTENDED: &[u8] = b"\xff\x01";
 
 /// What a node answers when it is asked for its log positions.
 pub(super) enum Answer {
-    /// Those of its complete replicas.
-    Positions(Positions),
-    /// It has its replicas, but cannot look at them now: a script holds their shards.
+    /// The number of its process, and its replicas.
+    Replicas(u64, Replicas),
+    /// It has its replicas, but cannot look at any of them now.
     Busy,
     /// Nothing, in time.
     Silent,
@@ -36,7 +39,7 @@ pub(super) struct Reading {
     groups: Vec<Group>,
     /// When it was last asked for.
     asked: Millis,
-    task: JoinHandle<Vec<(Group, Position)>>,
+    task: JoinHandle<Replicas>,
 }
 
 impl Reading {
@@ -49,7 +52,8 @@ impl Core {
     /// Asks a node, which may be this one.
     pub(super) async fn positions_of(&self, node: NodeId, ask: AskPositions) -> Answer {
         if node == self.me() {
-            return self.positions(ask).await.map_or(Answer::Busy, Answer::Positions);
+            let answer = |replicas| Answer::Replicas(self.registration.start, replicas);
+            return self.positions(ask).await.map_or(Answer::Busy, answer);
         }
         let bound = Duration::from_millis(CONTROL_POSITIONS_MS_MAX + 2 * self.round_trip_ms());
         let (Some(transport), Ok(body)) = (self.transport(), codec::encode(&ask)) else {
@@ -57,23 +61,27 @@ impl Core {
         };
         match transport.call(node, Kind::Positions as u8, body.into(), bound).await {
             Ok(answer) if answer == BUSY => Answer::Busy,
-            Ok(answer) => codec::decode(&answer).map_or(Answer::Silent, Answer::Positions),
+            Ok(answer) => decode(&answer).unwrap_or(Answer::Silent),
             Err(_) => Answer::Silent,
         }
     }
 
     /// The encoded answer to another node.
     pub(super) async fn tell_positions(&self, ask: AskPositions) -> Bytes {
-        match self.positions(ask).await {
-            Some(positions) => encoded(&positions),
-            None => Bytes::from_static(BUSY),
+        let Some(Replicas { positions, busy, caught_up }) = self.positions(ask).await else {
+            return Bytes::from_static(BUSY);
+        };
+        let positions = Positions::new(self.registration.start, &positions);
+        if self.state().protocol < REACHABILITY_PROTOCOL {
+            return if busy.is_empty() { encoded(&positions) } else { Bytes::from_static(BUSY) };
         }
+        [EXTENDED, &encoded(&(positions, busy, caught_up))].concat().into()
     }
 
     /// Log positions of this node's complete replicas; `None` while they are being read. Another
     /// thread waits for the shards, since heartbeats and votes must go on meanwhile. The same
     /// question, asked again soon, continues to wait for that thread.
-    async fn positions(&self, ask: AskPositions) -> Option<Positions> {
+    async fn positions(&self, ask: AskPositions) -> Option<Replicas> {
         let read = async {
             let mut reading = self.reading.lock().await;
             if let Some(other) = reading.as_mut().filter(|reading| !reading.answers(&ask)) {
@@ -91,8 +99,23 @@ impl Core {
             copies.ok()
         };
         let longest = Duration::from_millis(CONTROL_POSITIONS_READ_MS_MAX);
-        let copies = timeout(longest, read).await.ok()??;
-        let copies = copies.into_iter().map(|(group, at)| (group, at.epoch, at.seq)).collect();
-        Some(Positions { start: self.registration.start, copies })
+        timeout(longest, read).await.ok()?
     }
+}
+
+impl Positions {
+    pub(super) fn new(start: u64, positions: &[(Group, Position)]) -> Positions {
+        let copies = positions.iter().map(|(group, at)| (*group, at.epoch, at.seq)).collect();
+        Positions { start, copies }
+    }
+}
+
+fn decode(answer: &[u8]) -> Option<Answer> {
+    let (Positions { start, copies }, busy, caught_up) = match answer.strip_prefix(EXTENDED) {
+        Some(rest) => codec::decode(rest).ok()?,
+        None => (codec::decode(answer).ok()?, Vec::new(), Vec::new()),
+    };
+    let position = |(group, epoch, seq)| (group, Position { epoch, seq });
+    let positions = copies.into_iter().map(position).collect();
+    Some(Answer::Replicas(start, Replicas { positions, busy, caught_up }))
 }

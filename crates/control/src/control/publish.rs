@@ -1,12 +1,13 @@
 //! Publishes the cluster as this node sees it, and its lease, to the rest of the node.
 
+use super::pulse::now;
 use crate::clock;
 use crate::logging;
 use arc_swap::ArcSwap;
 use cluster::control::ControlState;
 use cluster::control::majority::Census;
 use cluster::group_set::GroupSet;
-use cluster::liveness::ImpairmentReports;
+use cluster::liveness::{ImpairmentReports, Impairments, Reachability};
 use cluster::node::{Incarnation, NodeId};
 pub use cluster::published::Published;
 use parking_lot::Mutex;
@@ -41,6 +42,9 @@ pub(super) struct Shared {
     /// Whether the published problem came from [`Shared::expected`], and so has caused no warning.
     is_expected: AtomicBool,
     pub(super) impairments: Mutex<ImpairmentReports>,
+    /// See [`super::Control::set_responsive`].
+    pub(super) responsive: Mutex<BTreeSet<NodeId>>,
+    pub(super) reachability: Mutex<Reachability>,
     pub(super) empty_groups: Mutex<GroupSet>,
     /// The latest census while this node has no lease.
     pub(super) census: Mutex<Option<Census>>,
@@ -69,6 +73,8 @@ impl Shared {
             majority: AtomicBool::new(false),
             is_expected: AtomicBool::new(false),
             impairments: Mutex::default(),
+            responsive: Mutex::default(),
+            reachability: Mutex::default(),
         }
     }
 
@@ -126,6 +132,13 @@ impl Shared {
 
     pub(super) fn set_majority(&self, is_heard: bool) {
         self.majority.store(is_heard, Ordering::Relaxed);
+    }
+
+    /// The current reports of impaired nodes, including this one.
+    pub(super) fn impairments(&self) -> Impairments {
+        let published = self.get();
+        let Some(me) = published.me else { return Impairments::new() };
+        self.impairments.lock().current(me.node, &published.state, now())
     }
 
     pub(super) fn is_withdrawn(&self) -> bool {

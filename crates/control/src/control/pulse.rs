@@ -9,7 +9,7 @@ use crate::logging;
 use bytes::Bytes;
 use cluster::control::ControlState;
 use cluster::control::majority::Generation;
-use cluster::liveness::{Input, Liveness, Output};
+use cluster::liveness::{Challenge, Input, LinkAges, Liveness, Output, Reachability};
 use cluster::message::Message;
 use cluster::node::NodeId;
 use cluster::time::Millis;
@@ -26,10 +26,16 @@ pub(super) fn now() -> Millis {
 /// Reports the passing of time, forever.
 pub(super) async fn beat(core: Arc<Core>) {
     let mut clock_told = None;
+    let (mut challenge, mut ages) = (Challenge::default(), LinkAges::default());
     loop {
         core.send_impairment();
         core.live(&Input::Tick);
         core.tell_down();
+        let view = core.update_reachability(&mut ages);
+        if challenge.is_due(&view, &core.shared.get(), core.vote_ms(), now()) {
+            logging::info!("this node reaches more nodes than the Raft leader does");
+            core.elect().await;
+        }
         if clock_told.is_none_or(|told| now().since(told) >= CLOCK_SENT_MS) {
             core.send_clock();
             clock_told = Some(now());
@@ -86,6 +92,19 @@ impl Core {
         for node in partners.union(&published.voters).filter(|node| **node != me.node) {
             transport.send_datagram(*node, bytes.clone());
         }
+    }
+
+    /// Publishes which nodes run and reach each other, and returns that.
+    fn update_reachability(&self, ages: &mut LinkAges) -> Reachability {
+        let (state, reports) = (self.state(), self.shared.impairments());
+        let view = self.liveness.lock().as_mut().map(|liveness| {
+            liveness.set_responsive(self.shared.responsive.lock().clone());
+            liveness.reachability(&state, &reports, now())
+        });
+        let mut view = view.unwrap_or_default();
+        view.lasting_control = ages.lasting(&view.control);
+        self.shared.reachability.lock().clone_from(&view);
+        view
     }
 
     /// Hands the liveness what happened, sends what it wants sent and notes the lease.

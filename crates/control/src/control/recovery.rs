@@ -162,8 +162,11 @@ impl Core {
     async fn inventory(&self) -> Option<Inventory> {
         for _ in 0..RECOVERY_READS_MAX {
             let ask = AskPositions { groups: Group::with_pinned().collect() };
-            let Answer::Positions(positions) = self.positions_of(self.me(), ask).await else {
-                continue;
+            let positions = match self.positions_of(self.me(), ask).await {
+                Answer::Replicas(start, replicas) if replicas.busy.is_empty() => {
+                    Positions::new(start, &replicas.positions)
+                }
+                _ => continue,
             };
             let state = self.state();
             return Some(Inventory {

@@ -4,7 +4,7 @@
 use super::dial::{LastSeen, Lookups, dial};
 use super::incoming::{Outsiders, Refusals};
 use super::link::{Link, State, say};
-use super::probe::PROBE;
+use super::probe::probe;
 use super::receiver::Receiver;
 use super::sender::Sender;
 use super::transport::{self, Address, Farewell, Plane};
@@ -12,7 +12,6 @@ use super::{Handler, Lanes, PeerError, incoming, recheck};
 use crate::limits;
 use crate::security::{Identity, NodeName, any_node};
 use bytes::Bytes;
-use cluster::time::Millis;
 use cluster::topology::NodeId;
 use parking_lot::Mutex;
 use quinn::{Connection, Runtime, SendDatagramError, TokioRuntime};
@@ -214,14 +213,14 @@ impl Endpoint {
     }
 
     /// Sends a probe, to which the node replies if the connections in both directions work.
-    pub fn probe(&self, node: NodeId) {
+    pub fn probe(&self, node: NodeId, is_full_size: bool) {
         // A probe that cannot be sent is one without a reply.
-        let _ = self.send_datagram(node, Bytes::from_static(PROBE));
+        let _ = self.send_datagram(node, probe(is_full_size));
     }
 
-    /// When a node last replied to a probe, by the clock of leases; 0 if it never has.
-    pub fn last_probe_reply(&self, node: NodeId) -> Millis {
-        Millis(self.core.link(node).map_or(0, |link| link.replied_ms.load(Ordering::Relaxed)))
+    /// How many probes a node has answered.
+    pub fn probe_replies(&self, node: NodeId) -> u64 {
+        self.core.link(node).map_or(0, |link| link.probe_replies.load(Ordering::Relaxed))
     }
 
     /// Whether there is a connection to a node. If not, one is started.

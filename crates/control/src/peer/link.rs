@@ -28,8 +28,8 @@ pub(super) struct Link {
     node: NodeId,
     address: Mutex<Address>,
     last_seen: LastSeen,
-    /// When the node last replied to a probe, by [`clock::boot_millis`].
-    pub(super) replied_ms: AtomicU64,
+    /// How many probes the node has answered.
+    pub(super) probe_replies: AtomicU64,
     state: watch::Sender<State>,
     /// Signals that the connection is needed.
     wanted: Notify,
@@ -69,7 +69,7 @@ impl Link {
             node,
             address: Mutex::new(address),
             last_seen: LastSeen::new(None),
-            replied_ms: AtomicU64::new(0),
+            probe_replies: AtomicU64::new(0),
             state: watch::Sender::new(State::Down(None)),
             wanted: Notify::new(),
             dropped: Notify::new(),

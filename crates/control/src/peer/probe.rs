@@ -3,27 +3,38 @@
 //! wait behind the data of streams.
 
 use super::endpoint::Core;
-use crate::clock;
+use crate::limits::PEER_PROBE_BYTES;
 use bytes::Bytes;
 use cluster::topology::NodeId;
 use std::sync::atomic::Ordering;
 
 /// No message between nodes begins with a zero.
-pub(super) const PROBE: &[u8] = b"\0probe";
+const PROBE: &[u8] = b"\0probe";
 const REPLY: &[u8] = b"\0reply";
+
+/// A probe. A full-size one also fails on links that lose only large packets.
+pub(super) fn probe(is_full_size: bool) -> Bytes {
+    padded(PROBE, if is_full_size { PEER_PROBE_BYTES } else { PROBE.len() })
+}
+
+fn padded(start: &[u8], len: usize) -> Bytes {
+    let mut body = start.to_vec();
+    body.resize(len, 0);
+    body.into()
+}
 
 /// Handles a datagram if it is a probe or a reply, and returns whether it was.
 pub(super) fn receive(core: &Core, from: NodeId, body: &[u8]) -> bool {
-    match body {
-        PROBE => {
+    match body.get(..PROBE.len()) {
+        Some(PROBE) => {
             if let Ok(connection) = core.link(from).and_then(|link| link.now()) {
                 // The other node repeats a probe that gets no reply.
-                let _ = connection.send_datagram(Bytes::from_static(REPLY));
+                let _ = connection.send_datagram(padded(REPLY, body.len()));
             }
         }
-        REPLY => {
+        Some(REPLY) => {
             if let Ok(link) = core.link(from) {
-                link.replied_ms.store(clock::boot_millis(), Ordering::Relaxed);
+                link.probe_replies.fetch_add(1, Ordering::Relaxed);
             }
         }
         _ => return false,

@@ -1,6 +1,6 @@
 //! Three control planes over QUIC on loopback: they form, lose their leader, go on. Know no data.
 
-use cluster::control::{Position, Settings};
+use cluster::control::{Position, Replicas, Settings};
 use cluster::features::PROTOCOLS;
 use cluster::node::{Addresses, NodeId};
 use cluster::record::{Epoch, Seq};
@@ -44,7 +44,10 @@ fn start(authority: &Authority, number: usize, addresses: &[SocketAddr]) -> Arc<
     let identity = authority.identity(node(number)).expect("an identity");
     let complete = |groups: &[Group]| {
         let at = Position { epoch: Epoch(1), seq: Seq(1) };
-        groups.iter().map(|group| (*group, at)).collect()
+        Replicas {
+            positions: groups.iter().map(|group| (*group, at)).collect(),
+            ..Replicas::default()
+        }
     };
     let started = Control::start(ControlOptions {
         gone_after_ms: 0,

@@ -2,7 +2,7 @@
 //! node says that its copies are complete.
 #![allow(dead_code, reason = "each test uses some of it")]
 
-use cluster::control::{ControlCommand, Outcome, Position, Settings, Token};
+use cluster::control::{ControlCommand, Outcome, Position, Replicas, Settings, Token};
 use cluster::features::PROTOCOLS;
 use cluster::node::{Addresses, NodeId};
 use cluster::record::{Epoch, Seq};
@@ -241,7 +241,7 @@ pub(crate) async fn decided(
     timeout(PATIENCE, tries).await.ok()
 }
 
-fn complete(groups: &[Group]) -> Vec<(Group, Position)> {
+fn complete(groups: &[Group]) -> Replicas {
     let at = Position { epoch: Epoch(1), seq: Seq(1) };
-    groups.iter().map(|group| (*group, at)).collect()
+    Replicas { positions: groups.iter().map(|group| (*group, at)).collect(), ..Replicas::default() }
 }

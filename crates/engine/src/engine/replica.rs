@@ -10,6 +10,7 @@ use crate::command::Time;
 use crate::command::effect::Effect;
 use crate::limits::{DIGEST_ITEMS_PER_LOCK, REPLAY_LATE_MS, SHARED_VALUE_BYTES_MIN};
 use bytes::Bytes;
+use cluster::control::Position;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
 use cluster::replication::{Digest, Digester};
 use cluster::slot::Group;
@@ -72,6 +73,16 @@ impl Engine {
     /// Whether the whole group is here. False while a copy is being received.
     pub fn is_whole(&self, group: Group) -> bool {
         self.lock(self.shard_of_group(group)).store().is_whole(group)
+    }
+
+    /// The end of the group's log and whether the group lacks items, if it is whole. The outer
+    /// `None` means that its shard has stayed locked for `wait`.
+    #[doc(hidden)]
+    pub fn replica_state(&self, group: Group, wait: Duration) -> Option<Option<(Position, bool)>> {
+        let mut guard = self.lock_soon(self.shard_of_group(group), wait)?;
+        let (epoch, seq, _) = position(&mut guard, group);
+        let is_incomplete = guard.store().journal().is_some_and(|it| it.is_incomplete(group));
+        Some(guard.store().is_whole(group).then_some((Position { epoch, seq }, is_incomplete)))
     }
 
     /// Whether this node currently executes commands on a group.

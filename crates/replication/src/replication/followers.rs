@@ -149,7 +149,7 @@ impl Followers {
     }
 
     /// The position of a group that this node has received completely, but is still applying.
-    pub fn placing(&self, group: Group) -> Option<Position> {
+    pub(super) fn placing(&self, group: Group) -> Option<Position> {
         self.placing.lock().get(&group).copied()
     }
 

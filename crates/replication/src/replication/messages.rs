@@ -59,6 +59,8 @@ pub fn receive<H: Host>(
         }
         Message::LeaseRequest { .. }
         | Message::LeaseGrant { .. }
+        | Message::Replicated(_)
+        | Message::CaughtUp(_)
         | Message::DiscardRequest { .. } => GroupSet::default(),
         &Message::DiscardReply { group, id, is_granted } => {
             let number = state.peers.of(from).number;

@@ -242,9 +242,14 @@ fn waits_for(status: &Status, one: &Move) -> Option<u64> {
     one.target.iter().copied().find(is_down)
 }
 
-/// A note about the node that delays all moves and what to do, to append to a progress line; empty
-/// if there is none.
+/// A note about the fault that delays moves and what to do, to append to a progress line; empty if
+/// there is none.
 pub(super) fn waits(status: &Status) -> String {
+    let is_fault =
+        |finding: &Finding| ["node_impaired", "data_link_down"].contains(&&*finding.code);
+    if let Some(finding) = status.findings().into_iter().find(is_fault) {
+        return format!("; {}", finding.line());
+    }
     let Some(node) = status.all_moves().find_map(|one| waits_for(status, one)) else {
         return String::new();
     };

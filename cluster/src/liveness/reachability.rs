@@ -1,0 +1,232 @@
+//! One view of which nodes run and which of them reach each other. Failover, placement, the choice
+//! of the leader, readiness and findings all read it.
+
+use super::impairment::{Impairments, heartbeat_ms};
+use crate::control::ControlState;
+use crate::database::Database;
+use crate::mutant::Mutant;
+use crate::node::NodeId;
+use crate::published::Published;
+use crate::time::Millis;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Nodes are sidelined only once a link has been broken for this many heartbeats, so that faults
+/// with a common cause have all been reported.
+pub(super) const CONFIRM_HEARTBEATS: u64 = 10;
+/// A control link is reported once it has been broken for this many heartbeats.
+const LASTING_HEARTBEATS: u64 = 30;
+/// Among this many nodes with broken links, all choices of sidelined nodes are compared.
+const SEARCHED_NODES_MAX: usize = 8;
+/// The heartbeats between two elections against the same leader, beyond the time of the votes.
+const CHALLENGE_RETRY_HEARTBEATS: u64 = 3;
+
+/// A set of links between nodes. A link that fails in one direction is useless in both.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Links(BTreeSet<(NodeId, NodeId)>);
+
+impl Links {
+    /// The broken data links in these reports. Either end may report a link.
+    pub fn reported(reports: &Impairments) -> Links {
+        let ends = reports.iter().map(|(from, report)| (*from, &report.broken_links));
+        ends.flat_map(|(from, links)| links.iter().map(move |(to, _)| (from, *to))).collect()
+    }
+
+    /// Whether the link between these nodes is in the set.
+    pub fn contains(&self, a: NodeId, b: NodeId) -> bool {
+        self.0.contains(&(a.min(b), a.max(b)))
+    }
+
+    /// The links, each with its lower node first.
+    pub fn iter(&self) -> impl Iterator<Item = (NodeId, NodeId)> + Clone {
+        self.0.iter().copied()
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn count_at(&self, node: NodeId) -> usize {
+        self.iter().filter(|(a, b)| *a == node || *b == node).count()
+    }
+
+    fn among(&self, includes: impl Fn(NodeId) -> bool) -> Links {
+        self.iter().filter(|(a, b)| includes(*a) && includes(*b)).collect()
+    }
+
+    fn ends(&self) -> BTreeSet<NodeId> {
+        self.iter().flat_map(|(a, b)| [a, b]).collect()
+    }
+}
+
+impl FromIterator<(NodeId, NodeId)> for Links {
+    fn from_iter<I: IntoIterator<Item = (NodeId, NodeId)>>(links: I) -> Links {
+        Links(links.into_iter().map(|(a, b)| (a.min(b), a.max(b))).collect())
+    }
+}
+
+/// What one node knows about the connections in its cluster. The default means that all is well.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Reachability {
+    /// The broken data links between nodes that are up.
+    pub data: Links,
+    /// The links between running nodes on which no heartbeats arrive.
+    pub control: Links,
+    /// Those of them that have been broken for seconds; see [`LinkAges`].
+    pub lasting_control: Links,
+    /// The nodes that count as down, but still run and so still have their data.
+    pub running: BTreeSet<NodeId>,
+    /// The fewest nodes without which all others have working data links. They give up their
+    /// groups. It is empty if the others would be no majority.
+    pub sidelined: BTreeSet<NodeId>,
+}
+
+impl Reachability {
+    /// The view of the data plane, given the nodes that are up and their reports.
+    pub fn of_data(state: &ControlState, up: &BTreeSet<NodeId>, reports: &Impairments) -> Self {
+        let data = Links::reported(reports).among(|node| up.contains(&node));
+        let confirm_ms = CONFIRM_HEARTBEATS * heartbeat_ms(state);
+        let reports = reports.iter().filter(|(node, _)| up.contains(node));
+        let mut links = reports.flat_map(|(_, report)| &report.broken_links);
+        let is_confirmed = links.any(|(node, ms)| up.contains(node) && *ms >= confirm_ms)
+            && !Mutant::PlacementIgnoresLinks.is_on();
+        let sidelined = is_confirmed.then(|| fewest_to_sideline(state, &data));
+        let sidelined = sidelined.filter(|nodes| 2 * nodes.len() < up.len()).unwrap_or_default();
+        Reachability { data, sidelined, ..Reachability::default() }
+    }
+
+    /// Whether no broken data link is known between these nodes.
+    pub fn connects(&self, a: NodeId, b: NodeId) -> bool {
+        !self.data.contains(a, b)
+    }
+
+    /// Whether clients should be sent to this node. It cannot forward commands to a primary that
+    /// it does not reach, but it stays in service if no other node would do better.
+    pub fn admits_clients(&self, cluster: &Published) -> bool {
+        let Some(me) = cluster.me.filter(|me| self.data.count_at(me.node) > 0) else { return true };
+        let configs = cluster.state.groups_with_pinned();
+        let primaries: BTreeSet<_> = configs.filter_map(|(_, it)| Some(it.primary?.node)).collect();
+        let reaches_all = |node| primaries.iter().all(|primary| self.connects(node, *primary));
+        let is_up = |node| cluster.state.member(node).is_some() && !cluster.down.contains(&node);
+        let has_better = cluster.state.nodes.keys().any(|&node| is_up(node) && reaches_all(node));
+        reaches_all(me.node)
+            || !(has_better || self.sidelined.contains(&me.node))
+            || Mutant::ReadyWithBrokenLink.is_on()
+    }
+
+    /// The voter that should lead instead of `leader`, because it reaches more nodes. A node that
+    /// the leader does not reach cannot follow the control log, and so loses its lease.
+    pub fn better_leader(&self, cluster: &Published, leader: NodeId) -> Option<NodeId> {
+        let me = cluster.me?.node;
+        let may_lead = |voter: &NodeId| {
+            !cluster.down.contains(voter)
+                && [me, leader].iter().all(|other| !self.control.contains(*voter, *other))
+        };
+        let voters = cluster.voters.iter().copied().filter(may_lead);
+        let best = voters.min_by_key(|voter| self.control.count_at(*voter))?;
+        (self.control.count_at(best) < self.control.count_at(leader)).then_some(best)
+    }
+}
+
+/// The fewest nodes that include one end of each link. Ties go to nodes that are being emptied
+/// anyway, and spare the primary of database 16, whose clients would have to reconnect.
+fn fewest_to_sideline(state: &ControlState, links: &Links) -> BTreeSet<NodeId> {
+    let (mut chosen, mut links) = (BTreeSet::new(), links.clone());
+    while links.ends().len() > SEARCHED_NODES_MAX
+        && let Some(worst) = links.ends().into_iter().max_by_key(|node| links.count_at(*node))
+    {
+        chosen.insert(worst);
+        links = links.among(|node| node != worst);
+    }
+    let standalone = Database::STANDALONE.group().and_then(|group| state.group(group).primary);
+    let cost = |nodes: &BTreeSet<NodeId>| {
+        let active =
+            nodes.iter().filter(|it| state.nodes.get(it).is_some_and(|n| n.takes_copies()));
+        (nodes.len(), active.count(), standalone.is_some_and(|it| nodes.contains(&it.node)))
+    };
+    let ends = links.ends();
+    let subset = |bits: u32| -> BTreeSet<NodeId> {
+        (0..).zip(&ends).filter(|(bit, _)| bits >> bit & 1 == 1).map(|(_, node)| *node).collect()
+    };
+    let covers =
+        |it: &BTreeSet<NodeId>| links.iter().all(|(a, b)| it.contains(&a) || it.contains(&b));
+    let best = (0..1 << ends.len()).rev().map(subset).filter(covers).min_by_key(cost);
+    chosen.extend(best.unwrap_or_default());
+    chosen
+}
+
+/// Tells links that stay broken from those of a node that has just crashed or paused.
+#[derive(Clone, Debug, Default)]
+pub struct LinkAges(BTreeMap<(NodeId, NodeId), u64>);
+
+impl LinkAges {
+    /// Takes the broken links at every heartbeat, and returns those that have lasted.
+    pub fn lasting(&mut self, broken: &Links) -> Links {
+        let age = |link| self.0.get(&link).map_or(0, |age| age + 1);
+        self.0 = broken.iter().map(|link| (link, age(link))).collect();
+        self.0.iter().filter(|(_, age)| **age >= LASTING_HEARTBEATS).map(|(it, _)| *it).collect()
+    }
+}
+
+/// Decides when this node starts an election against a leader that reaches fewer nodes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Challenge {
+    /// The last known leader. None is known during an election.
+    leader: Option<NodeId>,
+    due: Option<Millis>,
+}
+
+impl Challenge {
+    /// Whether to start an election now, in which votes take `vote_ms`. Call it every heartbeat.
+    pub fn is_due(
+        &mut self,
+        view: &Reachability,
+        cluster: &Published,
+        vote_ms: u64,
+        now: Millis,
+    ) -> bool {
+        if let Some(leader) = cluster.leader.filter(|leader| self.leader != Some(*leader)) {
+            *self = Challenge { leader: Some(leader), due: None };
+        }
+        let better = self.leader.and_then(|leader| view.better_leader(cluster, leader));
+        let is_better = better.is_some_and(|node| cluster.me.is_some_and(|me| me.node == node));
+        if !is_better || Mutant::LeaderIsNeverChallenged.is_on() {
+            self.due = None;
+            return false;
+        }
+        let unit_ms = heartbeat_ms(&cluster.state);
+        let is_due = *self.due.get_or_insert(now.after(CONFIRM_HEARTBEATS * unit_ms)) <= now;
+        if is_due {
+            self.due = Some(now.after(CHALLENGE_RETRY_HEARTBEATS * unit_ms + 2 * vote_ms));
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BTreeSet, ControlState, Links, NodeId, fewest_to_sideline};
+
+    fn links(pairs: impl IntoIterator<Item = (u64, u64)>) -> Links {
+        pairs.into_iter().map(|(a, b)| (NodeId::new(a).unwrap(), NodeId::new(b).unwrap())).collect()
+    }
+
+    #[test]
+    fn every_connected_majority_of_five_nodes_is_found() {
+        let pairs = || (1..=5).flat_map(|a| (a + 1..=5).map(move |b| (a, b)));
+        for bits in 0..1 << 10 {
+            let broken =
+                links((0..).zip(pairs()).filter(|(i, _)| bits >> i & 1 == 1).map(|it| it.1));
+            let sidelined = fewest_to_sideline(&ControlState::blank(), &broken);
+            assert!(broken.among(|node| !sidelined.contains(&node)).is_empty());
+            let suffice = |(a, b)| broken.among(|it| ![a, b].contains(&it.number())).is_empty();
+            assert_eq!(sidelined.len() <= 2, pairs().any(suffice), "{broken:?}");
+        }
+    }
+
+    #[test]
+    fn a_node_with_many_broken_links_is_sidelined_alone() {
+        let sidelined = fewest_to_sideline(&ControlState::blank(), &links((2..40).map(|b| (1, b))));
+        assert_eq!(sidelined, BTreeSet::from_iter(NodeId::new(1)));
+    }
+}
