@@ -1,12 +1,10 @@
 //! What must hold, whatever happens.
 
-use super::process::Process;
 use super::world::World;
 use cluster::control::{Change, ControlCommand, ControlState, GroupConfig, Health, Position};
 use cluster::database::Database;
 use cluster::node::{Incarnation, Member, NodeId};
 use cluster::record::Epoch;
-use cluster::replication::Digest;
 use cluster::slot::Group;
 use cluster::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +28,10 @@ pub(crate) struct Checks {
     excused: BTreeSet<u64>,
     /// How many of these nobody had in the end.
     lost: usize,
+    /// The replicas that were complete and in sync at the last check, with their epochs.
+    complete: BTreeSet<(Member, Group, Epoch)>,
+    /// How many groups have restarted empty.
+    pub(crate) recreated: usize,
     acting: BTreeMap<(Group, Epoch), Member>,
     /// When an epoch of a group began, and whether by a hand-over.
     begun: BTreeMap<(Group, Epoch), (Millis, bool)>,
@@ -56,7 +58,8 @@ impl World {
         let acting = *self.checks.acting.entry((group, at.epoch)).or_insert(by);
         assert_eq!(acting, by, "two primaries of {group:?} in {:?}", at.epoch);
         let state = self.raft.state();
-        if state.group(group).epoch > at.epoch {
+        // The reply to a committed write may leave at any time.
+        if state.group(group).epoch > at.epoch && !state.is_sync(group) {
             let next = (group, Epoch(at.epoch.0 + 1));
             let (when, handed_over) = self.checks.begun[&next];
             assert!(!handed_over, "{by:?} acknowledged for {group:?} after its hand-over");
@@ -82,6 +85,7 @@ impl World {
                 _ => false,
             };
             let anew = is(|change| matches!(change, Change::Recreate { .. }));
+            self.checks.recreated += usize::from(anew && old.epoch < new.epoch);
             // Not the trace of a copy that is lost.
             let is_new = |member: &&Member| {
                 !old.in_sync.contains(member) && member.incarnation != Incarnation(0)
@@ -89,11 +93,8 @@ impl World {
             for member in new.in_sync.iter().filter(is_new) {
                 assert!(after.is_current(*member), "{member:?} is over and enters {group:?}");
                 let process = self.processes.get(&member.node).filter(|p| p.me == *member);
-                let lately = |(until, node): &(Millis, NodeId)| {
-                    *node == member.node && until.after(LATE_MS) >= self.now
-                };
-                let complete = self.strikes.iter().any(lately)
-                    || process.is_none_or(|p| p.replication.position(group).is_some());
+                let complete = self.was_struck(member.node)
+                    || process.is_none_or(|p| p.position(group).is_some());
                 let expands = matches!(command, ControlCommand::Change(_)) && !anew;
                 assert!(complete || !expands, "{member:?} enters {group:?} without a copy");
                 let empty = matches!(command, ControlCommand::Register(r) if !r.restored);
@@ -120,13 +121,13 @@ impl World {
     ) {
         // One that has died or lost its copy since it was asked is followed by another.
         let chosen = self.processes.get(&to);
-        if chosen.is_none_or(|it| !anew && it.replication.position(group).is_none()) {
+        if chosen.is_none_or(|it| !anew && it.position(group).is_none()) {
             return;
         }
         let from = old.primary.filter(|from| after.is_current(*from)).map(|from| from.node);
         let complete = |node: &NodeId| {
             let process = self.processes.get(node).filter(|_| self.runs(*node));
-            let at = process.and_then(|process| process.replication.position(group));
+            let at = process.and_then(|process| process.position(group));
             at.is_some()
         };
         let calm = |node: &NodeId| {
@@ -143,13 +144,10 @@ impl World {
             // One that has not heard yet that it keeps the group no more is nobody to choose.
             .filter(|node| Some(*node) != from && old.is_holder(*node))
             .collect();
-        let processes = &self.processes;
-        let has = |node: &NodeId, key: &u64| {
-            let process = processes.get(node);
-            // What is not whole is given up.
-            let whole = |process: &&Process| process.replication.position(group).is_some();
-            process.filter(whole).is_some_and(|process| process.engine.has(group, *key))
-        };
+        // What is not whole is given up.
+        let whole = self.processes.iter().filter(|(_, it)| it.position(group).is_some());
+        let keys: BTreeMap<_, _> = whole.map(|(node, it)| (*node, it.keys(group))).collect();
+        let has = |node: &NodeId, key: &u64| keys.get(node).is_some_and(|keys| keys.contains(key));
         let acked = self.checks.writes.get(&group).cloned().unwrap_or_default();
         let (replicated, at) = self.checks.replicated.get(&group).copied().unwrap_or_default();
         let struck: Vec<_> = self.strikes.iter().filter(|(until, _)| *until >= at).collect();
@@ -158,6 +156,7 @@ impl World {
             if self.checks.excused.contains(&key) || stays {
                 continue;
             }
+            assert!(!after.is_sync(group), "{group:?} went to {to:?} without {key}: {old:?}");
             let better = holders.iter().find(|node| has(node, &key));
             assert_eq!(
                 better, None,
@@ -175,29 +174,41 @@ impl World {
     pub(crate) fn check_copies(&mut self) {
         self.check_discards();
         for group in self.groups.clone() {
-            let mut copies: BTreeMap<Position, (NodeId, Digest)> = BTreeMap::new();
+            let mut copies: BTreeMap<Position, (NodeId, BTreeSet<u64>)> = BTreeMap::new();
             for (&node, process) in &self.processes {
                 let Some(at) = process.copy_at(group) else { continue };
-                let digest = process.engine.digest(group);
-                let (other, same) = *copies.entry(at).or_insert((node, digest));
-                assert_eq!(same, digest, "{group:?} at {at:?} differs on {node:?} and {other:?}");
+                let keys = process.keys(group);
+                let (other, same) = copies.entry(at).or_insert_with(|| (node, keys.clone()));
+                assert!(*same == keys, "{group:?} at {at:?} differs on {node:?} and {other:?}");
             }
             self.check_replicated(group);
         }
     }
 
-    /// No member of an in-sync set has emptied its copy.
+    /// No member of an in-sync set empties its copy, unless an error has damaged it.
     fn check_discards(&mut self) {
-        let state = self.raft.state();
-        for process in self.processes.values_mut() {
-            for (group, epoch) in process.discarded.drain(..) {
-                // A learner that has just been promoted resigns.
-                let config = state.group(group);
-                let is_member = config.epoch == epoch && config.in_sync.contains(&process.me);
-                let is_empty = process.replication.position(group).is_none();
-                assert!(!(is_member && is_empty), "{:?} has discarded {group:?}", process.me);
+        let (state, before) = (self.raft.state(), std::mem::take(&mut self.checks.complete));
+        for (&group, process) in
+            self.groups.iter().flat_map(|it| self.processes.values().map(move |p| (it, p)))
+        {
+            let (config, me) = (state.group(group), process.me);
+            let replica = (me, group, config.epoch);
+            if !config.in_sync.contains(&me) {
+                continue;
+            }
+            if process.position(group).is_some() {
+                self.checks.complete.insert(replica);
+            } else if before.contains(&replica) {
+                assert!(
+                    self.now < self.errors_until.after(LATE_MS) && self.was_struck(me.node),
+                    "{me:?} has discarded {group:?}"
+                );
             }
         }
+    }
+
+    fn was_struck(&self, node: NodeId) -> bool {
+        self.strikes.iter().any(|(until, it)| *it == node && until.after(LATE_MS) >= self.now)
     }
 
     fn check_replicated(&mut self, group: Group) {
@@ -215,8 +226,9 @@ impl World {
         };
         let acked = self.checks.writes.get(&group).map_or(&[][..], Vec::as_slice);
         let before = self.checks.replicated.get(&group).map_or(0, |(count, _)| *count);
+        let keys = self.processes[&primary.node].keys(group);
         for key in acked[before..].iter().filter(|key| !self.checks.excused.contains(key)) {
-            let there = self.processes[&primary.node].engine.has(group, *key);
+            let there = keys.contains(key);
             assert!(there, "{key} of {group:?} was acknowledged and its primary lacks it");
         }
         self.checks.replicated.insert(group, (acked.len(), self.now));
@@ -237,7 +249,7 @@ impl World {
                 return format!("nobody leads {group:?}: {config:?}");
             };
             let leads = self.processes.get(&primary.node);
-            if !leads.is_some_and(|p| p.leads.contains_key(&group) && !p.stopped.contains(&group)) {
+            if !leads.is_some_and(|p| p.leads(group)) {
                 return format!("{group:?} is not led by {primary:?}: {config:?}");
             }
             if !leads.is_some_and(|process| process.liveness.lease_ok(self.now)) {
@@ -248,14 +260,21 @@ impl World {
             let config = state.group(group);
             let nodes = state.nodes.values().filter(|node| node.takes_copies()).count();
             if config.in_sync.len() < nodes.min(2) || !config.learners.is_empty() {
-                return format!("{group:?} has too few copies: {config:?}");
+                let at = |node| {
+                    self.processes.get(&node).map(|it| (it.position(group), it.copy_at(group)))
+                };
+                let positions: Vec<_> = config.nodes().map(at).collect();
+                let resyncs = self.resyncs.iter().filter(|(_, of)| *of == group).count();
+                return format!(
+                    "{group:?} lacks copies after {resyncs} resyncs: {config:?}, {positions:?}"
+                );
             }
             let copies: Vec<_> = config
                 .in_sync
                 .iter()
                 .map(|member| {
                     let process = &self.processes[&member.node];
-                    (process.replication.position(group), process.engine.digest(group))
+                    (process.position(group), process.keys(group).len())
                 })
                 .collect();
             if copies.windows(2).any(|two| two[0] != two[1]) {
@@ -273,14 +292,15 @@ impl World {
     pub(crate) fn check_end(&mut self) {
         let state = self.raft.state();
         let mut lost = 0;
-        for (group, key) in
-            self.checks.writes.iter().flat_map(|(g, keys)| keys.iter().map(|k| (*g, k)))
-        {
-            let primary = state.group(group).primary.unwrap().node;
-            let there = self.processes[&primary].engine.has(group, *key);
-            let excused = self.checks.excused.contains(key);
-            assert!(there || excused, "{key} of {group:?} was acknowledged and is lost");
-            lost += usize::from(!there);
+        for (&group, acked) in &self.checks.writes {
+            let keys = self.processes[&state.group(group).primary.unwrap().node].keys(group);
+            for key in acked.iter().filter(|key| !keys.contains(key)) {
+                assert!(
+                    self.checks.excused.contains(key),
+                    "{key} of {group:?} was acknowledged and is lost"
+                );
+                lost += 1;
+            }
         }
         self.checks.lost = lost;
     }
@@ -299,7 +319,7 @@ pub(crate) fn check_failovers(state: &ControlState, health: &Health, commands: &
         for (&(node, group), position) in &health.positions {
             let member = state.member(node).filter(|member| Some(*member) != from);
             let counts = group == one.group && health.is_up(node) && config.is_holder(node);
-            if member.is_some() && counts {
+            if member.is_some() && counts && !state.is_sync(group) {
                 assert!(chosen >= Some(position), "{group:?}: {to:?} lags behind {node:?}");
             }
         }

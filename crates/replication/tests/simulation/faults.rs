@@ -1,8 +1,9 @@
 //! What happens to a cluster: kills with and without data, pauses, cuts, joins, drains, removals.
 
-use super::engine::Engine;
-use super::process::Process;
-use super::world::{DATABASES_USED, FAULTS_MS, World, id, pinned_group, registration};
+use super::disk::Disk;
+use super::host::DiskState;
+use super::network::{Loss, Port};
+use super::world::{DATABASES_USED, World, id, pinned_group, registration};
 use cluster::control::{Change, ControlCommand, Credential, Outcome};
 use cluster::node::{Member, NodeId, Phase};
 use cluster::time::Millis;
@@ -14,7 +15,7 @@ const PAUSE_BETWEEN_MS: u64 = 1_500;
 pub(crate) struct Faults {
     next: Millis,
     /// Nodes that are about to start, with what their disks hold.
-    starting: Vec<(Millis, NodeId, Engine)>,
+    starting: Vec<(Millis, NodeId, Disk)>,
     start_number: u64,
 }
 
@@ -37,13 +38,13 @@ impl World {
             }
             3 if node != other => {
                 self.happens(&[node, other], until);
-                self.cuts.insert((node, other), until);
+                self.cut(node, other, until);
             }
             4 => self.isolate(node, until),
             5 => {
                 let new = id(ids.len() as u64 + 1);
                 if ids.len() < 7 {
-                    self.faults.starting.push((self.now, new, Engine::default()));
+                    self.faults.starting.push((self.now, new, Disk::default()));
                 }
             }
             6 => self.ask_phase(node, Phase::Draining),
@@ -62,7 +63,14 @@ impl World {
         self.propose(node, ControlCommand::SetPhase { node, phase, at: None });
     }
 
-    fn happens(&mut self, nodes: &[NodeId], until: Millis) {
+    /// Drops all packets from one node to another.
+    fn cut(&mut self, from: NodeId, to: NodeId, until: Millis) {
+        for port in [Port::Control, Port::Data] {
+            self.network.losses.insert((from, to, port), Loss { percent: 100, until });
+        }
+    }
+
+    pub(crate) fn happens(&mut self, nodes: &[NodeId], until: Millis) {
         if self.tells {
             println!("{:>6} something happens to {nodes:?} until {}", self.now.0, until.0);
         }
@@ -84,32 +92,30 @@ impl World {
                 let at = self.disturbed.entry(other).or_default();
                 *at = until.max(*at);
             }
-            self.cuts.insert((node, other), until);
+            self.cut(node, other, until);
             if both {
-                self.cuts.insert((other, node), until);
+                self.cut(other, node, until);
             }
         }
     }
 
     /// At least two processes stay, so that something goes on.
     fn kill(&mut self, node: NodeId, for_ms: u64) {
-        if self.processes.len() <= 2 {
-            return;
+        if self.processes.len() > 2 && self.processes.contains_key(&node) {
+            let records_lost = [None, Some(self.below(5)), Some(0)][self.below(3) as usize];
+            self.restart(node, for_ms, records_lost);
         }
-        let Some(process) = self.processes.remove(&node) else { return };
-        let Process { mut engine, replication, .. } = process;
-        // A disk says of a copy whether it is complete.
-        engine.groups.retain(|group, _| replication.position(*group).is_some());
-        let until = self.now.after(for_ms + 500);
-        self.happens(&[node], until);
-        self.end_sessions(node);
+    }
+
+    /// Kills a node, and starts it later. Its disk loses some records of each group, or all data.
+    pub(crate) fn restart(&mut self, node: NodeId, for_ms: u64, records_lost: Option<u64>) {
+        let process = self.processes.remove(&node).unwrap();
+        let mut disk = records_lost.map(|_| process.disk()).unwrap_or_default();
+        disk.cut(records_lost.unwrap_or(0), &self.written);
+        self.happens(&[node], self.now.after(for_ms + 500));
+        self.ids().into_iter().for_each(|other| self.disconnect(node, other));
         self.paused.remove(&node);
-        match self.below(3) {
-            0 => engine = Engine::default(),
-            1 => engine.cut(self.below(5)),
-            _ => engine.cut(0),
-        }
-        self.faults.starting.push((self.now.after(for_ms), node, engine));
+        self.faults.starting.push((self.now.after(for_ms), node, disk));
     }
 
     pub(crate) fn step_starts(&mut self) {
@@ -122,10 +128,10 @@ impl World {
                 continue;
             }
             let at = self.faults.starting.iter().position(|one| one.1 == node).unwrap();
-            let (_, _, engine) = self.faults.starting.swap_remove(at);
+            let (_, _, disk) = self.faults.starting.swap_remove(at);
             let fresh = !self.raft.state().nodes.contains_key(&node);
             self.faults.start_number += 1;
-            let restored = !engine.groups.is_empty();
+            let restored = !disk.0.is_empty();
             let registration = registration(node, 1000 + self.faults.start_number, restored);
             let credential = Credential::Seed;
             let outcome = self.commit(&if fresh {
@@ -134,10 +140,7 @@ impl World {
                 ControlCommand::Register(registration)
             });
             let Outcome::Registered(incarnation) = outcome else { continue };
-            let mut process = Process::new(Member { node, incarnation }, engine, now);
-            let index = self.raft.states.len() - 1;
-            process.apply(index, &self.raft.states[index].clone(), true, now);
-            self.processes.insert(node, process);
+            self.start(Member { node, incarnation }, &disk);
         }
     }
 
@@ -148,7 +151,8 @@ impl World {
         for one in changes {
             let Change::Failover { to, .. } = one.change else { continue };
             let is_chosen = self.raft.state().group(one.group).primary == Some(to);
-            let counts = is_chosen && self.groups.contains(&one.group) && self.now.0 < FAULTS_MS;
+            let counts =
+                is_chosen && self.groups.contains(&one.group) && self.now < self.errors_until;
             if !counts || !self.chance(10) {
                 continue;
             }
@@ -161,7 +165,11 @@ impl World {
 
     /// Nothing happens any more, and who is down comes back.
     pub(crate) fn heal(&mut self) {
-        self.cuts.clear();
+        self.network.losses.clear();
+        for process in self.processes.values() {
+            process.host().disk.set(DiskState::Working);
+            process.host().held.take();
+        }
         self.paused.clear();
         let now = self.now;
         self.faults.starting.iter_mut().for_each(|(at, ..)| *at = now);

@@ -2,19 +2,19 @@
 //! and how it comes about pretended.
 
 use super::checks::check_failovers;
-use super::process::Asking;
+use super::network::Port;
 use super::world::World;
 use cluster::control::{ControlCommand, ControlState, Health, Outcome, plan, positions_wanted};
 use cluster::node::NodeId;
 use cluster::replication::TICK_MS;
 use cluster::time::Millis;
-use cluster::topology::Topology;
-use std::cell::OnceCell;
+use crabcache_replication::replication::replicas;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// How long the leader waits for positions.
-const ASK_MS_MAX: u64 = 300;
+const ASK_MS_MAX: u64 = 150;
 /// Time between two looks at who is dead, and between two plans while nobody is.
 const PLAN_MS: u64 = 50;
 const PLAN_CALM_MS: u64 = 200;
@@ -24,8 +24,7 @@ const PLAN_IDLE_MS: u64 = 500;
 /// What an entry led to.
 #[derive(Default)]
 pub(crate) struct Entry {
-    pub(crate) state: ControlState,
-    topology: OnceCell<Topology>,
+    pub(crate) state: Arc<ControlState>,
 }
 
 pub(crate) struct Raft {
@@ -37,12 +36,6 @@ pub(crate) struct Raft {
     pub(crate) proposed: Vec<(Millis, NodeId, ControlCommand)>,
     pub(crate) plan_at: Millis,
     planned: Option<(usize, Health, Millis)>,
-}
-
-impl Entry {
-    pub(crate) fn topology(&self) -> &Topology {
-        self.topology.get_or_init(|| self.state.topology())
-    }
 }
 
 impl Raft {
@@ -66,33 +59,50 @@ impl World {
     /// Appends an entry: from now on it holds.
     pub(crate) fn commit(&mut self, command: &ControlCommand) -> Outcome {
         let before = Rc::clone(self.raft.states.last().unwrap());
-        let mut state = before.state.clone();
+        let mut state = ControlState::clone(&before.state);
         let outcome = state.apply(command);
         if self.tells {
-            println!("{:>6} {} {outcome:?}", self.now.0, shortened(command));
+            self.print(command);
         }
-        self.raft.states.push(Rc::new(Entry { state, topology: OnceCell::new() }));
+        self.raft.states.push(Rc::new(Entry { state: state.into() }));
         self.check_commit(command, &before.state);
         self.spoil_next(command);
         outcome
     }
 
+    /// Prints a command, without the changes of groups that have no keys.
+    fn print(&self, command: &ControlCommand) {
+        let ControlCommand::Change(changes) = command else {
+            return println!("{:>6} {:.200}", self.now.0, format!("{command:?}"));
+        };
+        let used = changes.iter().filter(|change| self.groups.contains(&change.group));
+        used.for_each(|change| println!("{:>6} {change:?}", self.now.0));
+    }
+
     fn leads(&self, node: NodeId) -> bool {
         let is_voter = self.raft.state().nodes.get(&node).is_some_and(|known| known.voter);
-        is_voter && self.runs(node) && self.reaches_majority(node)
+        let is_fit = || !self.processes[&node].reports.own.fitness.is_withdrawn();
+        is_voter && self.talk(node, node) && is_fit() && self.reaches_majority(node)
     }
 
     /// A node that has started takes part in Raft before it is registered.
     pub(crate) fn reaches_majority(&self, node: NodeId) -> bool {
         let voters: BTreeSet<NodeId> = self.raft.state().voters().collect();
-        let takes_part = |voter: NodeId| self.runs(voter) || self.is_starting(voter);
+        let takes_part = |voter: NodeId| self.talk(voter, voter) || self.is_starting(voter);
         let reaches = |voter: &&NodeId| {
-            takes_part(**voter) && self.open(node, **voter) && self.open(**voter, node)
+            takes_part(**voter) && self.network.works(node, **voter, Port::Control)
         };
         voters.iter().filter(reaches).count() > voters.len() / 2
     }
 
     pub(crate) fn step_raft(&mut self) {
+        for node in self.ids() {
+            let challenges =
+                self.running_mut(node).is_some_and(|it| std::mem::take(&mut it.challenges));
+            if challenges && self.leads(node) {
+                self.raft.leader = Some(node);
+            }
+        }
         let leader = self.raft.leader.filter(|&leader| self.leads(leader));
         self.elect(leader);
         let Some(leader) = leader else { return };
@@ -104,7 +114,8 @@ impl World {
             }
         }
         for node in self.ids() {
-            if self.runs(node) && self.open(leader, node) && (node == leader || self.chance(60)) {
+            if self.talk(leader, node) && (node == leader || self.chance(60)) {
+                self.processes.get_mut(&node).unwrap().published.leader = Some(leader);
                 self.catch_up(node);
             }
         }
@@ -129,19 +140,17 @@ impl World {
             let chosen = able[self.below(able.len() as u64) as usize];
             self.raft.leader = Some(chosen);
             self.raft.elect_at = None;
-            self.processes.get_mut(&chosen).unwrap().asking = None;
         }
     }
 
     fn catch_up(&mut self, node: NodeId) {
         let end = self.raft.states.len() - 1;
-        let from = self.processes[&node].applied + 1;
+        let from = self.processes[&node].published.applied_index as usize + 1;
         // Who is told only of the newest state misses some.
         let from = if self.chance(30) { from.max(end) } else { from };
         for index in from..=end {
             let entry = Rc::clone(&self.raft.states[index]);
-            let (flushes, now) = (self.chance(50), self.now);
-            self.processes.get_mut(&node).unwrap().apply(index, &entry, flushes, now);
+            self.processes.get_mut(&node).unwrap().apply(index, &entry, self.now);
         }
     }
 
@@ -149,49 +158,19 @@ impl World {
     fn lead(&mut self, leader: NodeId) {
         let now = self.now;
         let process = &self.processes[&leader];
-        if process.applied + 1 != self.raft.states.len() {
+        if process.published.applied_index as usize + 1 != self.raft.states.len() {
             return;
         }
-        let entry = Rc::clone(&process.entry);
-        let state = &entry.state;
-        let mut health = Health::default();
-        for (node, down) in process.liveness.nodes() {
-            match down {
-                None => drop(health.up.insert(node)),
-                Some(since) => drop(health.down_since.insert(node, since)),
-            }
-        }
+        let state = &process.published.state.clone();
+        let reports = process.reports.clone().current(leader, state, now);
+        let mut health =
+            process.liveness.health(process.liveness.reachability(state, &reports, now));
         let wanted = positions_wanted(state, &health);
-        let mut asking = self.processes.get_mut(&leader).unwrap().asking.take();
-        if !wanted.is_empty() {
-            let mut ask = asking.take().unwrap_or_default();
-            // What was not asked was not answered: another question, another answer.
-            if ask.wanted != wanted {
-                ask = Asking { since: now, wanted: wanted.clone(), ..Asking::default() };
-            }
-            health.answered = ask.answered.clone();
-            health.positions = ask.positions.clone();
-            for (&node, groups) in &wanted {
-                if !self.runs(node) || !self.talk(node, leader) {
-                    continue;
-                }
-                let asked = &self.processes[&node];
-                if state.member(node) != Some(asked.me) {
-                    continue;
-                }
-                ask.answered.insert(node);
-                for &group in groups {
-                    ask.positions.remove(&(node, group));
-                    if let Some(position) = asked.replication.position(group) {
-                        ask.positions.insert((node, group), position);
-                    }
-                }
-            }
-            let complete = wanted.keys().all(|node| health.answered.contains(node));
-            let waits = !complete && now.since(ask.since) < ASK_MS_MAX;
-            self.processes.get_mut(&leader).unwrap().asking = Some(ask);
-            if waits {
-                return;
+        for (&node, groups) in &wanted {
+            let asked = self.processes.get(&node).filter(|it| state.member(node) == Some(it.me));
+            match asked.filter(|_| self.talk(node, leader)) {
+                Some(asked) => health.add_answer(node, replicas(asked.host(), groups)),
+                None => self.raft.plan_at = now.after(ASK_MS_MAX),
             }
         }
         let index = self.raft.states.len();
@@ -224,10 +203,4 @@ impl World {
             self.raft.proposed.push((at, from, command.clone()));
         }
     }
-}
-
-fn shortened(command: &ControlCommand) -> String {
-    let mut text = format!("{command:?}");
-    text.truncate(400);
-    text
 }

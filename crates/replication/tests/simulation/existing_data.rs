@@ -1,6 +1,6 @@
 //! Clusters that form from the disks of an earlier one, which was stopped in the middle of faults.
 
-use super::engine::Engine;
+use super::disk::Disk;
 use super::process::Process;
 use super::world::{World, id, registration};
 use cluster::control::{
@@ -34,19 +34,13 @@ fn ignoring_which_copy_is_newest_is_noticed() {
 type Mutant = fn(&mut Vec<HeldGroup>);
 
 /// The complete copies of each running node after more faults and writes.
-fn disks_after(world: &mut World, ms: u64) -> Vec<Engine> {
+fn disks_after(world: &mut World, ms: u64) -> Vec<Disk> {
     let end = world.now.after(ms);
     while world.now < end {
         world.step_faults();
         world.step(true);
     }
-    let disk = |process: &Process| {
-        let mut engine = process.engine.clone();
-        engine.groups.retain(|group, _| process.replication.position(*group).is_some());
-        engine.cut(0);
-        engine
-    };
-    world.processes.values().map(disk).collect()
+    world.processes.values().map(Process::disk).collect()
 }
 
 fn run(seed: u64, mutant: Mutant) {
@@ -55,9 +49,9 @@ fn run(seed: u64, mutant: Mutant) {
     let stale = disks_after(&mut earlier, 2_000).swap_remove(0);
     let mut disks = disks_after(&mut earlier, 3_000);
     match seed % 3 {
-        0 => disks = vec![Engine::default(), Engine::default(), disks.swap_remove(0)],
+        0 => disks = vec![Disk::default(), Disk::default(), disks.swap_remove(0)],
         1 => disks = vec![disks.swap_remove(0); 3],
-        _ => disks.splice(..1, [stale, Engine::default()]).for_each(drop),
+        _ => disks.splice(..1, [stale, Disk::default()]).for_each(drop),
     }
 
     let mut world = World::new(seed);
@@ -67,26 +61,26 @@ fn run(seed: u64, mutant: Mutant) {
         world.step(false);
     }
     for &group in &world.groups {
-        let best = disks.iter().max_by_key(|disk| disk.position(group)).unwrap();
+        let best = disks.iter().max_by_key(|disk| disk.replica(group).position).unwrap();
         for member in &world.raft.state().group(group).in_sync {
-            let engine = &world.processes[&member.node].engine;
-            assert_eq!(engine.digest(group), best.digest(group), "{group:?} on {member:?}");
-            assert!(engine.position(group).epoch > best.position(group).epoch);
+            let (process, best) = (&world.processes[&member.node], best.replica(group));
+            assert_eq!(process.keys(group), best.keys, "{group:?} on {member:?}");
+            assert!(process.position(group).unwrap().epoch > best.position.epoch);
         }
     }
     world.run_faults();
 }
 
-fn form(world: &mut World, disks: &[Engine], mutant: Mutant) {
-    let seed = |(number, disk): (u64, &Engine)| {
+fn form(world: &mut World, disks: &[Disk], mutant: Mutant) {
+    let seed = |(number, disk): (u64, &Disk)| {
         let held = |&group| {
-            let at = disk.position(group);
+            let at = disk.replica(group).position;
             HeldGroup { group, epoch: at.epoch, seq: at.seq, is_complete: true }
         };
-        let mut groups = disk.groups.keys().map(held).collect();
+        let mut groups = disk.0.keys().map(held).collect();
         mutant(&mut groups);
         let holdings = Holdings { origin: Origin::Cluster(HistoryId::from_random(2)), groups };
-        let node = registration(id(number), number, !disk.groups.is_empty());
+        let node = registration(id(number), number, !disk.0.is_empty());
         (node, SeedData { holdings, ..SeedData::default() })
     };
     let settings = Settings {
@@ -100,7 +94,7 @@ fn form(world: &mut World, disks: &[Engine], mutant: Mutant) {
     world.commit(&ControlCommand::Found(Box::new(founding.unwrap())));
     for (number, disk) in (1..).zip(disks) {
         let me = world.raft.state().member(id(number)).unwrap();
-        world.processes.insert(me.node, Process::new(me, disk.clone(), world.now));
+        world.start(me, disk);
     }
     world.raft.leader = Some(id(1));
     world.key_next = 1 << 32;
