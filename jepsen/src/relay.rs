@@ -30,6 +30,8 @@ pub struct Conditions {
     pub cuts: BTreeSet<(u64, u64)>,
     /// The same for the data port only.
     pub data_cuts: BTreeSet<(u64, u64)>,
+    /// The percentage of datagrams that are lost from the first address to the second.
+    pub losses: BTreeMap<(SocketAddr, SocketAddr), u8>,
     /// The capacity of the link into each port; 0 for no limit.
     pub bytes_per_ms: u64,
     /// If set, longer datagrams are lost.
@@ -65,7 +67,7 @@ impl Conditions {
         let is_lost = self.cuts.contains(&link)
             || to.port() == PORT_DATA && self.data_cuts.contains(&link)
             || self.datagram_bytes_max.is_some_and(|max| length > max)
-            || fastrand::u8(..100) < self.loss_percent;
+            || fastrand::u8(..100) < *self.losses.get(&(from, to)).unwrap_or(&self.loss_percent);
         (!is_lost).then(|| self.delay_ms + fastrand::u64(..=self.jitter_ms))
     }
 }

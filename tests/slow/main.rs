@@ -36,6 +36,8 @@ mod lost_nodes;
 mod memcached;
 mod memory_model;
 #[cfg(feature = "scripts")]
+mod partial_faults;
+#[cfg(feature = "scripts")]
 mod planned_changes;
 mod quiet;
 mod redis_rs;

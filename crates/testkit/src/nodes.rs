@@ -323,6 +323,13 @@ impl Nodes {
         }
     }
 
+    /// Like [`Nodes::stop`], and returns the exit code.
+    pub fn stop_for_code(&mut self, number: u16) -> Option<i32> {
+        self.signal(number, "TERM");
+        eventually("the end of a node", || !self.is_running(number));
+        self.running[usize::from(number) - 1].take()?.wait().ok()?.code()
+    }
+
     /// Lets a node do nothing from now on until it gets the signal CONT.
     pub fn pause(&self, number: u16) {
         self.signal(number, "STOP");

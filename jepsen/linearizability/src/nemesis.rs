@@ -8,7 +8,7 @@ use crate::workload::{Client, Outcome, PORT_STANDALONE};
 use jepsen::clock::{self, MS, SECOND, now_ns};
 use jepsen::health::Watch;
 use jepsen::limits::{CHECKED_FAULT_NS, WELL_NS_MAX};
-use jepsen::nodes::{self, Nodes, PORT_FORWARD};
+use jepsen::nodes::{self, Nodes, PORT_DATA, PORT_FORWARD};
 use jepsen::relay::{Conditions, NODES_MAX};
 use jepsen::status::{Status, stored_keys};
 use std::collections::BTreeMap;
@@ -61,6 +61,10 @@ pub enum Fault {
     CutDataPort,
     /// Two nodes cannot reach each other's data ports.
     CutDataLink,
+    /// One node and half of the others cannot reach each other.
+    PartialPartition,
+    /// Most datagrams to and from the data port of one node are lost.
+    LossyDataPort,
     /// The links carry at most 8 Mbit/s, and a client floods a cache.
     SlowLink,
     /// A client fills a database that cannot evict.
@@ -72,7 +76,7 @@ impl Fault {
         match self {
             // Long enough for the node to give up its groups.
             Fault::HungDisk => 10_000,
-            Fault::CutDataPort => 7000,
+            Fault::CutDataPort | Fault::PartialPartition | Fault::LossyDataPort => 7000,
             Fault::SlowDisk | Fault::LongScript => 4000,
             _ => 2000,
         }
@@ -166,7 +170,8 @@ impl Nemesis {
         let healed = now_ns();
         let mut report = watch.finish_when_healthy(&self.nodes)?;
         let must_fail_over =
-            [Fault::HungDisk, Fault::FullDisk, Fault::CutDataPort].contains(&fault);
+            [Fault::HungDisk, Fault::FullDisk, Fault::CutDataPort, Fault::LossyDataPort]
+                .contains(&fault);
         if must_fail_over && report.outage_ns > OUTAGE_NS_MAX {
             report.violations.push("the failover took more than 10 s".into());
         }
@@ -260,12 +265,13 @@ impl Nemesis {
                         .try_for_each(|id| self.nodes.break_node(*id, signal).map(drop))?;
                 }
             }
-            Fault::OneWay | Fault::Partition => {
+            Fault::OneWay | Fault::Partition | Fault::PartialPartition => {
                 self.machines.relay.conditions().cuts.extend(cut_links(fault, &running))
             }
             Fault::CutDataPort | Fault::CutDataLink => {
                 self.machines.relay.conditions().data_cuts.extend(cut_links(fault, &running))
             }
+            Fault::LossyDataPort => self.make_lossy(&running),
             Fault::Delay => {
                 let mut conditions = self.machines.relay.conditions();
                 (conditions.delay_ms, conditions.loss_percent) =
@@ -299,6 +305,14 @@ impl Nemesis {
             }
         }
         Ok(())
+    }
+
+    /// Makes the data links of the first node lose most datagrams.
+    fn make_lossy(&self, nodes: &[u64]) {
+        let address = |id| SocketAddr::new(self.nodes.clients(id).ip(), PORT_DATA);
+        let (links, percent) = (cut_links(Fault::LossyDataPort, nodes), fastrand::u8(60..90));
+        let losses = links.into_iter().map(|(from, to)| ((address(from), address(to)), percent));
+        self.machines.relay.conditions().losses.extend(losses);
     }
 
     /// Waits until keys all over the cluster take writes.
@@ -370,6 +384,7 @@ fn cut_links(fault: Fault, nodes: &[u64]) -> Vec<(u64, u64)> {
         }
         Fault::CutDataPort => inbound.collect(),
         Fault::CutDataLink => inbound.take(1).flat_map(both_ways).collect(),
+        Fault::PartialPartition => inbound.take(others.len() / 2).flat_map(both_ways).collect(),
         _ => inbound.flat_map(both_ways).collect(),
     }
 }
