@@ -70,6 +70,8 @@ fn a_learner_recovers_and_the_cluster_can_be_recovered_again() {
         world.start(voter);
         world.wait(voter, "refused", |p| p.trouble.iter().any(|it| it.contains("files are kept")));
         world.stop(voter);
+        assert!(matches!(world.try_start_with(voter, |_| {}), Err(StartError::Fenced)));
+        world.wipe(voter);
         world.start_with(voter, |options| options.restored = false);
         world.wait(voter, "a member again", |p| p.me.is_some());
     }
