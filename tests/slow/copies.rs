@@ -264,7 +264,14 @@ fn start_with_small_disk(raft_store: Option<&Path>) -> Option<(Mount, Nodes)> {
 /// Fills the small disk with a ballast file, and returns its path.
 fn fill(mount: &Mount) -> PathBuf {
     let ballast = mount.path().join("ballast");
-    assert!(std::fs::write(&ballast, vec![1; 96 << 20]).is_err());
+    let mut file = std::fs::File::create(&ballast).expect("a file");
+    // The log gives up its spare files when space runs out.
+    eventually("a full disk", || {
+        let mut files = std::fs::read_dir(mount.path().join("data/wal")).expect("a directory");
+        let has_spare =
+            files.any(|it| it.is_ok_and(|it| it.file_name().to_string_lossy().contains("spare")));
+        std::io::copy(&mut std::io::repeat(1), &mut file).is_err() && !has_spare
+    });
     ballast
 }
 

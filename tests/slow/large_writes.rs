@@ -180,8 +180,16 @@ fn a_full_replica_that_min_isr_keeps_in_sync_is_rebuilt() {
     // The lease outlasts the replica, so this write is executed but cannot commit.
     nodes.kill(3);
     client.send_command(&["SET", "missed", "v"]);
+    let all = DATASET_KEYS + 40 * KEYS_PER_MIB;
     overrun_backlog(&nodes);
+    // Running nodes would keep the uncommitted record for the replica.
+    [1, 2].into_iter().for_each(|node| nodes.kill(node));
+    [1, 2].into_iter().for_each(|node| nodes.start_one(node));
+    eventually("their return", || {
+        let has_returned = |node| nodes.status(node).is_some_and(|it| it["lease"] == true);
+        [1, 2].into_iter().all(|node| has_returned(node) && items(&nodes, node) > all)
+    });
     nodes.start_one(3);
-    eventually("the rebuild", || nodes.said(3).contains(DROPPED));
+    eventually("the rebuild", || (1..=3).any(|node| nodes.said(node).contains(DROPPED)));
     check_database(&nodes, 40);
 }

@@ -104,7 +104,6 @@ fn a_restarted_survivor_keeps_its_data_and_fences_the_old_majority() {
         assert!(nodes.said(number).contains(FENCED));
         assert!(nodes.folder(number).join("data/FENCED").exists(), "node {number}");
     }
-    std::fs::remove_dir_all(nodes.folder(2).join("data/control")).expect("a directory");
     nodes.start_one(2);
     nodes.ended(2);
     run(&nodes, 3, "cluster config set min_isr=1");

@@ -273,6 +273,7 @@ impl<H: Host> Driver<H> {
         log!(DEBUG, ?output, "executing a replication action");
         match output {
             Output::StartResync { to, group, epoch, id } => {
+                log!(DEBUG, to = to.number(), group = group.number(), id, "starting a full sync");
                 self.resyncs.insert((to, group, id), Outgoing::default());
                 self.tasks.push_back(Task::SendResync((to, group, id), epoch));
             }
