@@ -259,12 +259,15 @@ mod quiet {
         dataset::write(&mut nodes.plain(1), DATABASES, KEYS);
         let (replica, third) = replica_and_third(&nodes);
         nodes.stop(replica);
+        until_finding(&nodes, third, &format!("node {replica} is down"));
         let (mut client, value) = (select(&nodes, 1, "2"), "v".repeat(100_000));
         let filler = mount.path().join("filler");
         let mut file = std::fs::File::create(&filler).unwrap();
         eventually("a full log", || {
             std::io::copy(&mut std::io::repeat(0), &mut file).unwrap_err();
-            answered(&mut client, &["SET", "large", &value]) != "+OK"
+            // If the Raft store fails first, no majority is left and the reply is CLUSTERDOWN.
+            client.send_command(&["SET", "large", &value]);
+            client.line() != "+OK"
         });
         nodes.start_one(replica);
         until_writable(&nodes, third, 2);
