@@ -46,11 +46,12 @@ fn items(nodes: &Nodes, node: u16) -> usize {
     value.and_then(|value| value.parse().ok()).expect("a metric")
 }
 
-/// How many full syncs of database 1 node 1 has begun. Needs `log.level=debug`.
-fn full_syncs(nodes: &Nodes) -> usize {
-    let log = nodes.said(1);
+/// How many full syncs of a pinned database a node has begun. Needs `log.level=debug`.
+pub(crate) fn full_syncs(nodes: &Nodes, node: u16, database: u16) -> usize {
+    let (log, group) = (nodes.said(node), 1023 + database);
+    let fields = [format!("group={group}"), format!("\"group\":{group}")];
     let syncs = log.lines().filter(|line| line.contains("starting a full sync"));
-    syncs.filter(|line| line.contains("group=1024") || line.contains("\"group\":1024")).count()
+    syncs.filter(|line| fields.iter().any(|field| line.contains(field))).count()
 }
 
 /// Pushes all earlier records out of node 1's backlog.
@@ -83,7 +84,7 @@ fn check_database(nodes: &Nodes, mib: usize) {
 fn large_writes_cause_no_full_sync_and_survive_the_loss_of_the_primary() {
     let mut nodes =
         start(&["memory.max_memory=600MiB", "log.level=debug"], &["sync_databases=1"], 20);
-    let (before, value) = (full_syncs(&nodes), "v".repeat(64 * MIB));
+    let (before, value) = (full_syncs(&nodes, 1, 1), "v".repeat(64 * MIB));
     let large = &value[..20 * MIB];
     thread::scope(|scope| {
         // Database 2 is asynchronous, and node 2 forwards.
@@ -108,7 +109,7 @@ fn large_writes_cause_no_full_sync_and_survive_the_loss_of_the_primary() {
         write(&mut client, &["EVAL", script, "0", &value[..8000]]);
     }
     write(&mut client, &["SET", "large", &value]);
-    assert_eq!(full_syncs(&nodes), before);
+    assert_eq!(full_syncs(&nodes, 1, 1), before);
     restart_without_disk(&mut nodes, 1);
     check_database(&nodes, 20);
     assert_eq!(
@@ -121,9 +122,9 @@ fn large_writes_cause_no_full_sync_and_survive_the_loss_of_the_primary() {
 fn a_full_sync_ends_under_continuing_large_writes() {
     let settings = ["memory.max_memory=300MiB", "cluster.replication_factor=3", "log.level=debug"];
     let mut nodes = start(&settings, &["resync_rate=1MiB"], 20);
-    let before = full_syncs(&nodes);
+    let before = full_syncs(&nodes, 1, 1);
     restart_without_disk(&mut nodes, 3);
-    eventually("the full sync", || full_syncs(&nodes) > before);
+    eventually("the full sync", || full_syncs(&nodes, 1, 1) > before);
     eventually("a part of it", || items(&nodes, 3) > 3 * KEYS_PER_MIB);
     let (mut client, value) = (select(&nodes, 1, "1"), "v".repeat(20 * MIB));
     // Different keys, so that some are behind the cursor of the walk.
@@ -134,7 +135,7 @@ fn a_full_sync_ends_under_continuing_large_writes() {
     });
     assert!(has_ended);
     client.check(&["WAIT", "2", "60000"], ":2\r\n");
-    assert_eq!(full_syncs(&nodes), before + 1);
+    assert_eq!(full_syncs(&nodes, 1, 1), before + 1);
 }
 
 /// Both replicas need a full sync, during which the primary is lost. Returns how many of them have

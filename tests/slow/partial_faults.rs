@@ -154,6 +154,7 @@ mod quiet {
         move_databases, replica_and_third, select, status, until_finding, until_writable,
         write_megabytes,
     };
+    use crate::large_writes::full_syncs;
     use crate::long_scripts::{ON_ALL_SHARDS, begin};
     use testkit::mount::Mount;
 
@@ -164,10 +165,7 @@ mod quiet {
         nodes.operate(1, &["config", "set", "in_sync_timeout=20s"]);
         nodes.until_well();
         let (mut writer, mut cache) = (select(&nodes, 1, "16"), select(&nodes, 2, "3"));
-        let resyncs = |nodes: &Nodes| {
-            let is_resync = |line: &&str| line.contains("StartResync") && line.contains("(1039)");
-            [2, 3].map(|node| nodes.said(node).lines().filter(is_resync).count())
-        };
+        let resyncs = |nodes: &Nodes| [2, 3].map(|node| full_syncs(nodes, node, 16));
         let before = resyncs(&nodes);
         links.lose(1, 3, Port::Data, 100);
         writer.send_command(&["INCR", "counter"]);

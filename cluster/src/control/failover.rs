@@ -95,7 +95,7 @@ pub(crate) fn fail_over(
         None if state.is_sync(group) && !Mutant::RecreateLostGroup.is_on() => None,
         // Even a stale replica of a pinned database is worth waiting for.
         None if state.has_absent_holder(config, health) && !may_discard(unreachable) => None,
-        None => begin_anew(state, health, now, group),
+        None => recreate(state, health, now, group),
     }
 }
 
@@ -133,7 +133,7 @@ fn most_complete(
 
 /// Recreates a group without replicas on the first available node, preferring its target. Waits for
 /// learners that have not reported a position, up or down: they may have a lagging replica.
-fn begin_anew(state: &ControlState, health: &Health, now: Millis, group: Group) -> Option<Change> {
+fn recreate(state: &ControlState, health: &Health, now: Millis, group: Group) -> Option<Change> {
     let config = state.group(group);
     let mut learners = config.learners.iter().filter_map(|&node| state.member(node));
     if learners.any(|member| state.may_return(member, group, health, now)) {

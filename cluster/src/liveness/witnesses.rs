@@ -80,7 +80,7 @@ impl Liveness {
         node: NodeId,
         now: Millis,
     ) -> impl Iterator<Item = (NodeId, &PeerHealth)> {
-        // A node that has just started has not found out yet who is silent.
+        // A node that has just started does not know yet which nodes are silent.
         let settle_ms = (UNHEARD_HEARTBEATS + SILENT_HEARTBEATS) * self.heartbeat_ms;
         self.heard_peers(now).filter(move |(id, witness)| {
             let watches = !self.is_large || self.voters.contains(id) || self.voters.contains(&node);

@@ -84,8 +84,8 @@ impl World {
                 }
                 _ => false,
             };
-            let anew = is(|change| matches!(change, Change::Recreate { .. }));
-            self.checks.recreated += usize::from(anew && old.epoch < new.epoch);
+            let is_recreated = is(|change| matches!(change, Change::Recreate { .. }));
+            self.checks.recreated += usize::from(is_recreated && old.epoch < new.epoch);
             // Not the trace of a copy that is lost.
             let is_new = |member: &&Member| {
                 !old.in_sync.contains(member) && member.incarnation != Incarnation(0)
@@ -95,7 +95,7 @@ impl World {
                 let process = self.processes.get(&member.node).filter(|p| p.me == *member);
                 let complete = self.was_struck(member.node)
                     || process.is_none_or(|p| p.position(group).is_some());
-                let expands = matches!(command, ControlCommand::Change(_)) && !anew;
+                let expands = matches!(command, ControlCommand::Change(_)) && !is_recreated;
                 assert!(complete || !expands, "{member:?} enters {group:?} without a copy");
                 let empty = matches!(command, ControlCommand::Register(r) if !r.restored);
                 assert!(!empty, "{member:?} came back with nothing and is in sync");
@@ -107,7 +107,7 @@ impl World {
             self.checks.begun.insert((group, new.epoch), (self.now, is_handover));
             if !is_handover {
                 let to = new.primary.unwrap().node;
-                self.check_failover((group, old), after, to, anew);
+                self.check_failover((group, old), after, to, is_recreated);
             }
         }
     }
@@ -117,11 +117,11 @@ impl World {
         (group, old): (Group, &GroupConfig),
         after: &ControlState,
         to: NodeId,
-        anew: bool,
+        is_recreated: bool,
     ) {
         // One that has died or lost its copy since it was asked is followed by another.
         let chosen = self.processes.get(&to);
-        if chosen.is_none_or(|it| !anew && it.position(group).is_none()) {
+        if chosen.is_none_or(|it| !is_recreated && it.position(group).is_none()) {
             return;
         }
         let from = old.primary.filter(|from| after.is_current(*from)).map(|from| from.node);
@@ -135,7 +135,7 @@ impl World {
             disturbed.after(CALM_MS) < self.now
         };
         // One that was given up may be back, and have made a copy at the last moment.
-        let is_back = anew && from.is_some_and(|from| !calm(&from));
+        let is_back = is_recreated && from.is_some_and(|from| !calm(&from));
         let holders: Vec<NodeId> = self
             .ids()
             .into_iter()
@@ -152,7 +152,7 @@ impl World {
         let (replicated, at) = self.checks.replicated.get(&group).copied().unwrap_or_default();
         let struck: Vec<_> = self.strikes.iter().filter(|(until, _)| *until >= at).collect();
         for (i, key) in acked.into_iter().enumerate() {
-            let stays = has(&to, &key) && !anew;
+            let stays = has(&to, &key) && !is_recreated;
             if self.checks.excused.contains(&key) || stays {
                 continue;
             }

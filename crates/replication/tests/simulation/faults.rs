@@ -163,7 +163,7 @@ impl World {
         }
     }
 
-    /// Nothing happens any more, and who is down comes back.
+    /// Stops injecting faults, and starts the nodes that are down.
     pub(crate) fn heal(&mut self) {
         self.network.losses.clear();
         for process in self.processes.values() {

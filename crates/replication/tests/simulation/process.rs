@@ -113,7 +113,7 @@ impl Process {
         }
     }
 
-    /// Updates who is down, probes the data links, and reports the node's faults.
+    /// Updates the set of down nodes, probes the data links, and reports the node's faults.
     fn judge(&mut self, now: Millis) {
         let (me, state) = (self.me, self.published.state.clone());
         let down = self.liveness.nodes().filter(|(_, down)| down.is_some()).map(|(node, _)| node);

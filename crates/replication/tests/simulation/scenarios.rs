@@ -69,7 +69,7 @@ fn replica_is_behind_at_a_failover(seed: u64, database: u8) {
     world.restart(id(primary), 60_000, None);
     world.check_group_serves_within(behind, group, 1_500);
     world.run_for(1_000);
-    assert!(!world.resyncs.contains(&(id(behind), group)), "the replica was copied anew");
+    assert!(!world.resyncs.contains(&(id(behind), group)), "the replica needed a full sync");
     let positions = [ahead, behind].map(|it| world.processes[&id(it)].position(group).unwrap());
     assert_eq!(positions[0].epoch, positions[1].epoch);
 }

@@ -180,7 +180,7 @@ impl Log {
         }
     }
 
-    /// Lets everyone who waits for the log check again.
+    /// Wakes all tasks that wait for the log, so that they check their conditions again.
     fn end_round(&self) {
         self.announce_fullness();
         self.rounds.end();
