@@ -6,8 +6,11 @@ use std::process::{Command, Output};
 use testkit::demo::Demo;
 use testkit::{python, require};
 
-/// Seconds that an example may take.
-const SECONDS_MAX: &str = "300";
+/// Seconds after which a program counts as hung. Schemathesis needs 30 s of CPU time, and beside
+/// several clusters a single thread can get less than a tenth of a core.
+const SECONDS_MAX: &str = "1200";
+/// The exit code of `timeout` when it has ended the program.
+const TIMED_OUT: i32 = 124;
 
 /// An example of the page, and what it prints.
 struct Example {
@@ -36,12 +39,18 @@ fn examples(page: &str) -> Vec<Example> {
         .collect()
 }
 
-/// Runs a program for a limited time.
+/// Runs a program, and fails the test if it hangs.
 pub(crate) fn run(words: &[&str]) -> Output {
     let mut command = Command::new("timeout");
     // Where Debian keeps the packages of node.
     command.arg(SECONDS_MAX).args(words).env("NODE_PATH", "/usr/share/nodejs");
-    command.output().expect("timeout runs")
+    let output = command.output().expect("timeout runs");
+    assert!(
+        output.status.code() != Some(TIMED_OUT),
+        "{} did not end within {SECONDS_MAX} s: {output:?}",
+        words[0]
+    );
+    output
 }
 
 pub(crate) fn works(words: &[&str]) -> bool {
