@@ -38,8 +38,7 @@ pub(crate) fn next_steps(state: &ControlState, health: &Health, group: Group) ->
     // A synchronous group is unavailable below its floor, so it cannot wait for `down_to_lost`.
     let is_usable = |node: &NodeId| {
         let is_complete = config.in_sync(*node).is_some();
-        let is_usable = health.may_vote(*node) && config.reaches(*node, health);
-        is_usable && (is_complete || state.has_room(*node, health))
+        config.can_rely_on(*node, health) && (is_complete || state.has_room(*node, health))
     };
     let floor = state.settings.floor(group.database());
     if config.nodes().filter(is_usable).count() < floor {
@@ -59,8 +58,9 @@ fn relieved_target(health: &Health, config: &GroupConfig) -> Option<Vec<NodeId>>
     let sidelined = &health.reachability.sidelined;
     config.target.first().filter(|first| sidelined.contains(first))?;
     let can_lead = |node: &NodeId| {
-        let is_usable = health.may_vote(*node) && config.reaches(*node, health);
-        is_usable && !sidelined.contains(node) && config.in_sync(*node).is_some()
+        config.can_rely_on(*node, health)
+            && !sidelined.contains(node)
+            && config.in_sync(*node).is_some()
     };
     let mut target = config.target.clone();
     target.swap(0, config.target.iter().position(can_lead)?);
@@ -270,6 +270,11 @@ impl GroupConfig {
     /// Whether the primary's data link to the node works.
     fn reaches(&self, node: NodeId, health: &Health) -> bool {
         self.primary.is_none_or(|primary| health.reachability.connects(primary.node, node))
+    }
+
+    /// Whether the node is up, is not shutting down, and is reached by the primary.
+    fn can_rely_on(&self, node: NodeId, health: &Health) -> bool {
+        health.may_vote(node) && self.reaches(node, health)
     }
 
     /// A replica that is neither in the target nor needed. An in-sync one stays until all target

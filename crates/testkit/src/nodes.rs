@@ -312,22 +312,25 @@ impl Nodes {
 
     /// Ends a node as an operator does.
     pub fn stop(&mut self, number: u16) {
-        self.signal(number, "TERM");
-        self.ended(number);
+        self.stop_for_code(number);
     }
 
     /// Waits until a node has ended that was told to.
     pub fn ended(&mut self, number: u16) {
-        if let Some(mut child) = self.running[usize::from(number) - 1].take() {
-            eventually("the end of a node", || child.try_wait().expect("a child").is_some());
-        }
+        self.exit_code(number);
     }
 
     /// Like [`Nodes::stop`], and returns the exit code.
     pub fn stop_for_code(&mut self, number: u16) -> Option<i32> {
         self.signal(number, "TERM");
-        eventually("the end of a node", || !self.is_running(number));
-        self.running[usize::from(number) - 1].take()?.wait().ok()?.code()
+        self.exit_code(number)
+    }
+
+    /// Waits for the end of a node's process, if it has one.
+    fn exit_code(&mut self, number: u16) -> Option<i32> {
+        let mut child = self.running[usize::from(number) - 1].take()?;
+        eventually("the end of a node", || child.try_wait().expect("a child").is_some());
+        child.wait().ok()?.code()
     }
 
     /// Lets a node do nothing from now on until it gets the signal CONT.

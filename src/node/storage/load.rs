@@ -89,9 +89,8 @@ impl Storage {
         engine.set_limits(None, items);
         let recovered = self.recover(shared, clustered);
         engine.set_limits(Some(bound), items);
-        let (found, mut all_damaged, refused) = recovered?;
-        damaged.iter().for_each(|group| all_damaged.insert(group));
-        Ok((found, all_damaged, !refused.is_empty()))
+        let (found, also_damaged, refused) = recovered?;
+        Ok((found, damaged.union(&also_damaged), !refused.is_empty()))
     }
 
     /// Loads snapshots and log. In a cluster, damaged groups are dropped and returned. Also returns

@@ -1,9 +1,9 @@
 //! Three control planes over QUIC on loopback: they form, lose their leader, go on. Know no data.
 
-use cluster::control::{Position, Replicas, Settings};
+use crate::control_world::complete;
+use cluster::control::Settings;
 use cluster::features::PROTOCOLS;
 use cluster::node::{Addresses, NodeId};
-use cluster::record::{Epoch, Seq};
 use cluster::slot::Group;
 use crabcache_common::security::Authority;
 use crabcache_control::control::{Control, ControlOptions, Published, Store, quic};
@@ -42,13 +42,6 @@ fn start(authority: &Authority, number: usize, addresses: &[SocketAddr]) -> Arc<
     let at = addresses[number - 1];
     let options = EndpointOptions::new(at, Plane::Control);
     let identity = authority.identity(node(number)).expect("an identity");
-    let complete = |groups: &[Group]| {
-        let at = Position { epoch: Epoch(1), seq: Seq(1) };
-        Replicas {
-            positions: groups.iter().map(|group| (*group, at)).collect(),
-            ..Replicas::default()
-        }
-    };
     let started = Control::start(ControlOptions {
         gone_after_ms: 0,
         weight: 1,

@@ -241,7 +241,7 @@ pub(crate) async fn decided(
     timeout(PATIENCE, tries).await.ok()
 }
 
-fn complete(groups: &[Group]) -> Replicas {
+pub(crate) fn complete(groups: &[Group]) -> Replicas {
     let at = Position { epoch: Epoch(1), seq: Seq(1) };
     Replicas { positions: groups.iter().map(|group| (*group, at)).collect(), ..Replicas::default() }
 }

@@ -47,10 +47,7 @@ impl Budget {
     /// The size of new segments, which is less than the `configured` one on a small disk.
     pub(super) fn segment_bytes(self, configured: u64) -> u64 {
         let bytes = (self.log_limit() / 8).max(WAL_SHORT_SEGMENT_BYTES).min(self.free / 4);
-        bytes
-            .next_multiple_of(WAL_BLOCK_BYTES as u64)
-            .max(4 * WAL_BLOCK_BYTES as u64)
-            .min(configured)
+        bytes.max(4 * WAL_BLOCK_BYTES as u64).min(configured)
     }
 }
 
