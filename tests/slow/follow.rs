@@ -2,73 +2,15 @@
 
 use crate::rollback::{Contents, assert_equal, contents};
 use crabcache::clock;
-use std::process::Command;
 use std::time::Duration;
-use tempfile::NamedTempFile;
 use testkit::dataset::LIBRARY;
 use testkit::import::{Connection, migrate, start_node};
 use testkit::nodes::Nodes;
-use testkit::{Redis, Running, eventually, ports};
+use testkit::{Redis, eventually, ports};
+
+pub(crate) use testkit::Follow;
 
 pub(crate) const DISKLESS: &str = "--repl-diskless-sync-delay 0";
-
-pub(crate) struct Follow(Running, NamedTempFile);
-
-impl Follow {
-    pub(crate) fn start(from: &str, to: &str, options: &[&str]) -> Follow {
-        let log = NamedTempFile::new().expect("a file");
-        let output = || log.as_file().try_clone().expect("a file");
-        let mut command = Command::new(testkit::binary());
-        command.args(["migrate", "--follow", "--from", from, "--to", to]).args(options).env_clear();
-        let child = command.stdout(output()).stderr(output()).spawn().expect("the binary runs");
-        Follow(Running(child), log)
-    }
-
-    pub(crate) fn output(&self) -> String {
-        std::fs::read_to_string(self.1.path()).expect("text")
-    }
-
-    /// Waits for these texts, in this order.
-    pub(crate) fn until(&self, texts: &[&str]) {
-        eventually(&texts.join(", "), || {
-            let output = self.output();
-            texts.iter().try_fold(&*output, |rest, text| Some(rest.split_once(text)?.1)).is_some()
-        });
-    }
-
-    pub(crate) fn signal(&self, name: &str) {
-        Command::new("kill").args(["-s", name, &self.0.0.id().to_string()]).status().expect("kill");
-    }
-
-    pub(crate) fn has_ended(&mut self) -> bool {
-        self.0.0.try_wait().expect("a child").is_some()
-    }
-
-    /// Stops it after the full copy. Returns whether the exit code is 0, and the output.
-    pub(crate) fn load_and_stop(mut self) -> (bool, String) {
-        eventually("the full copy", || self.has_ended() || self.output().contains("writes, lag"));
-        if !self.has_ended() {
-            self.signal("INT");
-        }
-        (self.exit_code() == Some(0), self.output())
-    }
-
-    pub(crate) fn exit_code(&mut self) -> Option<i32> {
-        eventually("the end of migrate", || self.has_ended());
-        self.0.0.wait().expect("a child").code()
-    }
-
-    pub(crate) fn finish(mut self) {
-        self.signal("INT");
-        assert_eq!(self.exit_code(), Some(0));
-    }
-}
-
-impl Drop for Follow {
-    fn drop(&mut self) {
-        eprintln!("{}", self.output());
-    }
-}
 
 /// Twenty writes of all types, some across slots.
 fn writes(i: u64) -> Vec<String> {

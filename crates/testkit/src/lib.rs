@@ -26,6 +26,7 @@ pub mod demo;
 pub mod disk;
 pub mod event_streams;
 pub mod folders;
+mod follow;
 #[cfg(feature = "clients")]
 pub mod import;
 pub mod insight;
@@ -47,6 +48,7 @@ mod wait;
 
 pub use client::{Client, resp};
 pub use fastrand::Rng;
+pub use follow::Follow;
 pub use length::{number, scaled, seed, shortened};
 pub use node::Node;
 pub use prerequisites::{python, require, require_program, require_some, variable};
