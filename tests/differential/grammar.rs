@@ -13,7 +13,7 @@
 //! | `<name>`, `<1..9>` | a rule or a built-in of the generator; a number. Also within a word |
 //! | `@name` | a key, which gets the hash tag of the test case |
 //! | `""`, `\x20` | a quoted word; a byte |
-//! | `redis:`, `single:`, `large:` | at the start of a line: used only with that feature |
+//! | `redis:`, `single:` and so on | at the start of a line: used only with that feature |
 
 use std::collections::HashMap;
 use std::iter::Peekable;

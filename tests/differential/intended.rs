@@ -7,15 +7,20 @@ use crate::wire::{Command, Reply};
 pub(crate) fn remove_stream_internals(reply: &mut Reply) {
     const FIELDS: &str = "radix-tree-keys radix-tree-nodes idmp-duration idmp-maxsize \
                           pids-tracked iids-tracked iids-added iids-duplicates nacked-count";
+    remove_fields(reply, FIELDS);
+}
+
+/// Removes the fields with these names, which are separated by spaces, from a reply to XINFO.
+pub(crate) fn remove_fields(reply: &mut Reply, names: &str) {
     let Reply::List(_, items) = reply else { return };
-    let is_internal = |item: &Reply| match item {
-        Reply::Bulk(name) => name.len() > 9 && FIELDS.split(' ').any(|f| f.as_bytes() == name),
+    let is_named = |item: &Reply| match item {
+        Reply::Bulk(name) => names.split_whitespace().any(|it| it.as_bytes() == name),
         _ => false,
     };
-    while let Some(at) = items.iter().position(is_internal) {
+    while let Some(at) = items.iter().position(is_named) {
         items.drain(at..at + 2);
     }
-    items.iter_mut().for_each(remove_stream_internals);
+    items.iter_mut().for_each(|item| remove_fields(item, names));
 }
 
 /// Scores and coordinates may be the same numbers with other digits.

@@ -14,6 +14,7 @@
 
 mod compare;
 mod dialogue;
+mod follow;
 mod generate;
 mod grammar;
 mod intended;
@@ -90,7 +91,12 @@ fn start(target: Target, features: &[&str]) -> Option<(Reference, Grammar, Pair)
     features.extend(reference.is_current.then_some("redis"));
     let grammar = Grammar::parse(&std::fs::read_to_string(GRAMMAR).expect("a file"), &features);
     let theirs = Server::start(Target::Reference(reference.clone()));
-    let pair = Pair { ours: Server::start(target), theirs, is_exact: reference.is_current };
+    let pair = Pair {
+        ours: Server::start(target),
+        theirs,
+        is_exact: reference.is_current,
+        ignored_fields: "",
+    };
     Some((reference, grammar, pair))
 }
 

@@ -2,6 +2,7 @@
 
 use crate::compare::{Difference, Outcome, compare};
 use crate::dialogue::{complete_scan, ends_pipeline, with_payload};
+use crate::intended::remove_fields;
 use crate::servers::Server;
 use crate::wire::{Command, Reply};
 
@@ -16,6 +17,8 @@ pub(crate) struct Pair {
     pub(crate) theirs: Server,
     /// Whether the texts of errors, field TTLs and the counters of streams are compared.
     pub(crate) is_exact: bool,
+    /// Further fields of XINFO that are not compared, separated by spaces.
+    pub(crate) ignored_fields: &'static str,
 }
 
 /// Commands for empty servers.
@@ -51,7 +54,8 @@ impl Pair {
         (reads, outcome)
     }
 
-    fn compare_databases(&mut self, case: &mut Case) -> Outcome {
+    /// Compares all data, and adds the commands that read it to `case`.
+    pub(crate) fn compare_databases(&mut self, case: &mut Case) -> Outcome {
         let mut outcome = Outcome::Same;
         for database in DATABASES {
             if matches!(outcome, Outcome::Same) {
@@ -133,6 +137,10 @@ impl Pair {
         }
         if !self.is_exact {
             ours.iter_mut().chain(&mut theirs).for_each(keep_error_codes);
+        }
+        for (at, _) in commands.iter().enumerate().filter(|(_, it)| it.name() == "XINFO") {
+            remove_fields(&mut ours[at], self.ignored_fields);
+            remove_fields(&mut theirs[at], self.ignored_fields);
         }
         (ours, theirs)
     }

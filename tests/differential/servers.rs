@@ -54,6 +54,8 @@ pub(crate) enum Target {
     Durable(PathBuf),
     /// The forwarding port of one of three nodes.
     Cluster,
+    /// See [`Server::borrowed`].
+    Borrowed,
 }
 
 /// A connection to running processes, which end when it is dropped.
@@ -89,9 +91,16 @@ impl Server {
                 let nodes = Nodes::start(3, &[]);
                 (nodes.plain(1), Box::new(nodes))
             }
+            Target::Borrowed => panic!("the connection to the server was lost"),
         };
         let connection = BufReader::new(client.stream().try_clone().expect("a socket"));
         Server { target, connection, processes }
+    }
+
+    /// Another connection to a server that the caller keeps running.
+    pub(crate) fn borrowed(mut client: Client) -> Server {
+        let connection = BufReader::new(client.stream().try_clone().expect("a socket"));
+        Server { target: Target::Borrowed, connection, processes: Box::new(()) }
     }
 
     /// Ends a single node with this signal, and starts it again.

@@ -156,6 +156,9 @@ fn entries_of_idempotent_producers_are_restored() {
         "XADD stream IDMP producer 1 1-1 a 1",
         "XADD stream MINID = 0-1 IDMPAUTO producer 2-1 a 2",
         "XADD stream 3-1 IDMPAUTO field",
+        // Redis has suppressed these duplicates.
+        "XADD stream IDMP producer 1 MAXLEN 0 * a 1",
+        "XADD stream MINID 9-1 idmpauto producer * a 2",
         "XCFGSET stream IDMP-DURATION 500",
     ]);
     let scratch = Scratch::new();

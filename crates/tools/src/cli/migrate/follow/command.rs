@@ -96,7 +96,10 @@ impl Replicated {
             }
             // Its condition held on the source, but the target may have another expiry time.
             ("PEXPIREAT", _) => words.truncate(3),
-            ("XADD" | "XTRIM", _) => words = without_unused_options(&words),
+            ("XADD" | "XTRIM", _) => match without_unused_options(&words) {
+                Some(kept) => words = kept,
+                None => return Replicated::Ignored,
+            },
             _ => {}
         }
         let keys = key_positions(&words);

@@ -83,7 +83,9 @@ impl Dataset {
             (b"SCRIPT" | b"PING" | b"PUBLISH" | b"SPUBLISH", _) => {}
             // What a stream remembers of its producers is dropped, as it is from an RDB file.
             (b"XCFGSET" | b"XIDMPRECORD", _) => {}
-            (b"XADD" | b"XTRIM", _) => self.run(&without_unused_options(words))?,
+            (b"XADD" | b"XTRIM", _) => {
+                without_unused_options(words).map_or(Ok(()), |words| self.run(&words))?;
+            }
             (b"XCLAIM", [_key, _group, _consumer, options @ ..]) => {
                 // A delivery time in the future would be replaced by the time of the command.
                 let delivered = Time(option(options, b"TIME").unwrap_or(0)).min(self.clocks.now);
@@ -146,15 +148,21 @@ pub fn raw_library_name(code: &[u8]) -> &[u8] {
 
 /// An XADD or XTRIM without `IDMP producer message`, `IDMPAUTO producer` and `LIMIT count`. Redis
 /// logs the exact threshold that it has trimmed to, but keeps a LIMIT, which is then an error.
-pub fn without_unused_options(words: &[Bytes]) -> Vec<Bytes> {
-    let mut at = words.len().min(2);
+///
+/// Returns `None` for a duplicate that Redis has suppressed. It logs those too, with the ID still
+/// `*`, and without having added or trimmed anything.
+pub fn without_unused_options(words: &[Bytes]) -> Option<Vec<Bytes>> {
+    let (mut at, mut has_producer) = (words.len().min(2), false);
     let (mut kept, mut is_threshold) = (words[..at].to_vec(), false);
     // The options end with the entry's ID; only MINID's threshold looks like one.
     while let Some(word) = words.get(at) {
-        let dropped = match word.to_ascii_uppercase().as_slice() {
+        let upper = word.to_ascii_uppercase();
+        has_producer |= upper.starts_with(b"IDMP");
+        let dropped = match upper.as_slice() {
             b"IDMP" => 3,
             b"IDMPAUTO" | b"LIMIT" => 2,
             b"=" | b"~" => 0,
+            b"*" if has_producer => return None,
             b"*" => break,
             word if word.contains(&b'-') && !is_threshold => break,
             word => {
@@ -166,7 +174,7 @@ pub fn without_unused_options(words: &[Bytes]) -> Vec<Bytes> {
         at += dropped.max(1);
     }
     kept.extend_from_slice(words.get(at..).unwrap_or_default());
-    kept
+    Some(kept)
 }
 
 fn number(word: &Bytes) -> Option<u64> {
