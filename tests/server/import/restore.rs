@@ -171,7 +171,7 @@ fn trimming_with_a_limit_is_replayed() {
     let file = commands(&[
         "XADD stream MAXLEN = 9 LIMIT 100 1-1 LIMIT 1",
         "XADD stream MINID = 0-1 LIMIT 100 2-1 a 2",
-        "XADD stream 3-1 a 3",
+        "XADD stream 3 LIMIT 3",
         "XTRIM stream MINID = 2-1 LIMIT 100",
     ]);
     let scratch = Scratch::new();

@@ -153,25 +153,22 @@ pub fn raw_library_name(code: &[u8]) -> &[u8] {
 /// `*`, and without having added or trimmed anything.
 pub fn without_unused_options(words: &[Bytes]) -> Option<Vec<Bytes>> {
     let (mut at, mut has_producer) = (words.len().min(2), false);
-    let (mut kept, mut is_threshold) = (words[..at].to_vec(), false);
-    // The options end with the entry's ID; only MINID's threshold looks like one.
+    let mut kept = words[..at].to_vec();
     while let Some(word) = words.get(at) {
+        let has_operator = words.get(at + 1).is_some_and(|next| next == "=" || next == "~");
         let upper = word.to_ascii_uppercase();
         has_producer |= upper.starts_with(b"IDMP");
-        let dropped = match upper.as_slice() {
-            b"IDMP" => 3,
-            b"IDMPAUTO" | b"LIMIT" => 2,
-            b"=" | b"~" => 0,
+        let (length, is_kept) = match upper.as_slice() {
+            b"IDMP" => (3, false),
+            b"IDMPAUTO" | b"LIMIT" => (2, false),
+            b"MAXLEN" | b"MINID" => (2 + usize::from(has_operator), true),
+            b"NOMKSTREAM" | b"KEEPREF" | b"DELREF" | b"ACKED" => (1, true),
             b"*" if has_producer => return None,
-            b"*" => break,
-            word if word.contains(&b'-') && !is_threshold => break,
-            word => {
-                is_threshold = word == b"MINID";
-                0
-            }
+            // The entry's ID, which may lack its second part.
+            _ => break,
         };
-        kept.extend((dropped == 0).then(|| word.clone()));
-        at += dropped.max(1);
+        kept.extend(words[at..].iter().take(length).filter(|_| is_kept).cloned());
+        at += length;
     }
     kept.extend_from_slice(words.get(at..).unwrap_or_default());
     Some(kept)
