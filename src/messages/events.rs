@@ -190,6 +190,8 @@ fn events(change: Change, cause: Cause) -> [Option<Event>; 2] {
         Change::Deadline => [Some(deadline), None],
         // The whole item was written, because replicas may lack it.
         Change::Value if is_about_deadlines(cause.command) => [Some(deadline), None],
+        // A duplicate of an idempotent producer was only counted.
+        Change::Groups if cause.command == "xadd" => [None, None],
         Change::Value | Change::Groups => [own, Some(deadline).filter(|_| cause.sets_deadline)],
         Change::Deleted if cause.command.starts_with("rename") || cause.command == "move" => {
             [None, None]
@@ -300,6 +302,8 @@ mod tests {
         check("set", false, Change::Value, &["set"]);
         check("xgroup|create", false, Change::Groups, &["xgroup-create"]);
         check("xreadgroup", false, Change::Groups, &[]);
+        check("xadd", false, Change::Groups, &[]);
+        check("xcfgset", false, Change::Groups, &[]);
         check("xreadgroup", false, Change::Consumer, &["xgroup-createconsumer"]);
         check("set", false, Change::Added, &["new"]);
         check("setex", true, Change::Value, &["set", "expire"]);

@@ -13,6 +13,7 @@ use crate::wal::snapshot::chunk;
 use crate::worker::Client;
 use bytes::Bytes;
 use cluster::control::Position;
+use cluster::features::PRODUCERS_PROTOCOL;
 use cluster::group_set::GroupSet;
 use cluster::record::Epoch;
 use cluster::record::select::Selection;
@@ -192,6 +193,7 @@ impl Standby {
     ) -> Result<Vec<u8>, &'static str> {
         self.source_view(standby)?;
         self.update_readers(|readers| readers.note_reported(standby.pairing.link, *protocol));
+        self.check_format(*protocol)?;
         let (feed, began) = (self.feeds.of(client, request.serial)?, now());
         let feed = &mut *feed.lock();
         feed.used = began;
@@ -213,7 +215,17 @@ impl Standby {
             let (serial, behind) = (request.serial, behind.into_iter().collect());
             feed.output.put(&Message::Progress { serial, behind }, &Selection::default());
         }
+        // A command that began before the standby was attached may have added producers meanwhile.
+        self.check_format(*protocol)?;
         Ok(feed.output.take())
+    }
+
+    /// Refuses a standby of this message version if it could not read the node's data.
+    fn check_format(&self, protocol: u16) -> Result<(), &'static str> {
+        match protocol < PRODUCERS_PROTOCOL && self.shared.engine.has_producers() {
+            true => Err("streams use IDMP, which needs release 0.1.2: upgrade the standby cluster"),
+            false => Ok(()),
+        }
     }
 
     /// Drops the feeds that are no longer read. Call this regularly, on a thread that may wait for

@@ -22,7 +22,7 @@ use crate::metrics::StandbyFacts;
 use crate::replication::{Followers, StandbyBacklog};
 use crate::worker::Shared;
 use cluster::control::{ControlCommand, Outcome, Rejection};
-use cluster::features::SHORT_EFFECTS_PROTOCOL;
+use cluster::features::{PRODUCERS_PROTOCOL, SHORT_EFFECTS_PROTOCOL};
 use cluster::record::Seq;
 use cluster::slot::Group;
 use cluster::standby::{Backlog, Pairing, RecordReaders, Role};
@@ -126,6 +126,7 @@ impl Standby {
         let mut readers = self.readers.lock();
         update(&mut readers);
         self.shared.engine.allow_short_effects(readers.protocol() >= SHORT_EFFECTS_PROTOCOL);
+        self.shared.engine.allow_producers(readers.protocol() >= PRODUCERS_PROTOCOL);
     }
 
     /// Notes the cluster's role after each published state. Never blocks.

@@ -16,7 +16,8 @@ const CASES: u64 = 100;
 #[test]
 fn followed_target_equals_a_replica_of_redis() {
     let Some(program) = Redis::reference() else { return };
-    check(&program, &["single", "replicated", "redis", "idempotent"], "");
+    // Duplicates are not sent to the target, and so not counted there.
+    check(&program, &["single", "replicated", "redis"], "iids-duplicates");
 }
 
 #[test]
@@ -24,7 +25,9 @@ fn followed_target_equals_a_replica_of_valkey() {
     let Some(program) = Redis::valkey() else { return };
     // Valkey estimates the progress of groups in another way than Redis, which CrabCache follows.
     // Its replicas lack consumers that have claimed nothing, unlike a key that was read again.
-    check(&program, &["single", "replicated"], "lag entries-read consumers");
+    let ignored = "lag entries-read consumers idmp-duration idmp-maxsize pids-tracked \
+        iids-tracked iids-added iids-duplicates";
+    check(&program, &["single", "replicated"], ignored);
 }
 
 fn check(program: &str, features: &[&str], ignored_fields: &'static str) {

@@ -3,11 +3,15 @@
 
 use crate::wire::{Command, Reply};
 
-/// XINFO STREAM lacks the fields about IDMP and XNACK, and has no radix tree to describe.
+/// XINFO STREAM lacks the field about XNACK, has no radix tree to describe, and has the six fields
+/// about IDMP at its end.
 pub(crate) fn remove_stream_internals(reply: &mut Reply) {
-    const FIELDS: &str = "radix-tree-keys radix-tree-nodes idmp-duration idmp-maxsize \
-                          pids-tracked iids-tracked iids-added iids-duplicates nacked-count";
-    remove_fields(reply, FIELDS);
+    remove_fields(reply, "radix-tree-keys radix-tree-nodes nacked-count");
+    let (items, first) = (reply.items_mut(), Reply::Bulk(b"idmp-duration".to_vec()));
+    if let Some(at) = items.iter().position(|item| *item == first) {
+        let count = 12.min(items.len() - at);
+        items[at..].rotate_left(count);
+    }
 }
 
 /// Removes the fields with these names, which are separated by spaces, from a reply to XINFO.

@@ -2,7 +2,7 @@
 
 use crate::compare::{Difference, Outcome, compare};
 use crate::dialogue::{complete_scan, ends_pipeline, with_payload};
-use crate::intended::remove_fields;
+use crate::intended::{remove_fields, remove_stream_internals};
 use crate::servers::Server;
 use crate::wire::{Command, Reply};
 
@@ -139,8 +139,10 @@ impl Pair {
             ours.iter_mut().chain(&mut theirs).for_each(keep_error_codes);
         }
         for (at, _) in commands.iter().enumerate().filter(|(_, it)| it.name() == "XINFO") {
-            remove_fields(&mut ours[at], self.ignored_fields);
-            remove_fields(&mut theirs[at], self.ignored_fields);
+            for reply in [&mut ours[at], &mut theirs[at]] {
+                remove_stream_internals(reply);
+                remove_fields(reply, self.ignored_fields);
+            }
         }
         (ours, theirs)
     }

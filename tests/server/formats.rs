@@ -236,3 +236,21 @@ fn what_version_8_stored_opens_whole() {
         }
     }
 }
+
+/// Its snapshot and its log both have idempotent producers, whose entries lie in the future.
+#[test]
+fn what_version_9_stored_opens_whole() {
+    each(9, |client| {
+        for (command, answer) in [
+            ("XADD stream IDMP p snapshot * a 1", "$15\r\n9999999999999-1\r\n"),
+            ("XADD stream IDMPAUTO p * a 1", "$15\r\n9999999999999-2\r\n"),
+            ("XADD stream IDMP q log * a 1", "$15\r\n9999999999999-3\r\n"),
+            // These are its settings, so it forgets nothing.
+            ("XCFGSET stream IDMP-DURATION 500 IDMP-MAXSIZE 7", "+OK\r\n"),
+            ("XADD stream IDMP q log * a 1", "$15\r\n9999999999999-3\r\n"),
+            ("XLEN stream", ":4\r\n"),
+        ] {
+            client.check(&command.split(' ').collect::<Vec<_>>(), answer);
+        }
+    });
+}

@@ -43,6 +43,8 @@ mod peer_world;
 mod playbooks;
 #[cfg(feature = "scripts")]
 mod probes;
+#[cfg(feature = "scripts")]
+mod producers;
 mod protocol;
 mod rate_limits;
 mod rdb;

@@ -183,8 +183,9 @@ fn comparable(words: &[String], reply: Sent) -> Sent {
     while let Some(item) = list.next() {
         let name = if let Sent::Text(text) = &item { text.as_str() } else { "" };
         if words[0] == "XINFO"
-            && ["radix-tree-nodes", "active-time", "inactive", "idle", "entries-read", "lag"]
+            && (["radix-tree-nodes", "active-time", "inactive", "idle", "entries-read", "lag"]
                 .contains(&name)
+                || ["idmp-", "pids-", "iids-"].iter().any(|start| name.starts_with(start)))
         {
             list.next();
         } else if is_pending && kept.len() == 2 && name.starts_with(':') {

@@ -93,6 +93,38 @@ fn writes_on_several_lanes_survive_a_failover() {
 }
 
 #[test]
+fn idempotent_producer_retries_across_a_failover_and_a_full_sync() {
+    let mut nodes = start("1", &[]);
+    nodes.operate(1, &["move", "--db", "1", "--to", "1"]);
+    let add = |nodes: &Nodes, message| {
+        let mut client = select(nodes, 2, "1");
+        until_reply(&mut client, &["XADD", "s", "IDMP", "p", message, "*", "a", "b"], "$");
+        client.line()
+    };
+    let mut client = select(&nodes, 2, "1");
+    until_reply(&mut client, &["XADD", "s", "MAXLEN", "0", "*", "a", "b"], "$");
+    client.line();
+    until_reply(&mut client, &["XCFGSET", "s", "IDMP-DURATION", "9000"], "+OK");
+    let acknowledged = add(&nodes, "1");
+
+    // The primary dies while the reply waits for a replica, so the outcome is uncertain.
+    nodes.pause(3);
+    client.send("XADD s IDMP p 2 * a b\r\n");
+    client.check_nothing();
+    nodes.kill(1);
+    nodes.signal(3, "CONT");
+    assert!(client.line().starts_with('-'));
+    let retried = add(&nodes, "2");
+    assert_eq!(add(&nodes, "1"), acknowledged);
+
+    nodes.start_one(1);
+    nodes.until_well();
+    nodes.operate(2, &["move", "--db", "1", "--to", "1"]);
+    assert_eq!([add(&nodes, "1"), add(&nodes, "2")], [acknowledged, retried]);
+    assert_eq!(answered(&mut select(&nodes, 2, "1"), &["XLEN", "s"]), ":2");
+}
+
+#[test]
 fn below_min_isr_nothing_is_executed_and_wrong_settings_are_explained() {
     let mut nodes = start("0,1", &[]);
     for (setting, reason) in [

@@ -17,7 +17,7 @@ use std::time::Duration;
 use testkit::acl::{as_user, call};
 use testkit::dashboard::Browser;
 use testkit::import::Connection;
-use testkit::nodes::{Nodes, STEADY, check_answered};
+use testkit::nodes::{Nodes, STEADY, answered, check_answered};
 use testkit::replies::{Frame, read_frame};
 use testkit::{PATIENCE, eventually, require_some, resp, variable};
 
@@ -227,6 +227,41 @@ fn standby_of_the_previous_release_receives_short_effects_only_after_its_upgrade
     pair.assert_equal(WEST);
 }
 
+/// An idempotent message, whose entry gets an ID that never expires.
+const MESSAGE: [&str; 8] = ["XADD", "stream", "IDMP", "p", "1", "*", "a", "b"];
+const FUTURE_ENTRY: &str = "XADD stream 9999999999999-0 a b";
+const NEEDS_UPGRADE: &str = "-ERR IDMP needs release 0.1.2";
+
+#[test]
+fn standby_of_the_previous_release_never_receives_idempotent_producers() {
+    let Some(program) = previous_release() else { return };
+    let [east, mut west] = [(); 2].map(|()| single(&[]));
+    west.program = program;
+    let mut pair = Pair::following(east, west);
+    let send = |pair: &Pair, at: usize| answered(&mut pair.regions[at].nodes.plain(1), &MESSAGE);
+    pair.regions[EAST].connect().run([FUTURE_ENTRY]);
+    assert!(send(&pair, EAST).starts_with(NEEDS_UPGRADE));
+    pair.assert_equal(WEST);
+
+    // The standby is attached again after the active cluster has begun to use the feature.
+    pair.regions[WEST].nodes.stop(1);
+    pair.until("crabcache standby detach -a east:7001", "");
+    eventually("an accepted message", || send(&pair, EAST).starts_with('$'));
+    pair.start_node(WEST, 1, &[]);
+    pair.until("crabcache standby follow --discard -a west:7001", "standby");
+    eventually("the refusal", || {
+        pair.regions[WEST].status().to_string().contains("upgrade the standby cluster")
+    });
+
+    pair.regions[WEST].nodes.stop(1);
+    pair.regions[WEST].program = testkit::binary();
+    pair.start_node(WEST, 1, &[]);
+    pair.assert_equal(WEST);
+    pair.switch_to(WEST);
+    eventually("a recognised retry", || send(&pair, WEST).starts_with('$'));
+    assert_eq!(pair.regions[WEST].connect().get::<u64>("XLEN stream"), 2);
+}
+
 #[test]
 fn cluster_uses_short_effects_only_once_no_node_can_return_to_the_previous_release() {
     let Some(previous) = previous_release() else { return };
@@ -244,6 +279,13 @@ fn cluster_uses_short_effects_only_once_no_node_can_return_to_the_previous_relea
     };
     (1..=2).for_each(|number| upgrade_node(&mut nodes, number));
     let expected = write(&nodes, 0..30);
+    // Idempotent producers wait for the same moment. The previous release refuses them too.
+    let mut client = nodes.plain(1);
+    let refusals: Vec<_> = (0..30)
+        .map(|key| answered(&mut client, &[&["XADD", &key.to_string()], &MESSAGE[2..]].concat()))
+        .collect();
+    assert!(refusals.iter().all(|line| line.starts_with("-ERR ")));
+    assert!(refusals.iter().any(|line| line.starts_with(NEEDS_UPGRADE)));
     assert!(!(1..=3).any(|number| has_newest_log(&nodes, number)));
     for number in 1..=2 {
         nodes.stop(number);
@@ -262,6 +304,7 @@ fn cluster_uses_short_effects_only_once_no_node_can_return_to_the_previous_relea
     nodes.start_one(1);
     nodes.until_well();
     assert_equal(&contents(&mut connect(&nodes), &[0]), &expected);
+    assert!(answered(&mut nodes.plain(1), &MESSAGE).starts_with('$'));
 }
 
 fn upgrade_node(nodes: &mut Nodes, number: u16) {

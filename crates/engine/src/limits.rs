@@ -251,3 +251,6 @@ pub const HUGE_KEY_PART: u64 = 64;
 pub const HUGE_REPLICAS_PART: u64 = 2;
 /// After so many requests without effect, the node evicts its own keys for what it has borrowed.
 pub const LOAN_ROUNDS_MAX: u32 = 20;
+
+/// Most expired messages of a stream's idempotent producers that one new message frees.
+pub const PRODUCER_MESSAGES_FORGOTTEN_MAX: u64 = 32;

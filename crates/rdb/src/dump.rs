@@ -13,14 +13,15 @@ const TAIL_BYTES: usize = 10;
 const ATTACHED: u8 = 243;
 
 /// Writes a payload that as many servers as possible restore: Redis from 5 on and Valkey; streams
-/// Redis and Valkey from 7.2 on; hashes in which fields have deadlines Redis from 7.4 on.
+/// Redis and Valkey from 7.2 on; hashes in which fields have deadlines Redis from 7.4 on; streams
+/// with idempotent producers Redis from 8.6 on.
 pub fn dump(value: &Value) -> Vec<u8> {
     payload(value, version_for(value)).expect("a value has a form in the version made for it")
 }
 
 /// Writes a payload for a server that reads versions up to `version`: 9 is Redis 5, 10 is Redis
-/// 7.0, 11 is Redis and Valkey 7.2, 12 is Redis 7.4, 80 is Valkey 9. None if that has no form for
-/// the value. What older streams do not know of consumers is left out.
+/// 7.0, 11 is Redis and Valkey 7.2, 12 is Redis 7.4, 13 is Redis 8.6, 80 is Valkey 9. None if that
+/// has no form for the value. What its streams do not know of consumers and producers is left out.
 pub fn dump_for(value: &Value, version: u16) -> Option<Vec<u8>> {
     let needed = version_for(value);
     let valkey = version >= VERSION_VALKEY && needed > 11;

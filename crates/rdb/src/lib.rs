@@ -28,8 +28,10 @@ pub use error::Error;
 pub use file::{Item, Reader, Writer};
 pub use functions::{dump_functions, load_functions};
 pub use part::{Part, Sink};
-pub use value::{Consumer, Entry, Field, Group, Pending, Stream, StreamId, Value};
-pub use write::{VERSION_DEADLINES, VERSION_STREAM};
+pub use value::{
+    Consumer, Entry, Field, Group, Idempotence, Pending, Producer, Stream, StreamId, Value,
+};
+pub use write::{VERSION_DEADLINES, VERSION_PRODUCERS, VERSION_STREAM};
 
 /// Memory that [`load`] lets a value take. A small payload can expand a thousandfold.
 pub const VALUE_MEMORY_MAX: u64 = 4 << 30;

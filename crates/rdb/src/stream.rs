@@ -6,7 +6,7 @@ use crate::input::{ELEMENT_BYTES, Input};
 use crate::load::repeat;
 use crate::packed::{Element, Listpack, ListpackWriter};
 use crate::part::{Part, Sink, has_duplicates};
-use crate::value::{Consumer, Entry, Group, Pending, Stream, StreamId};
+use crate::value::{Consumer, Entry, Group, Idempotence, Pending, Producer, Stream, StreamId};
 use crate::write::{put_number, put_string};
 use std::borrow::Cow;
 use std::io::Read;
@@ -19,6 +19,10 @@ const SAME_NAMES: i64 = 2;
 /// last entry.
 const PACK_ENTRIES_MAX: usize = 100;
 const PACK_BYTES_MAX: usize = 4096;
+
+/// The largest settings for idempotent producers that Redis accepts.
+const REMEMBERED_SECONDS_MAX: u64 = 86_400;
+const REMEMBERED_MESSAGES_MAX: u64 = 10_000;
 
 const BAD_ENTRY: Error = Error::Data("a stream's entry is corrupt");
 
@@ -59,7 +63,7 @@ pub(crate) fn read<R: Read>(
         input.note_defect(Error::Data("a stream has two groups with the same name"));
     }
     if number >= 26 {
-        skip_producers(input)?;
+        stream.idempotence = read_idempotence(input)?;
     }
     sink(Part::StreamEnd(stream))
 }
@@ -261,23 +265,44 @@ fn read_up_to(stream: &Stream, id: StreamId) -> Option<u64> {
     }
 }
 
-/// Passes over what a stream remembers of its producers' messages.
-fn skip_producers<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
-    let (_seconds, _messages_max) = (input.number()?, input.number()?);
+fn read_idempotence<R: Read>(input: &mut Input<R>) -> Result<Idempotence, Error> {
+    let (seconds, messages_max, mut producers) = (input.number()?, input.number()?, Vec::new());
+    if !(1..=REMEMBERED_SECONDS_MAX).contains(&seconds)
+        || !(1..=REMEMBERED_MESSAGES_MAX).contains(&messages_max)
+    {
+        input.note_defect(Error::Data("a stream has invalid IDMP settings"));
+    }
     for _ in 0..input.number()? {
-        let producer = input.string()?;
-        input.give_back(&producer);
+        let (name, mut messages) = (input.string()?, Vec::new());
         for _ in 0..input.number()? {
-            let message = input.string()?;
-            input.give_back(&message);
-            read_id(input)?;
+            messages.push((input.string()?, read_id(input)?));
+        }
+        // Redis also writes a producer whose messages have all expired.
+        if !messages.is_empty() {
+            producers.push(Producer { name, messages });
         }
     }
-    let (_added, _duplicates) = (input.number()?, input.number()?);
-    Ok(())
+    let (added, duplicates) = (input.number()?, input.number()?);
+    Ok(Idempotence { seconds, messages_max, producers, added, duplicates })
 }
 
-/// Writes a stream as type `number`: 15, 19 or 21.
+fn put_idempotence(out: &mut Vec<u8>, idempotence: &Idempotence) {
+    put_number(out, idempotence.seconds);
+    put_number(out, idempotence.messages_max);
+    put_number(out, idempotence.producers.len() as u64);
+    for producer in &idempotence.producers {
+        put_string(out, &producer.name);
+        put_number(out, producer.messages.len() as u64);
+        for (message, id) in &producer.messages {
+            put_string(out, message);
+            put_id(out, *id);
+        }
+    }
+    put_number(out, idempotence.added);
+    put_number(out, idempotence.duplicates);
+}
+
+/// Writes a stream as type `number`: 15, 19, 21 or 26.
 pub(crate) fn put(out: &mut Vec<u8>, stream: &Stream, number: u8) {
     let mut packs = 0;
     let mut written = Vec::new();
@@ -301,6 +326,9 @@ pub(crate) fn put(out: &mut Vec<u8>, stream: &Stream, number: u8) {
     }
     put_number(out, stream.groups.len() as u64);
     stream.groups.iter().for_each(|group| put_group(out, group, number));
+    if number >= 26 {
+        put_idempotence(out, &stream.idempotence);
+    }
 }
 
 /// A listpack of the first entries, and how many they are.

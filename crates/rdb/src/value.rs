@@ -83,6 +83,40 @@ pub struct Stream {
     pub entries_added: u64,
     /// The consumer groups. Names differ.
     pub groups: Vec<Group>,
+    /// What it remembers of idempotent producers.
+    pub idempotence: Idempotence,
+}
+
+/// A stream's state for XADD with IDMP, which only Redis from 8.6 on stores. The default is that of
+/// a stream that has never had any.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Idempotence {
+    /// How long a message is remembered: 1 to 86,400 seconds.
+    pub seconds: u64,
+    /// Most messages of one producer: 1 to 10,000.
+    pub messages_max: u64,
+    /// The producers that have messages.
+    pub producers: Vec<Producer>,
+    /// How many messages were ever remembered.
+    pub added: u64,
+    /// How many duplicates were suppressed.
+    pub duplicates: u64,
+}
+
+impl Default for Idempotence {
+    fn default() -> Idempotence {
+        let producers = Vec::new();
+        Idempotence { seconds: 100, messages_max: 100, producers, added: 0, duplicates: 0 }
+    }
+}
+
+/// An idempotent producer of a stream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Producer {
+    /// Its producer ID.
+    pub name: Vec<u8>,
+    /// The idempotent ID and the entry of each message, from the oldest on.
+    pub messages: Vec<(Vec<u8>, StreamId)>,
 }
 
 /// One entry of a stream.

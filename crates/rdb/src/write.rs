@@ -1,7 +1,7 @@
 //! Writes values, in forms that as many versions as possible read.
 
 use crate::packed::integer_of;
-use crate::value::{Field, Value};
+use crate::value::{Field, Idempotence, Value};
 use crate::{VERSION_VALKEY, stream};
 
 /// Version that the values of Redis 5 need, all but streams.
@@ -13,9 +13,13 @@ pub const VERSION_STREAM: u16 = 11;
 /// Version that fields with deadlines need in Redis (7.4).
 pub const VERSION_DEADLINES: u16 = 12;
 
+/// Version that streams with idempotent producers need in Redis (8.6).
+pub const VERSION_PRODUCERS: u16 = 13;
+
 /// The lowest version in which nothing of `value` is lost.
 pub(crate) fn version_for(value: &Value) -> u16 {
     match value {
+        Value::Stream(stream) if stream.idempotence != Idempotence::default() => VERSION_PRODUCERS,
         Value::Stream(_) => VERSION_STREAM,
         Value::Hash(fields) if earliest(fields).is_some() => VERSION_DEADLINES,
         Value::String(_) | Value::List(_) | Value::Set(_) | Value::Sorted(_) | Value::Hash(_) => {
@@ -35,6 +39,7 @@ pub(crate) fn number_for(value: &Value, version: u16) -> Option<u8> {
         Value::Hash(_) if version >= VERSION_VALKEY => 22,
         Value::Hash(_) if version >= VERSION_DEADLINES => 24,
         Value::Hash(_) => return None,
+        Value::Stream(_) if (VERSION_PRODUCERS..VERSION_VALKEY).contains(&version) => 26,
         Value::Stream(_) if version >= VERSION_STREAM => 21,
         Value::Stream(_) if version == 10 => 19,
         Value::Stream(_) => 15,

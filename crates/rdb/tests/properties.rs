@@ -66,6 +66,7 @@ fn stream() -> impl Strategy<Value = Stream> {
             entries_added: entries.len() as u64 + u64::from(more),
             entries,
             groups,
+            ..Stream::default()
         }
     })
 }
@@ -100,7 +101,7 @@ proptest! {
     #[test]
     fn a_value_is_read_as_it_was_written(value in value()) {
         prop_assert_eq!(&load(&dump(&value)).unwrap(), &value);
-        for version in [9, 10, 11, 12, 80] {
+        for version in [9, 10, 11, 12, 13, 80] {
             let Some(payload) = dump_for(&value, version) else { continue };
             let read = load(&payload).unwrap();
             if version > 10 || !matches!(value, Value::Stream(_)) {

@@ -33,6 +33,7 @@ impl Engine {
             log: self.log.clone(),
             watches: self.watches.clone(),
             listeners: self.listeners.clone(),
+            producer_format: self.producer_format.clone(),
         };
         Database::pinned().map(handle).collect()
     }

@@ -31,6 +31,7 @@ mod policy;
 mod pool;
 mod prebuilt;
 mod prefetcher;
+mod producer_format;
 mod published;
 mod quotas;
 mod reclaim;
@@ -188,6 +189,7 @@ pub struct Engine {
     log: Arc<LogShared>,
     watches: Arc<watch::Watches>,
     listeners: Arc<listen::Listeners>,
+    producer_format: Arc<producer_format::ProducerFormat>,
 }
 
 /// The node's limits, other than those of the pool.
@@ -228,7 +230,7 @@ impl Engine {
                 ShardCell(Mutex::new(Shard { store }))
             })
             .collect();
-        let SharedParts { arena, extents, listeners, pool } = shared;
+        let SharedParts { arena, extents, listeners, pool, producer_format } = shared;
         let mut engine = Engine {
             database: Database::SPREAD,
             pinned: Box::default(),
@@ -248,6 +250,7 @@ impl Engine {
             log: Arc::new(LogShared::new(layout.all().len())),
             watches: Arc::new(watch::Watches::new(HashSeed::new(options.hash_seed))),
             listeners,
+            producer_format,
         };
         engine.pinned = engine.pinned_handles();
         Database::all()

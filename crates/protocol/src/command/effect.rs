@@ -389,6 +389,15 @@ impl<'a> Effect<'a> {
         )
     }
 
+    /// Whether it changes the idempotent producers of a stream. That needs message version 18 and
+    /// file version 9.
+    #[doc(hidden)]
+    #[inline]
+    pub fn changes_producers(&self) -> bool {
+        matches!(self, Effect::Change { kind: Kind::Stream, edits, .. }
+            if values::stream::changes_producers(edits))
+    }
+
     /// Reads one effect from the front of `bytes` and advances `bytes` past it.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 
 use super::block::Entry;
 use super::wire::{Deliveries, Delivery, Fields, Ids, put_deliveries, put_ids, take_wide};
-use super::{Counters, Id};
+use super::{Counters, Id, Idempotence, Retention};
 use crate::Edits;
 use crate::run::{put_bytes, put_number, take_bytes};
 
@@ -17,6 +17,10 @@ const CONSUMER: u8 = 8;
 const DROP_CONSUMER: u8 = 9;
 const DELIVER: u8 = 10;
 const ACKNOWLEDGE: u8 = 11;
+// Release 0.1.1 cannot read the following; see `changes_producers`.
+const IDEMPOTENCE: u8 = 12;
+const REMEMBER: u8 = 13;
+const FORGET: u8 = 14;
 
 /// One change; see the methods of [`Edits`] that encode them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +35,9 @@ pub(super) enum Change<'a> {
     DropConsumer { group: &'a [u8], name: &'a [u8] },
     Deliver { group: &'a [u8], consumer: &'a [u8], deliveries: Deliveries<'a> },
     Acknowledge { group: &'a [u8], ids: Ids<'a> },
+    Idempotence(Idempotence),
+    Remember { producer: &'a [u8], message: &'a [u8], id: Id },
+    Forget { horizon: u64, count: u64 },
 }
 
 /// Changes of streams. Commands decide on IDs, times and consumers and record them here.
@@ -117,6 +124,34 @@ impl Edits {
         });
     }
 
+    /// Sets the settings and counts for idempotent producers. If the settings differ from the
+    /// stream's, it forgets all messages.
+    pub fn idempotence(&mut self, idempotence: &Idempotence) {
+        let Idempotence { retention: Retention { seconds, messages }, added, duplicates } =
+            *idempotence;
+        self.change(IDEMPOTENCE, |out| {
+            [seconds, messages, added, duplicates].into_iter().for_each(|n| put_number(out, n));
+        });
+    }
+
+    /// Remembers the entry that a message became. A producer that then has too many messages loses
+    /// its oldest.
+    pub fn remember(&mut self, producer: &[u8], message: &[u8], id: Id) {
+        self.change(REMEMBER, |out| {
+            put_bytes(out, producer);
+            put_bytes(out, message);
+            put_id(out, id);
+        });
+    }
+
+    /// Forgets at most `count` of the oldest messages, of those with a time up to `horizon`.
+    pub fn forget(&mut self, horizon: u64, count: u64) {
+        self.change(FORGET, |out| {
+            put_number(out, horizon);
+            put_number(out, count);
+        });
+    }
+
     fn change(&mut self, op: u8, put: impl FnOnce(&mut Vec<u8>)) {
         let mut change = vec![op];
         put(&mut change);
@@ -164,6 +199,20 @@ impl<'a> Change<'a> {
             ACKNOWLEDGE => {
                 Change::Acknowledge { group: take_bytes(bytes)?, ids: Ids::take(bytes)? }
             }
+            IDEMPOTENCE => Change::Idempotence(Idempotence {
+                retention: Retention {
+                    seconds: take_wide(bytes).filter(|n| *n <= Retention::MAX.seconds)?,
+                    messages: take_wide(bytes).filter(|n| *n <= Retention::MAX.messages)?,
+                },
+                added: take_wide(bytes)?,
+                duplicates: take_wide(bytes)?,
+            }),
+            REMEMBER => Change::Remember {
+                producer: take_bytes(bytes)?,
+                message: take_bytes(bytes)?,
+                id: take_id(bytes)?,
+            },
+            FORGET => Change::Forget { horizon: take_wide(bytes)?, count: take_wide(bytes)? },
             _ => return None,
         };
         bytes.is_empty().then_some(change)
@@ -178,6 +227,21 @@ pub(crate) fn is_valid(change: &[u8]) -> bool {
 /// Whether a change leaves the entries as they are, and all groups that there are.
 pub fn is_about_groups(change: &[u8]) -> bool {
     matches!(change.first(), Some(&(GROUP | CONSUMER | DROP_CONSUMER | DELIVER | ACKNOWLEDGE)))
+        || is_about_producers(change)
+}
+
+fn is_about_producers(change: &[u8]) -> bool {
+    matches!(change.first(), Some(&(IDEMPOTENCE | REMEMBER | FORGET)))
+}
+
+/// Whether any of the checked edits of a stream concerns idempotent producers, and so needs a newer
+/// format of files and messages. It reads only the first bytes of each edit.
+pub fn changes_producers(mut edits: &[u8]) -> bool {
+    let mut changes = std::iter::from_fn(|| {
+        edits = edits.get(1..)?;
+        take_bytes(&mut edits)
+    });
+    changes.any(is_about_producers)
 }
 
 fn put_id(out: &mut Vec<u8>, id: Id) {

@@ -15,7 +15,8 @@ impl Stream {
         // At least one part.
         let end = edits.bytes().len().saturating_add(bytes.max(1));
         let is_full = |edits: &Edits| edits.bytes().len() >= end;
-        // A place counts the blocks, then one for the counters, then the parts of each group.
+        // A place counts the blocks, then one for the counters, then the parts of each group,
+        // then those of the producers.
         let mut place = usize::try_from(cursor).unwrap_or(usize::MAX);
         for (_, block) in self.blocks.at(place) {
             for (i, entry) in block.iter().enumerate() {
@@ -41,7 +42,8 @@ impl Stream {
             }
             first = next;
         }
-        None
+        let rest = self.producers()?.export(place.saturating_sub(first) as u64, end, edits)?;
+        Some(first as u64 + rest)
     }
 }
 

@@ -7,6 +7,7 @@ mod compact;
 mod export;
 mod group;
 mod id;
+mod producers;
 mod tree;
 mod wire;
 
@@ -21,10 +22,11 @@ use std::sync::Arc;
 use tree::Tree;
 
 pub use block::{BLOCK_ENTRIES_MAX, Entry};
-pub use change::is_about_groups;
 pub(crate) use change::is_valid;
+pub use change::{changes_producers, is_about_groups};
 pub use group::{Consumer, Group};
 pub use id::Id;
+pub use producers::{Idempotence, Producers, Retention};
 pub use wire::{Delivery, Fields, NewFields};
 
 /// A stream. A clone shares its memory until one of them changes.
@@ -35,6 +37,8 @@ pub struct Stream {
     len: u64,
     counters: Counters,
     groups: Tree<Name, Arc<Group>>,
+    /// `None` until the first change that concerns idempotent producers.
+    producers: Option<Arc<Producers>>,
     /// Memory of blocks and groups.
     bytes: usize,
 }
@@ -92,7 +96,18 @@ impl Stream {
 
     /// Memory that it uses.
     pub fn bytes(&self) -> usize {
-        size_of::<Stream>() + self.bytes + self.blocks.bytes() + self.groups.bytes()
+        let producers = self.producers().map_or(0, Producers::bytes);
+        size_of::<Stream>() + self.bytes + self.blocks.bytes() + self.groups.bytes() + producers
+    }
+
+    /// Its idempotent producers, if it has ever had any or settings for them.
+    pub fn producers(&self) -> Option<&Producers> {
+        self.producers.as_deref()
+    }
+
+    /// Its settings for idempotent producers, and its counts of their messages.
+    pub fn idempotence(&self) -> Idempotence {
+        self.producers().map(Producers::idempotence).unwrap_or_default()
     }
 
     /// Entries in order, from the first that is not before `from` to the last that is not behind
@@ -255,6 +270,15 @@ impl Stream {
                 visit(&mut edits);
             }
         }
+        let Some(producers) = self.producers() else { return };
+        edits.idempotence(&producers.idempotence());
+        visit(&mut edits);
+        for (producer, messages) in producers.iter() {
+            for (message, id) in messages {
+                edits.remember(producer, message, id);
+                visit(&mut edits);
+            }
+        }
     }
 
     /// Applies a change that was encoded by [`crate::Edits`]. What it refers to and is not there is
@@ -293,8 +317,17 @@ impl Stream {
             Some(Change::Acknowledge { group, ids }) => {
                 self.change_group(group, |group| ids.iter().for_each(|id| group.acknowledge(id)));
             }
+            Some(Change::Idempotence(idempotence)) => self.own_producers().set(idempotence),
+            Some(Change::Remember { producer, message, id }) => {
+                self.own_producers().remember(producer, message, id);
+            }
+            Some(Change::Forget { horizon, count }) => self.own_producers().forget(horizon, count),
             None => {}
         }
+    }
+
+    fn own_producers(&mut self) -> &mut Producers {
+        Arc::make_mut(self.producers.get_or_insert_default())
     }
 
     fn add(&mut self, entry: &Entry<'_>, apart: bool) {
@@ -368,7 +401,10 @@ impl Stream {
             let has_blocks = self.blocks.free_leaf(&mut |block| {
                 *bytes = bytes.saturating_sub(block.bytes());
             });
-            if !has_blocks && !self.free_group() {
+            if !has_blocks
+                && !self.free_group()
+                && !self.producers.as_mut().and_then(Arc::get_mut).is_some_and(Producers::free_some)
+            {
                 *self = Stream::default();
                 return false;
             }

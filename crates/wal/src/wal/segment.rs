@@ -26,6 +26,9 @@ pub const VERSION_UPSTREAM: u32 = 7;
 /// The version of segments that may also contain short effects. A node writes it from its first
 /// such effect on. Snapshots and backups never contain them.
 pub const VERSION_SHORT_EFFECTS: u32 = 8;
+/// The version of all kinds of files that may also contain the idempotent producers of streams. A
+/// node writes it once it has had any. A backup of this version always has an appendix.
+pub const VERSION_PRODUCERS: u32 = 9;
 /// The first version that may contain the groups of pinned databases.
 pub const VERSION_DATABASES: u32 = 4;
 /// The oldest version that this program reads. Version 2 may contain collections.
@@ -72,7 +75,7 @@ pub enum HeaderError {
     /// The header is valid, but has another version.
     #[error(
         "unsupported format version {0}; this version reads {VERSION_MIN} to \
-         {VERSION_SHORT_EFFECTS}"
+         {VERSION_PRODUCERS}"
     )]
     Version(u32),
     /// The checksum is wrong.
@@ -169,9 +172,9 @@ impl Header {
             return Err(HeaderError::Checksum);
         }
         let of_kind: &[u32] = match kind {
-            FileKind::Segment => &[VERSION_UPSTREAM, VERSION_SHORT_EFFECTS],
-            FileKind::Snapshot => &[VERSION_UPSTREAM],
-            FileKind::Backup => &[VERSION_APPENDIX],
+            FileKind::Segment => &[VERSION_UPSTREAM, VERSION_SHORT_EFFECTS, VERSION_PRODUCERS],
+            FileKind::Snapshot => &[VERSION_UPSTREAM, VERSION_PRODUCERS],
+            FileKind::Backup => &[VERSION_APPENDIX, VERSION_PRODUCERS],
         };
         if !(VERSION_MIN..=VERSION).contains(&u32_at(8)) && !of_kind.contains(&u32_at(8)) {
             return Err(HeaderError::Version(u32_at(8)));
@@ -181,11 +184,13 @@ impl Header {
     }
 }
 
-/// The version that a segment or snapshot of an engine needs now.
+/// The version that a file of an engine needs now.
 pub(crate) fn version_for(kind: FileKind, engine: &Engine) -> u32 {
-    if kind == FileKind::Segment && engine.has_short_effects() {
+    if engine.has_producers() {
+        VERSION_PRODUCERS
+    } else if kind == FileKind::Segment && engine.has_short_effects() {
         VERSION_SHORT_EFFECTS
-    } else if engine.has_upstreams() {
+    } else if kind != FileKind::Backup && engine.has_upstreams() {
         VERSION_UPSTREAM
     } else {
         VERSION

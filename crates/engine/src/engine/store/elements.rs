@@ -261,6 +261,7 @@ impl Store {
         edits: &[u8],
         now: Time,
     ) -> Result<(), Full> {
+        self.producer_format.observe(kind, edits);
         let Some((_, word)) = self.find_live(key, now) else { return Ok(()) };
         match self.segments.item(word.offset()).kind() {
             Some(found) if found == kind => {

@@ -57,6 +57,7 @@ const ARGUMENTS: &[&str] = &[
 
     "xadd @stream * f v", "xadd @stream maxlen 9 * f v", "xdel @stream 7-0",
     "xdelex @stream delref ids 1 7-0", "xtrim @stream maxlen 9", "xsetid @stream 999-0",
+    "xadd @stream idmp p 1 * f v", "xcfgset @stream idmp-maxsize 9", "xidmprecord @stream p 1 7-0",
     "xack @stream group 7-0", "xackdel @stream group ids 1 7-0",
     "xreadgroup group group me count 1 streams @stream >", "xclaim @stream group you 0 7-0",
     "xautoclaim @stream group you 0 0 count 1", "xgroup create @stream other 0",

@@ -4,6 +4,7 @@
 mod errors;
 mod geo;
 mod hashes;
+mod producers;
 mod sorted_sets;
 mod sorting;
 mod streams;

@@ -47,6 +47,19 @@ pub(super) const ROWS: &[Spec] = &[
                 Argument::key("key", 0),
                 Argument::flag("nomkstream", "NOMKSTREAM").since("6.2.0").optional(),
                 REFERENCES.since("8.2.0"),
+                Argument::one_of(
+                    "idmp",
+                    &[
+                        Argument::string("pid").token("IDMPAUTO"),
+                        Argument::block(
+                            "idmp",
+                            &[Argument::string("pid"), Argument::string("iid")],
+                        )
+                        .token("IDMP"),
+                    ],
+                )
+                .since("8.6.0")
+                .optional(),
                 Argument::block(
                     "trim",
                     &[
@@ -239,6 +252,33 @@ pub(super) const ROWS: &[Spec] = &[
                 )
                 .token("STREAMS"),
             ]),
+        ),
+    Spec::new("xcfgset", -2, Family::Streams, streams::xcfgset)
+        .flags(&[Write, Fast])
+        .categories(&[Category::Stream])
+        .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Update])])
+        .docs(
+            &Docs::new("Sets how a stream remembers idempotent IDs.", "8.6.0", "stream")
+                .complexity("O(N) with N being the number of idempotent IDs that are forgotten.")
+                .arguments(&[
+                    Argument::key("key", 0),
+                    Argument::integer("idmp-duration").token("IDMP-DURATION").optional(),
+                    Argument::integer("idmp-maxsize").token("IDMP-MAXSIZE").optional(),
+                ]),
+        ),
+    Spec::new("xidmprecord", 5, Family::Streams, streams::xidmprecord)
+        .flags(&[Write, DenyOom, Fast])
+        .categories(&[Category::Stream])
+        .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Update])])
+        .docs(
+            &Docs::new("Gives an existing entry an idempotent ID.", "8.6.2", "stream")
+                .complexity("O(1)")
+                .arguments(&[
+                    Argument::key("key", 0),
+                    Argument::string("pid"),
+                    Argument::string("iid"),
+                    Argument::string("stream-id"),
+                ]),
         ),
     Spec::new("xsetid", -3, Family::Streams, streams::xsetid)
         .flags(&[Write, DenyOom, Fast])

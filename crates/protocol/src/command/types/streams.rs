@@ -2,8 +2,10 @@
 //! when it executes a command.
 
 mod groups;
+mod producers;
 
 pub use groups::{AutoClaimOp, ClaimOp, DeleteOp, GroupOp, PendingOp, ReadOp, References};
+pub use producers::{PRODUCERS_NEED_UPGRADE, ProducerOption, retention};
 
 use super::{SeveralOp, TypedOp, on_several};
 use crate::command::parse::{Action, Call, Parsed, number, wrong_number, wrong_subcommand};
@@ -66,6 +68,10 @@ pub enum StreamCommand {
     InfoGroups,
     /// XINFO CONSUMERS.
     InfoConsumers,
+    /// XCFGSET; see [`retention`].
+    Configure,
+    /// XIDMPRECORD.
+    RecordMessage,
 }
 
 type Refused = Cow<'static, str>;
@@ -114,6 +120,14 @@ pub(in crate::command) fn xtrim(call: Call<'_>) -> Parsed<'_> {
 
 pub(in crate::command) fn xsetid(call: Call<'_>) -> Parsed<'_> {
     on_stream(call, 1, StreamCommand::SetId)
+}
+
+pub(in crate::command) fn xcfgset(call: Call<'_>) -> Parsed<'_> {
+    on_stream(call, 1, StreamCommand::Configure)
+}
+
+pub(in crate::command) fn xidmprecord(call: Call<'_>) -> Parsed<'_> {
+    on_stream(call, 1, StreamCommand::RecordMessage)
 }
 
 pub(in crate::command) fn xack(call: Call<'_>) -> Parsed<'_> {
@@ -365,7 +379,17 @@ impl<'a> AddOp<'a> {
     /// # Errors
     /// Redis's text.
     pub fn parse_with_references(args: Args<'a>) -> Result<(AddOp<'a>, References), Refused> {
-        let (mut trim, mut creates, mut i) = (TrimWords::default(), true, 2);
+        AddOp::parse_with_options(args).map(|(op, references, _)| (op, references))
+    }
+
+    /// Like [`AddOp::parse_with_references`], and also returns IDMP or IDMPAUTO.
+    ///
+    /// # Errors
+    /// Redis's text.
+    pub fn parse_with_options(
+        args: Args<'a>,
+    ) -> Result<(AddOp<'a>, References, Option<ProducerOption<'a>>), Refused> {
+        let (mut trim, mut creates, mut producer, mut i) = (TrimWords::default(), true, None, 2);
         let id = loop {
             if i >= args.len() {
                 return Err(wrong_number(spec::by_id(XADD)).into());
@@ -377,12 +401,18 @@ impl<'a> AddOp<'a> {
                 i = next;
             } else if is(word, "nomkstream") {
                 (creates, i) = (false, i + 1);
+            } else if let Some(next) = ProducerOption::take(&mut producer, args, i)? {
+                i = next;
             } else if let Some(ms) = word.strip_suffix(b"-*") {
                 break NewId::In(unsigned(ms).ok_or(INVALID_ID)?);
             } else {
                 break NewId::At(id(word, 0)?);
             }
         };
+        if producer.is_some() && id != NewId::Next {
+            let text = "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs";
+            return Err(text.into());
+        }
         let ((trim, references), fields) = (trim.finish()?, args.from(i + 1));
         if fields.is_empty() || !fields.len().is_multiple_of(2) {
             return Err(wrong_number(spec::by_id(XADD)).into());
@@ -390,7 +420,7 @@ impl<'a> AddOp<'a> {
         if id == NewId::At(Id::MIN) {
             return Err("ERR The ID specified in XADD must be greater than 0-0".into());
         }
-        Ok((AddOp { id, creates, trim, fields }, references))
+        Ok((AddOp { id, creates, trim, fields }, references, producer))
     }
 }
 

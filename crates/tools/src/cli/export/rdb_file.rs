@@ -12,6 +12,8 @@ use std::io::{self, BufWriter};
 
 const FIELD_TTLS: &str = "the fields were exported without them, because Redis and Valkey store \
     them differently: add --for redis or --for valkey";
+const PRODUCERS: &str = "the entries were exported without them, because only Redis 8.6 and later \
+    can load them: add --for redis-8.6";
 const FLAGS: &str = "the values were exported without them, because RDB files have no flags";
 const STALE: &str = "a memcached client has invalidated the value or is refreshing it";
 
@@ -22,6 +24,9 @@ pub(super) enum Flavor {
     Any,
     /// Redis from 7.4 on
     Redis,
+    /// Redis from 8.6 on; streams keep their IDMP settings and IDs
+    #[value(name = "redis-8.6")]
+    Redis86,
     /// Valkey from 9.0 on
     Valkey,
 }
@@ -42,6 +47,7 @@ impl<'a> RdbFile<'a> {
         let version = match flavor {
             Flavor::Any => rdb::VERSION_STREAM,
             Flavor::Redis => rdb::VERSION_DEADLINES,
+            Flavor::Redis86 => rdb::VERSION_PRODUCERS,
             Flavor::Valkey => rdb::VERSION_VALKEY,
         };
         let writer = rdb::Writer::new(BufWriter::new(&output.file), version);
@@ -81,6 +87,16 @@ impl<'a> RdbFile<'a> {
             if self.flavor == Flavor::Any && fields.iter().any(|it| it.deadline_ms.is_some()) {
                 fields.iter_mut().for_each(|field| field.deadline_ms = None);
                 self.report.fail(name, "TTLs of hash fields", FIELD_TTLS);
+            }
+        }
+        if let Value::Stream(rdb::Stream { idempotence: own, .. }) = &value {
+            let default = rdb::Idempotence::default();
+            let mut messages = own.producers.iter().flat_map(|producer| &producer.messages);
+            let is_needed = (own.seconds, own.messages_max)
+                != (default.seconds, default.messages_max)
+                || messages.any(|(_, id)| is_live(id.ms.checked_add(own.seconds * 1000)));
+            if is_needed && self.flavor != Flavor::Redis86 {
+                self.report.fail(name, "IDMP settings and IDs", PRODUCERS);
             }
         }
         Ok(match self.writer.item(database, name, *deadline_ms, &value)? {

@@ -185,7 +185,8 @@ fn rdb_version(info: &Info) -> u16 {
     let [major, minor] = [(); 2].map(|()| numbers.next().unwrap_or(0));
     match (info.text("server_name") == Some("valkey"), major, minor) {
         (true, 9.., _) => rdb::VERSION_VALKEY,
-        (false, 8.., _) | (false, 7, 4..) => FIELD_TTLS_VERSION,
+        (false, 9.., _) | (false, 8, 6..) => rdb::VERSION_PRODUCERS,
+        (false, 8, _) | (false, 7, 4..) => FIELD_TTLS_VERSION,
         (true, ..) | (false, 7, 2..) => 11,
         (false, 7, _) => 10,
         (false, ..) => 9,

@@ -113,6 +113,8 @@ fn is_same(a: &[u8], b: &[u8], horizon_ms: u64) -> bool {
             // Redis 7.0 does not store this time.
             let consumers = stream.groups.iter_mut().flat_map(|group| &mut group.consumers);
             consumers.for_each(|consumer| consumer.active_ms = None);
+            // Idempotent IDs expire, and most servers do not store them.
+            stream.idempotence = rdb::Idempotence::default();
         }
         value.sort();
         Some(value)

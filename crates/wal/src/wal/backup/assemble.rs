@@ -18,6 +18,8 @@ pub struct BackupWriter<'a> {
     appendix: Appendix,
     /// The header of the first part, once that has begun.
     header: Option<Header>,
+    /// Whether the format version has an appendix, which may be empty.
+    has_appendix: bool,
     content: Content,
     bytes: u64,
 }
@@ -25,7 +27,15 @@ pub struct BackupWriter<'a> {
 impl<'a> BackupWriter<'a> {
     /// With an empty appendix, the backup has the format version of the node.
     pub fn new(out: &'a mut dyn Write, name: &'a Path, appendix: Appendix) -> BackupWriter<'a> {
-        BackupWriter { out, name, appendix, header: None, content: Content::default(), bytes: 0 }
+        BackupWriter {
+            out,
+            name,
+            appendix,
+            header: None,
+            has_appendix: false,
+            content: Content::default(),
+            bytes: 0,
+        }
     }
 
     /// The number of bytes written.
@@ -51,9 +61,9 @@ impl<'a> BackupWriter<'a> {
                 // The backup of an older node is its way back from an upgrade.
                 self.appendix = Appendix::default();
             } else if !self.appendix.is_empty() {
-                version = VERSION_APPENDIX;
+                version = version.max(VERSION_APPENDIX);
             }
-            self.header = Some(header);
+            (self.header, self.has_appendix) = (Some(header), version >= VERSION_APPENDIX);
             self.content = Content::new(FileKind::Backup, &header, version);
             let mut block = vec![0; HEADER_BYTES];
             header.encode_version(FileKind::Backup, version, &mut block);
@@ -92,7 +102,7 @@ impl<'a> BackupWriter<'a> {
             self.append(&end_marker(self.bytes, header.salt))?;
         }
         let keys_end = self.bytes;
-        if !self.appendix.is_empty() {
+        if self.has_appendix {
             let bytes = self.appendix.encode();
             if Appendix::decode(&bytes).as_ref() != Some(&self.appendix) {
                 return Err(self.invalid("its functions, users or settings cannot be stored"));
@@ -100,9 +110,9 @@ impl<'a> BackupWriter<'a> {
             self.write(&bytes)?;
         }
         self.out.flush().map_err(BackupError::io(self.name))?;
-        let Content { groups, items, absent, .. } = self.content;
+        let Content { groups, items, absent, has_producers, .. } = self.content;
         let (bytes, appendix) = (self.bytes, self.appendix);
-        Ok(BackupFacts { header, bytes, keys_end, groups, items, absent, appendix })
+        Ok(BackupFacts { header, bytes, keys_end, groups, items, absent, has_producers, appendix })
     }
 
     fn header(&self) -> Result<Header, BackupError> {

@@ -19,7 +19,7 @@ pub use assemble::BackupWriter;
 pub use database_map::{DatabaseMap, MapError, Renumbering, describe_size, describe_sources};
 pub use import::{
     Contents, DirectoryWriter, Evaluator, KeyFile, SpillMap, StoredKey, key_positions,
-    library_name, raw_library_name, unnamed_file, without_unused_options,
+    library_name, raw_library_name, replayable, unnamed_file,
 };
 pub use omissions::{Omissions, quoted};
 pub use read::{BackupFacts, verify};

@@ -30,8 +30,22 @@ pub struct BackupFacts {
     pub items: u64,
     /// The groups that were saved as empty because only other nodes of the cluster stored them.
     pub absent: GroupSet,
+    /// Whether any stream has idempotent producers. The header does not always show that, since it
+    /// is written before the keys are read.
+    pub has_producers: bool,
     /// What it holds besides keys.
     pub appendix: Appendix,
+}
+
+impl BackupFacts {
+    /// The header of a snapshot with this number and the same keys.
+    pub(super) fn snapshot_header(&self, number: u64) -> Vec<u8> {
+        let version =
+            if self.has_producers { segment::VERSION_PRODUCERS } else { segment::VERSION };
+        let mut block = vec![0; HEADER_BYTES];
+        Header { number, ..self.header }.encode_version(FileKind::Snapshot, version, &mut block);
+        block
+    }
 }
 
 /// Reads and verifies the whole backup. `seen` receives the number of bytes read from time to time.
@@ -92,7 +106,7 @@ pub(super) fn scan<E: From<BackupError>>(
         }
     }
     let keys_end = stream.offset();
-    let appendix = if version == segment::VERSION_APPENDIX {
+    let appendix = if kind == FileKind::Backup && version >= segment::VERSION_APPENDIX {
         let mut rest = vec![0; (bytes - keys_end).min(BACKUP_APPENDIX_BYTES_MAX + 1) as usize];
         file.read_exact_at(&mut rest, keys_end).map_err(BackupError::io(path))?;
         let appendix = Appendix::decode(&rest);
@@ -102,8 +116,8 @@ pub(super) fn scan<E: From<BackupError>>(
     } else {
         return Err(damaged(keys_end, "there is data after the end marker"));
     };
-    let Content { groups, items, absent, .. } = content;
-    Ok(BackupFacts { header, bytes, keys_end, groups, items, absent, appendix })
+    let Content { groups, items, absent, has_producers, .. } = content;
+    Ok(BackupFacts { header, bytes, keys_end, groups, items, absent, has_producers, appendix })
 }
 
 /// Reads the header and its format version.
@@ -134,6 +148,7 @@ pub(super) struct Content {
     pub(super) groups: u16,
     pub(super) items: u64,
     pub(super) absent: GroupSet,
+    pub(super) has_producers: bool,
     pub(super) closed: bool,
     /// Whether the current group has data already.
     pub(super) is_within_group: bool,
@@ -208,6 +223,7 @@ impl Content {
             if effect.source().is_some() {
                 return Err("a key is stored as a reference to another key");
             }
+            self.has_producers |= effect.changes_producers();
             self.living.apply(&effect);
         }
         Ok(())

@@ -92,8 +92,9 @@ impl BackupStream {
             engine.count_only();
         }
         let mut block = vec![0; HEADER_BYTES];
-        segment::Header { salt, number: 1, created_ms: now.0 }
-            .encode_as(FileKind::Backup, &mut block);
+        let header = segment::Header { salt, number: 1, created_ms: now.0 };
+        let version = segment::version_for(FileKind::Backup, &engine);
+        header.encode_version(FileKind::Backup, version, &mut block);
         let out = Parts { whole: Vec::new(), bytes: block.len(), open: block };
         BackupStream {
             engine,
@@ -114,7 +115,8 @@ impl BackupStream {
     pub fn set_history(&mut self, history: HistoryId) {
         if let Ok(header) = segment::Header::decode_as(FileKind::Backup, &self.out.open) {
             let header = segment::Header { number: history.number(), ..header };
-            header.encode_as(FileKind::Backup, &mut self.out.open);
+            let version = segment::version_of(&self.out.open);
+            header.encode_version(FileKind::Backup, version, &mut self.out.open);
         }
     }
 

@@ -70,7 +70,7 @@ fn value_of(view: View<'_>, now: Time) -> rdb::Value {
         }
         Kind::Stream => {
             let stream = view.as_large().and_then(Large::as_stream);
-            rdb::Value::Stream(stream.map(streams::value_of).unwrap_or_default())
+            rdb::Value::Stream(stream.map(|it| streams::value_of(it, now)).unwrap_or_default())
         }
     }
 }
@@ -83,7 +83,7 @@ fn is_live(deadline: Option<u64>, now: Time) -> bool {
 /// it.
 pub(in crate::engine) fn restored_bytes(store: &mut Store, payload: &[u8], now: Time) -> u64 {
     let memory_max = store.memory_max().clamp(RESTORE_MEMORY_MIN, RESTORE_MEMORY_MAX);
-    match build(payload, memory_max, store.elements_seed(), now) {
+    match build(payload, memory_max, store.elements_seed(), now, &|| true) {
         Ok(Built::String(string)) => string.len() as u64,
         Ok(Built::Collection(new)) => {
             let packed = || new.view().iter().map(<[u8]>::len).sum();
@@ -100,7 +100,8 @@ fn restore(at: &mut Target<'_>, op: &RestoreOp<'_>, out: &mut dyn ReplyWriter) -
     }
     // While the payload is read, its value is not counted among the data.
     let memory_max = at.store.memory_max().clamp(RESTORE_MEMORY_MIN, RESTORE_MEMORY_MAX);
-    let built = build(op.payload, memory_max, at.store.elements_seed(), at.now);
+    let keeps_producers = || at.store.producer_format.admit();
+    let built = build(op.payload, memory_max, at.store.elements_seed(), at.now, &keeps_producers);
     let built = built.map_err(|error| match error {
         Error::Version(_) | Error::Checksum => Refusal::Other(BAD_CHECKSUM),
         Error::TooLarge if memory_max < RESTORE_MEMORY_MAX => Refusal::Other(NO_MEMORY),

@@ -1,8 +1,11 @@
 //! Between streams in memory and those of `rdb`.
 
-use rdb::{Consumer, Entry, Group, Pending, StreamId};
+use crate::command::Time;
+use rdb::{Consumer, Entry, Group, Pending, Producer, StreamId};
 use values::Edits;
-use values::stream::{self, Counters, Delivery, Id, NewFields, Stream};
+use values::stream::{
+    self, Counters, Delivery, Id, Idempotence, NewFields, Producers, Retention, Stream,
+};
 
 fn to_id(id: Id) -> StreamId {
     StreamId { ms: id.ms, seq: id.seq }
@@ -13,7 +16,7 @@ fn of_id(id: StreamId) -> Id {
 }
 
 /// The whole stream, to be written.
-pub(super) fn value_of(stream: &Stream) -> rdb::Stream {
+pub(super) fn value_of(stream: &Stream, now: Time) -> rdb::Stream {
     let Counters { last, deleted, added } = *stream.counters();
     let entry = |entry: stream::Entry<'_>| {
         let fields = entry.fields.iter().map(|(name, value)| (name.to_vec(), value.to_vec()));
@@ -26,6 +29,32 @@ pub(super) fn value_of(stream: &Stream) -> rdb::Stream {
         max_deleted_id: to_id(deleted),
         entries_added: added,
         groups: stream.groups().map(|(name, group)| group_of(name, group)).collect(),
+        idempotence: stream.producers().map(|all| idempotence_of(all, now)).unwrap_or_default(),
+    }
+}
+
+/// Leaves out the messages that have expired.
+fn idempotence_of(all: &Producers, now: Time) -> rdb::Idempotence {
+    let Idempotence { retention, added, duplicates } = all.idempotence();
+    let producers = all.iter().map(|(name, messages)| {
+        let live = messages.filter(|(_, id)| id.ms > retention.horizon(now.0));
+        let messages = live.map(|(message, id)| (message.to_vec(), to_id(id))).collect();
+        Producer { name: name.to_vec(), messages }
+    });
+    let producers = producers.filter(|producer| !producer.messages.is_empty()).collect();
+    let Retention { seconds, messages: messages_max } = retention;
+    rdb::Idempotence { seconds, messages_max, producers, added, duplicates }
+}
+
+/// Sets what a stream remembers of its producers, without the messages that have expired.
+pub(super) fn put_idempotence(idempotence: &rdb::Idempotence, now: Time, edits: &mut Edits) {
+    let rdb::Idempotence { seconds, messages_max, added, duplicates, .. } = *idempotence;
+    let retention = Retention { seconds, messages: messages_max };
+    edits.idempotence(&Idempotence { retention, added, duplicates });
+    for Producer { name, messages } in &idempotence.producers {
+        for (message, id) in messages.iter().filter(|(_, id)| id.ms > retention.horizon(now.0)) {
+            edits.remember(name, message, of_id(*id));
+        }
     }
 }
 
@@ -57,7 +86,7 @@ pub(super) fn put_entry(id: StreamId, fields: &[(&[u8], &[u8])], edits: &mut Edi
     edits.entry(of_id(id), &new.as_fields(), false);
 }
 
-/// Sets all that a stream has besides its entries.
+/// Sets all that a stream has besides its entries and producers.
 pub(super) fn put_counters_and_groups(stream: &rdb::Stream, edits: &mut Edits) {
     edits.counters(&Counters {
         last: of_id(stream.last_id),

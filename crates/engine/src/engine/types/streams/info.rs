@@ -11,13 +11,14 @@ use crate::engine::repeats::{Repeats, TooManyRepeats};
 use values::stream::{Entry, Group, Id, Stream};
 
 pub(super) fn stream(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
+    let now = at.now.0;
     let stream = get(at)?.ok_or(errors::NO_SUCH_KEY)?;
     let full = full_count(args)?;
     let full = full.map(|count| if count == 0 { u64::MAX } else { count });
     if let Some(count) = full {
         check_consumer_names(stream, count, out)?;
     }
-    out.map(if full.is_some() { 9 } else { 10 });
+    out.map(if full.is_some() { 15 } else { 16 });
     let counters = stream.counters();
     number("length", stream.len(), out);
     number("radix-tree-keys", stream.blocks_len() as u64, out);
@@ -39,7 +40,20 @@ pub(super) fn stream(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWri
             entry_or_null(stream.range_back(Id::MIN, Id::MAX).next(), out);
         }
     }
+    write_idempotence(stream, now, out);
     Ok(())
+}
+
+/// These fields come last, so that the others keep the positions that they have in release 0.1.1.
+fn write_idempotence(stream: &Stream, now: u64, out: &mut dyn ReplyWriter) {
+    let idempotence = stream.idempotence();
+    let (producers, messages) = stream.producers().map_or((0, 0), |all| all.count(now));
+    number("idmp-duration", idempotence.retention.seconds, out);
+    number("idmp-maxsize", idempotence.retention.messages, out);
+    number("pids-tracked", producers, out);
+    number("iids-tracked", messages, out);
+    number("iids-added", idempotence.added, out);
+    number("iids-duplicates", idempotence.duplicates, out);
 }
 
 fn number(name: &str, value: u64, out: &mut dyn ReplyWriter) {

@@ -5,6 +5,7 @@ mod delete;
 mod entries;
 mod groups;
 mod info;
+mod producers;
 mod read;
 mod trim;
 
@@ -43,6 +44,8 @@ pub(super) fn execute(at: &mut Target<'_>, op: &StreamOp<'_>, out: &mut dyn Repl
         StreamCommand::AcknowledgeAndDelete => delete::delete_with(at, args, true, out),
         StreamCommand::Trim => trim::trim(at, args, out),
         StreamCommand::SetId => set_id(at, args, out),
+        StreamCommand::Configure => producers::configure(at, args, out),
+        StreamCommand::RecordMessage => producers::record(at, args, out),
         StreamCommand::Acknowledge => groups::acknowledge(at, args, out),
         StreamCommand::Pending => groups::pending(at, args, out),
         StreamCommand::Claim => claim::claim(at, args, out),
@@ -118,7 +121,19 @@ fn get<'t>(at: &'t mut Target<'_>) -> Result<Option<&'t Stream>, Refusal> {
 }
 
 fn add(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
-    let (op, references) = AddOp::parse_with_references(args)?;
+    match AddOp::parse_with_options(args)? {
+        (op, references, None) => append(at, (&op, references), |_, _| (), out),
+        (op, references, Some(option)) => producers::add(at, (&op, references), option, out),
+    }
+}
+
+/// Adds the entry of an XADD. `note` may add changes for its ID to the same record.
+fn append(
+    at: &mut Target<'_>,
+    (op, references): (&AddOp<'_>, References),
+    note: impl FnOnce(Id, &mut Edits),
+    out: &mut dyn ReplyWriter,
+) -> Outcome {
     let (last, block_len, len) = match look(at)? {
         None if !op.creates => {
             out.null();
@@ -136,6 +151,7 @@ fn add(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcom
         fields.push(op.fields.get(i), op.fields.get(i + 1));
     }
     edits.entry(id, &fields.as_fields(), block_len >= at.store.stream_block_entries);
+    note(id, &mut edits);
     let (mut names, mut trim): (Names, _) = (&["xadd"], op.trim);
     // The common case needs no second change.
     if let (

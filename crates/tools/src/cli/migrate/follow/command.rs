@@ -1,7 +1,7 @@
 //! Interprets a command of the replication stream: its keys, and its effect on their TTLs. Pure.
 
 use crate::command::parse::number;
-use crate::wal::backup::{self, without_unused_options};
+use crate::wal::backup::{self, replayable};
 use bytes::Bytes;
 
 /// What a command of the stream means for the target.
@@ -55,8 +55,9 @@ impl Replicated {
         let mut name = String::from_utf8_lossy(&words[0]).to_ascii_uppercase();
         match (name.as_str(), &words[1..]) {
             // A transaction may span slots, so its commands are applied one by one.
-            ("MULTI" | "EXEC" | "PING" | "REPLCONF" | "PUBLISH" | "SPUBLISH" | "SCRIPT", _)
-            | ("XCFGSET" | "XIDMPRECORD", _) => return Replicated::Ignored,
+            ("MULTI" | "EXEC" | "PING" | "REPLCONF" | "PUBLISH" | "SPUBLISH" | "SCRIPT", _) => {
+                return Replicated::Ignored;
+            }
             ("SELECT", [database]) if let Some(database) = number::unsigned(database) => {
                 return Replicated::Select(database);
             }
@@ -96,10 +97,6 @@ impl Replicated {
             }
             // Its condition held on the source, but the target may have another expiry time.
             ("PEXPIREAT", _) => words.truncate(3),
-            ("XADD" | "XTRIM", _) => match without_unused_options(&words) {
-                Some(kept) => words = kept,
-                None => return Replicated::Ignored,
-            },
             _ => {}
         }
         let keys = key_positions(&words);
@@ -195,6 +192,7 @@ impl Write {
 
     /// The same effect with one key per command, where that is possible. A cluster needs a round
     /// trip for each command on several slots, but forwards the others in batches.
+    /// An XADD becomes the commands that a client may send for it, which can be none.
     pub(super) fn split(self) -> Vec<Write> {
         let (name, words_per_key) = match self.name.as_str() {
             "MSET" => ("SET", 2),
@@ -202,6 +200,13 @@ impl Write {
             "SMOVE" if let [_, from, to, member] = &self.words[..] => {
                 let one = |name, key: &Bytes| Write::new(name, &[key.clone(), member.clone()]);
                 return vec![one("SREM", from), one("SADD", to)];
+            }
+            "XADD" | "XTRIM" => {
+                let write = |words: Vec<Bytes>| {
+                    let name = String::from_utf8_lossy(&words[0]).to_ascii_uppercase();
+                    Write { name, words, keys: vec![1] }
+                };
+                return replayable(&self.words).into_iter().map(write).collect();
             }
             _ => return vec![self],
         };
@@ -225,6 +230,11 @@ impl Write {
             "SET" => self.words.len() == 3 || self.words.len() == 5 && self.pxat().is_some(),
             _ => false,
         }
+    }
+
+    /// Whether it changes only what a stream remembers of idempotent producers.
+    pub(super) fn is_about_producers(&self) -> bool {
+        matches!(self.name.as_str(), "XCFGSET" | "XIDMPRECORD")
     }
 
     /// Whether it may read keys that it does not name.

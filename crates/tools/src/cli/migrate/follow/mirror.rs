@@ -12,6 +12,7 @@ use crate::cli::migrate::loader::Loader;
 use crate::cli::migrate::outcome::Outcome;
 use crate::cli::migrate::server::Side;
 use crate::cli::migrate::{MigrateError, Sink};
+use crate::command::types::streams::PRODUCERS_NEED_UPGRADE;
 use crate::limits::IMPORT_REASONS_MAX;
 use crate::limits::operators::{
     FOLLOW_COMMAND_BYTES_MAX, FOLLOW_STALE_KEYS_MAX, MIGRATE_CLOCK_TOLERANCE_MS,
@@ -45,6 +46,8 @@ pub(super) struct Mirror<'a> {
     batch: Batch,
     /// Whether the target runs commands across slots, for the databases where that is known.
     spans_slots: BTreeMap<u64, bool>,
+    /// Whether the target has refused to remember idempotent producers.
+    skips_producers: bool,
 }
 
 /// An error after which the target needs a full copy.
@@ -68,6 +71,7 @@ impl<'a> Mirror<'a> {
             selected: 0,
             batch: Batch::default(),
             spans_slots: BTreeMap::new(),
+            skips_producers: false,
         }
     }
 
@@ -189,8 +193,10 @@ impl<'a> Mirror<'a> {
             }
             Replicated::Write(write) => {
                 for write in write.split() {
-                    self.count(&write, offset);
-                    self.queue(write, offset)?;
+                    if !(self.skips_producers && write.is_about_producers()) {
+                        self.count(&write, offset);
+                        self.queue(write, offset)?;
+                    }
                 }
             }
         }
@@ -359,6 +365,17 @@ impl<'a> Mirror<'a> {
 
     /// Returns whether a command that ran before `now_ms` had the same effect as on the source.
     pub(super) fn judge(&mut self, write: &Write, offset: u64, reply: &Reply, now_ms: u64) -> bool {
+        if let Reply::Error(text) = reply
+            && write.is_about_producers()
+            && ["ERR unknown", "NOPERM", PRODUCERS_NEED_UPGRADE]
+                .iter()
+                .any(|it| text.starts_with(it))
+        {
+            if !std::mem::replace(&mut self.skips_producers, true) {
+                self.loader.report.note(format!("the target does not keep IDMP IDs: {text}"));
+            }
+            return true;
+        }
         let keys = self.keys(write, &write.keys);
         if self.ledger.replayed((write, &keys), offset, reply, now_ms) {
             return true;

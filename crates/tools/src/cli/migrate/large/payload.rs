@@ -63,8 +63,8 @@ impl Pieces<'_> {
         if kind == Some(Kind::Stream) {
             // Only RESTORE can create the groups as they were, so they precede the entries.
             for_each_part(payload, |part| {
-                if let Part::StreamEnd(Stream { groups, .. }) = part {
-                    let empty = self.target.dump(&without_entries(groups))?;
+                if let Part::StreamEnd(Stream { groups, idempotence, .. }) = part {
+                    let empty = self.target.dump(&without_entries(groups, idempotence))?;
                     self.queue("RESTORE", &[b"0", &empty]);
                 }
                 Ok(())

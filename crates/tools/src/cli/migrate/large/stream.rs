@@ -9,7 +9,7 @@ use crate::cli::client::{ClientError, Reply};
 use crate::cli::migrate::budget::Window;
 use crate::cli::migrate::outcome::{KeyError, Outcome};
 use crate::limits::operators::{MIGRATE_PENDING_RESTORED_MAX, MIGRATE_PIECE_ELEMENTS_MAX};
-use rdb::{Consumer, Group, Pending, Stream, StreamId, Value};
+use rdb::{Consumer, Group, Idempotence, Pending, Stream, StreamId, Value};
 use std::collections::BTreeMap;
 
 pub(super) fn copy(
@@ -26,7 +26,8 @@ pub(super) fn copy(
         groups.push(group);
     }
     let name = staging.name.clone();
-    let payload = copy.writer.target.dump(&without_entries(groups))?;
+    let idempotence = read_idempotence(&copy.source.require(&[b"XINFO", b"STREAM", copy.key])?);
+    let payload = copy.writer.target.dump(&without_entries(groups, idempotence))?;
     staging.write(&mut copy.writer.target, &[vec![b"RESTORE", &name, b"0", &payload]])?;
     copy_entries(copy, length, staging)?;
     for (group, start) in unfinished {
@@ -43,11 +44,22 @@ pub(super) fn copy(
     staging.write(&mut copy.writer.target, &[words]).map(drop)
 }
 
-/// A stream that has only these groups.
-pub(super) fn without_entries(groups: Vec<Group>) -> Value {
+/// The IDMP settings in a reply to XINFO STREAM. Only DUMP could read the idempotent IDs.
+fn read_idempotence(info: &Reply) -> Idempotence {
+    let default = Idempotence::default();
+    let setting = |name| info.field(name).and_then(number);
+    Idempotence {
+        seconds: setting("idmp-duration").unwrap_or(default.seconds),
+        messages_max: setting("idmp-maxsize").unwrap_or(default.messages_max),
+        ..default
+    }
+}
+
+/// A stream that has only these groups and producers.
+pub(super) fn without_entries(groups: Vec<Group>, idempotence: Idempotence) -> Value {
     // Redis refuses a group that has read more entries than were ever added.
     let entries_added = groups.iter().filter_map(|group| group.entries_read).max().unwrap_or(0);
-    Value::Stream(Stream { groups, entries_added, ..Stream::default() })
+    Value::Stream(Stream { groups, entries_added, idempotence, ..Stream::default() })
 }
 
 fn copy_entries(

@@ -4,6 +4,7 @@
 use super::database::Clocks;
 use super::journal::Change;
 use super::keyspace::Keyspace;
+use super::stream_commands::replayable;
 use crate::command::Time;
 use crate::limits::{IMPORT_DATABASES_MAX, RESTORE_MEMORY_MIN};
 use crate::wal::backup::quoted;
@@ -81,10 +82,8 @@ impl Dataset {
             }
             (b"FUNCTION", [action, args @ ..]) => self.change_libraries(action, args),
             (b"SCRIPT" | b"PING" | b"PUBLISH" | b"SPUBLISH", _) => {}
-            // What a stream remembers of its producers is dropped, as it is from an RDB file.
-            (b"XCFGSET" | b"XIDMPRECORD", _) => {}
             (b"XADD" | b"XTRIM", _) => {
-                without_unused_options(words).map_or(Ok(()), |words| self.run(&words))?;
+                replayable(words).iter().try_for_each(|words| self.run(words))?;
             }
             (b"XCLAIM", [_key, _group, _consumer, options @ ..]) => {
                 // A delivery time in the future would be replaced by the time of the command.
@@ -144,34 +143,6 @@ pub fn raw_library_name(code: &[u8]) -> &[u8] {
     let first_line = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let mut words = first_line.split(u8::is_ascii_whitespace);
     words.find_map(|word| word.strip_prefix(b"name=")).unwrap_or(first_line)
-}
-
-/// An XADD or XTRIM without `IDMP producer message`, `IDMPAUTO producer` and `LIMIT count`. Redis
-/// logs the exact threshold that it has trimmed to, but keeps a LIMIT, which is then an error.
-///
-/// Returns `None` for a duplicate that Redis has suppressed. It logs those too, with the ID still
-/// `*`, and without having added or trimmed anything.
-pub fn without_unused_options(words: &[Bytes]) -> Option<Vec<Bytes>> {
-    let (mut at, mut has_producer) = (words.len().min(2), false);
-    let mut kept = words[..at].to_vec();
-    while let Some(word) = words.get(at) {
-        let has_operator = words.get(at + 1).is_some_and(|next| next == "=" || next == "~");
-        let upper = word.to_ascii_uppercase();
-        has_producer |= upper.starts_with(b"IDMP");
-        let (length, is_kept) = match upper.as_slice() {
-            b"IDMP" => (3, false),
-            b"IDMPAUTO" | b"LIMIT" => (2, false),
-            b"MAXLEN" | b"MINID" => (2 + usize::from(has_operator), true),
-            b"NOMKSTREAM" | b"KEEPREF" | b"DELREF" | b"ACKED" => (1, true),
-            b"*" if has_producer => return None,
-            // The entry's ID, which may lack its second part.
-            _ => break,
-        };
-        kept.extend(words[at..].iter().take(length).filter(|_| is_kept).cloned());
-        at += length;
-    }
-    kept.extend_from_slice(words.get(at..).unwrap_or_default());
-    Some(kept)
 }
 
 fn number(word: &Bytes) -> Option<u64> {

@@ -99,8 +99,7 @@ impl DirectoryWriter {
             let written = write_backup(path, &mut self.keys, refused);
             let file = written.map_err(BackupError::io(path))?;
             let facts = verify(path, seen)?;
-            let mut block = vec![0; HEADER_BYTES];
-            facts.header.encode_as(FileKind::Snapshot, &mut block);
+            let block = facts.snapshot_header(facts.header.number);
             let synced = file.write_all_at(&block, 0).and_then(|()| file.sync_all());
             synced.map(|()| facts).map_err(BackupError::io(path))
         })

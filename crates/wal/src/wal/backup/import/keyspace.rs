@@ -224,7 +224,11 @@ fn apply(values: &Database, name: &[u8], change: &Change, clocks: Clocks, failed
             }
         }
         Change::Command(words, replay) => {
-            if let Err(reason) = values.run(words, Clocks { replay: *replay, ..clocks }) {
+            // A source with a shorter `stream-idmp-duration` may have accepted a message again that
+            // is still remembered here. Its entry is restored all the same.
+            if let Err(reason) = values.run(words, Clocks { replay: *replay, ..clocks })
+                && !words[0].eq_ignore_ascii_case(b"XIDMPRECORD")
+            {
                 let command = quoted(&words[0].to_ascii_uppercase());
                 failed.add(name, &format!("command {}", command.trim_matches('\'')), &reason);
             }

@@ -11,11 +11,13 @@ mod keyspace;
 mod load;
 mod sorter;
 mod spill;
+mod stream_commands;
 
 pub use database::Evaluator;
-pub use dataset::{library_name, raw_library_name, without_unused_options};
+pub use dataset::{library_name, raw_library_name};
 pub use directory::DirectoryWriter;
 pub use key_file::{Contents, KeyFile, StoredKey};
 pub use keyspace::key_positions;
 pub use sorter::unnamed_file;
 pub use spill::SpillMap;
+pub use stream_commands::replayable;

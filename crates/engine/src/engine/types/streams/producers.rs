@@ -1,0 +1,102 @@
+//! Idempotent producers: the options IDMP and IDMPAUTO of XADD, XCFGSET and XIDMPRECORD.
+
+use super::entries::write_id;
+use super::{Outcome, append, look};
+use crate::command::Args;
+use crate::command::reply::{ReplyWriter, errors};
+use crate::command::types::streams::{
+    self, AddOp, PRODUCERS_NEED_UPGRADE, ProducerOption, References,
+};
+use crate::engine::execute::Target;
+use crate::limits::PRODUCER_MESSAGES_FORGOTTEN_MAX;
+use values::stream::{Id, Idempotence, Stream};
+use values::{Edits, Kind};
+
+/// XADD with IDMP or IDMPAUTO.
+#[inline(never)]
+pub(super) fn add(
+    at: &mut Target<'_>,
+    (op, references): (&AddOp<'_>, References),
+    option: ProducerOption<'_>,
+    out: &mut dyn ReplyWriter,
+) -> Outcome {
+    let (stream, now) = (look(at)?, at.now.0);
+    admit(at)?;
+    let old = stream.map(Stream::idempotence).unwrap_or_default();
+    let message = option.message_id(op.fields);
+    let producers = stream.and_then(Stream::producers);
+    let Some(id) = producers.and_then(|all| all.find(option.producer, &message, now)) else {
+        let note =
+            |id, edits: &mut Edits| remember(old, (option.producer, &message), id, now, edits);
+        return append(at, (op, references), note, out);
+    };
+    // The count makes a duplicate a write. Its reply therefore waits for the disk and the replicas,
+    // which may not have the original entry yet.
+    let mut edits = Edits::new();
+    edits.idempotence(&Idempotence { duplicates: old.duplicates.saturating_add(1), ..old });
+    at.change_anyway(Kind::Stream, &edits)?;
+    write_id(id, out);
+    Ok(())
+}
+
+/// XCFGSET.
+pub(super) fn configure(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
+    let old = look(at)?.ok_or(errors::NO_SUCH_KEY)?.idempotence();
+    let retention = streams::retention(args, old.retention)?;
+    if retention != old.retention {
+        admit(at)?;
+        let mut edits = Edits::new();
+        edits.idempotence(&Idempotence { retention, ..old });
+        at.change_anyway(Kind::Stream, &edits)?;
+    }
+    out.simple("OK");
+    Ok(())
+}
+
+/// XIDMPRECORD.
+pub(super) fn record(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
+    let (producer, message, id) = (args.get(2), args.get(3), streams::id(args.get(4), 0)?);
+    if producer.is_empty() {
+        return Err("ERR producer ID must be non-empty".into());
+    }
+    if message.is_empty() {
+        return Err("ERR idempotent ID must be non-empty".into());
+    }
+    let stream = look(at)?.ok_or(errors::NO_SUCH_KEY)?;
+    stream.get(id).ok_or("ERR No such message in stream")?;
+    // An import runs with an earlier clock, and must accept a message again that had expired when
+    // the entry was new.
+    let now = at.now.0;
+    match stream.producers().and_then(|all| all.find(producer, message, now.max(id.ms))) {
+        Some(known) if known == id => {}
+        Some(_) => {
+            let text = "ERR IID already exists for this producer with a different stream ID";
+            return Err(text.into());
+        }
+        None => {
+            admit(at)?;
+            let mut edits = Edits::new();
+            remember(stream.idempotence(), (producer, message), id, now, &mut edits);
+            at.change(Kind::Stream, &edits)?;
+        }
+    }
+    out.simple("OK");
+    Ok(())
+}
+
+fn admit(at: &Target<'_>) -> Outcome {
+    if at.store.producer_format.admit() { Ok(()) } else { Err(PRODUCERS_NEED_UPGRADE.into()) }
+}
+
+/// Remembers and counts a message. Expired ones are freed here, faster than new ones arrive.
+fn remember(
+    old: Idempotence,
+    (producer, message): (&[u8], &[u8]),
+    id: Id,
+    now: u64,
+    edits: &mut Edits,
+) {
+    edits.forget(old.retention.horizon(now), PRODUCER_MESSAGES_FORGOTTEN_MAX);
+    edits.remember(producer, message, id);
+    edits.idempotence(&Idempotence { added: old.added.saturating_add(1), ..old });
+}

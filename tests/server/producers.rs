@@ -1,0 +1,126 @@
+//! The idempotent producers of streams in files, and on their way from and to Redis.
+
+use crate::backup_files::run;
+use crabcache::wal::segment::{VERSION, VERSION_PRODUCERS, version_of};
+use std::fs;
+use std::path::Path;
+use testkit::import::{Connection, migrate, noise, start_node};
+use testkit::{Follow, Node, Redis, eventually};
+
+/// The second message is trimmed at once, and the third is a duplicate of the first.
+const MESSAGES: [&str; 4] = [
+    "XADD s IDMP p 1 * a 1",
+    "XADD s IDMPAUTO p MAXLEN 0 * a 1 bb 22",
+    "XADD s IDMP p 1 * a 1",
+    "XADD s NOMKSTREAM IDMP q 1 * a 1",
+];
+
+/// Sends the messages, and returns the IDs of their entries.
+fn produce(server: &mut Connection) -> Vec<String> {
+    server.run(["XADD s * a 0", "XCFGSET s IDMP-DURATION 9000"]);
+    server.get_all(MESSAGES)
+}
+
+#[track_caller]
+fn assert_remembered(server: &mut Connection, ids: &[String]) {
+    assert_eq!(server.get_all::<String>(MESSAGES), ids);
+    assert_eq!(server.get::<u64>("XLEN s"), 1);
+}
+
+fn open(directory: &Path) -> (Node, String, Connection) {
+    let started = start_node(&[&format!("data.dir={}", directory.display()), "wal.policy=sync"]);
+    started.0.until("its data is loaded", |client| {
+        client.send_command(&["DBSIZE"]);
+        !client.line().starts_with("-LOADING")
+    });
+    started
+}
+
+/// The highest format version among the files with this extension.
+fn version_in(directory: &Path, extension: &str) -> Option<u32> {
+    let paths = fs::read_dir(directory).expect("a directory").flatten().map(|file| file.path());
+    let paths = paths.filter(|path| path.extension() == Some(extension.as_ref()));
+    paths.filter_map(|path| fs::read(path).ok()).map(|bytes| version_of(&bytes)).max()
+}
+
+#[test]
+fn producers_survive_in_files_that_only_then_have_a_newer_version() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [data, restored] = ["data", "restored"].map(|name| directory.path().join(name));
+    let backup = directory.path().join("all.crab").display().to_string();
+    let (node, _, mut server) = open(&data);
+    server.run(["XADD s * a 0", "SAVE"]);
+    assert_eq!(version_in(&data.join("snapshots"), "snap"), Some(VERSION));
+    let ids = produce(&mut server);
+    assert_eq!(version_in(&data.join("wal"), "wal"), Some(VERSION_PRODUCERS));
+    drop(node);
+
+    let (node, address, mut server) = open(&data);
+    server.run(["SAVE"]);
+    assert_eq!(version_in(&data.join("snapshots"), "snap"), Some(VERSION_PRODUCERS));
+    run(&format!("backup -a {address} --to {backup} --without functions,users,settings"))
+        .expect(0, &[]);
+    assert_eq!(version_in(directory.path(), "crab"), Some(VERSION_PRODUCERS));
+    drop(node);
+    run(&format!("restore --from {backup} --data-dir {}", restored.display())).expect(0, &[]);
+    assert_eq!(version_in(&restored.join("snapshots"), "snap"), Some(VERSION_PRODUCERS));
+    for directory in [data, restored] {
+        let (_node, _, mut server) = open(&directory);
+        assert_remembered(&mut server, &ids);
+    }
+}
+
+#[test]
+fn producers_are_read_from_the_files_of_redis() {
+    let Some(program) = Redis::reference() else { return };
+    let redis = Redis::start_program(&program, "--appendonly yes --appendfsync always");
+    let ids = produce(&mut redis.connect());
+    redis.connect().run(["SAVE"]);
+    for file in ["dump.rdb", "appendonlydir"] {
+        let (_node, address, mut server) = start_node(&[]);
+        run(&format!("import {} -a {address}", redis.directory().join(file).display()))
+            .expect(0, &["1 keys"]);
+        assert_remembered(&mut server, &ids);
+    }
+}
+
+#[test]
+fn producers_reach_a_redis_that_can_load_them_and_their_loss_is_named() {
+    let (Some(redis), Some(valkey)) = (Redis::reference(), Redis::valkey()) else { return };
+    let directory = tempfile::tempdir().expect("a directory");
+    let (path, (_node, address, mut server)) = (directory.path().display(), start_node(&[]));
+    let ids = produce(&mut server);
+    let export = format!("export --replace --rdb {path}/dump.rdb -a {address}");
+    run(&export).expect(1, &["IDMP settings and IDs", "--for redis-8.6"]);
+    let older = Redis::start_program(&valkey, &format!("--dir {path}"));
+    assert_eq!(older.connect().get::<u64>("XLEN s"), 1);
+    run(&format!("{export} --for redis-8.6")).expect(0, &["1 keys"]);
+    let current = Redis::start_program(&redis, &format!("--dir {path}"));
+    assert_remembered(&mut current.connect(), &ids);
+    for target in [&older, &current] {
+        target.connect().run(["FLUSHALL"]);
+        migrate(&address, &target.address, &[]).expect(0, &["1 keys"]);
+    }
+    assert_remembered(&mut current.connect(), &ids);
+}
+
+#[test]
+fn retry_after_a_cutover_is_recognised_and_older_targets_get_the_entries() {
+    let (Some(redis), Some(valkey)) = (Redis::reference(), Redis::valkey()) else { return };
+    let source = Redis::start_program(&redis, "--repl-diskless-sync-delay 0");
+    let (older, (_node, address, mut server)) =
+        (Redis::start_program(&valkey, ""), start_node(&[]));
+    // This stream is too large for one RESTORE.
+    let (mut writer, large) = (source.connect(), "XADD large IDMP p 1 * a");
+    writer.run(["XADD large * a 0", "XCFGSET large IDMP-DURATION 9000"]);
+    let first: String = writer.get_with(large, &[&noise(1_200_000)]);
+    let follows = [&address, &older.address].map(|to| Follow::start(&source.address, to, &[]));
+    follows.iter().for_each(|follow| follow.until(&["in sync"]));
+    let ids = produce(&mut writer);
+    eventually("a note", || follows[1].output().contains("does not keep IDMP IDs"));
+    follows.into_iter().for_each(Follow::finish);
+    assert_remembered(&mut server, &ids);
+    assert_eq!(server.get_with::<String>(large, &[b"again"]), first);
+    assert_eq!(older.connect().get::<u64>("XLEN s"), 1);
+    assert!(!writer.get::<String>("INFO commandstats").contains("cmdstat_dump"));
+}
