@@ -25,8 +25,12 @@ pub(crate) fn compile(text: &[u8], name: &str) -> Result<Vec<u8>, String> {
     if text.len() > SOURCE_BYTES_MAX {
         return Err(format!("{name}: longer than {SOURCE_BYTES_MAX} bytes"));
     }
-    let text = translate(text);
-    let text = without_directives(&text);
+    compile_luau(&translate(text), name)
+}
+
+/// Compiles text that has been translated from Lua 5.1.
+pub(crate) fn compile_luau(text: &[u8], name: &str) -> Result<Vec<u8>, String> {
+    let text = without_directives(text);
     let code = level(&text).and_then(|level| compile_at(level, &text));
     code.map_err(|message| format!("{name}:{message}"))
 }

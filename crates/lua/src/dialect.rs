@@ -9,7 +9,7 @@ use crate::tokens::Token::{self, Ellipsis, Name, Symbol};
 use crate::tokens::placed_tokens;
 
 /// Gives `select` a name that the script does not use for its own variables.
-const KEEP_SELECT: &str = "local __select_for_arg = select; ";
+pub(crate) const KEEP_SELECT: &str = "local __select_for_arg = select; ";
 const ARG_TABLE: &str = " local arg = {n = __select_for_arg('#', ...), ...}; ";
 const ARG_NIL: &str = " local arg; ";
 

@@ -10,6 +10,7 @@ use mlua::{
 };
 
 use crate::compiler::compile;
+use crate::foreign::{self, ForeignServer};
 use crate::functions::register;
 use crate::libraries::{bits, json, math, msgpack, structs, text};
 use crate::limits::{QUICK_SORT_BYTES_MAX, SORTED_VALUE_BYTES};
@@ -63,6 +64,17 @@ impl Environment {
     /// The function of a compiled script.
     pub(crate) fn load(&self, code: &[u8], name: &str) -> mlua::Result<RegistryKey> {
         let chunk = self.lua.load(code).set_name(name).set_mode(ChunkMode::Binary);
+        self.lua.create_registry_value(chunk.into_function()?)
+    }
+
+    /// The function of a library from [`foreign::compile`], with that server's globals.
+    pub(crate) fn load_foreign(
+        &self,
+        code: &[u8],
+        server: ForeignServer,
+    ) -> mlua::Result<RegistryKey> {
+        let chunk = self.lua.load(code).set_name("=user_function").set_mode(ChunkMode::Binary);
+        let chunk = chunk.set_environment(foreign::globals(&self.lua, server)?);
         self.lua.create_registry_value(chunk.into_function()?)
     }
 }

@@ -33,6 +33,7 @@ mod cache;
 mod compiler;
 mod dialect;
 mod environment;
+mod foreign;
 mod functions;
 mod header;
 mod host;
@@ -47,6 +48,7 @@ mod state;
 mod tokens;
 
 pub use cache::{Origin, Scripts};
+pub use foreign::ForeignServer;
 pub use functions::{Function, Library};
 pub use header::Flags;
 pub use host::{Host, Reply};

@@ -11,7 +11,9 @@ use mlua::RegistryKey;
 
 use crate::budget::{Allowance, Budget, collect_garbage};
 use crate::environment::{Environment, describe};
+use crate::foreign::{self, ForeignServer};
 use crate::functions::{Function, Library, Registration};
+use crate::header;
 use crate::host::{Host, Reply};
 use crate::limits::{
     Bounds, GARBAGE_BYTES_MAX, GARBAGE_BYTES_MIN, LISTS_KEPT_MAX, LOADED_BYTES_MAX, LOADED_MAX,
@@ -145,6 +147,20 @@ impl Runtime {
         Ok(library)
     }
 
+    /// Checks that another server can run the top level of a library, whose syntax must be that of
+    /// Lua 5.1. Nothing stays loaded. The error is the reason.
+    pub fn check_foreign_library(
+        &mut self,
+        host: &mut dyn Host,
+        source: &[u8],
+        server: ForeignServer,
+    ) -> Result<(), String> {
+        let code = foreign::compile(header::library(source)?.1)?;
+        let allowance = self.function_allowance(code.len());
+        let load = |runtime: &mut Self| runtime.environment.load_foreign(&code, server);
+        self.register(host, load, allowance).map(drop)
+    }
+
     /// Returns the memory of runs that ended, if it is much. Call it when nothing waits for this
     /// thread: it may take as long as the run did.
     pub fn collect_garbage(&mut self) {
@@ -182,10 +198,22 @@ impl Runtime {
     fn load(&mut self, host: &mut dyn Host, library: &Library) -> Result<Vec<Function>, String> {
         self.libraries.remove_deleted();
         let allowance = self.function_allowance(library.code.len());
+        let load = |runtime: &mut Self| runtime.load_code(&library.code, "=user_function");
+        let registration = self.register(host, load, allowance)?;
+        Ok(self.libraries.insert(library, registration))
+    }
+
+    /// Runs the top level of the library whose function `load` returns.
+    fn register(
+        &mut self,
+        host: &mut dyn Host,
+        load: impl FnOnce(&mut Self) -> mlua::Result<RegistryKey>,
+        allowance: Allowance,
+    ) -> Result<Registration, String> {
         self.state.registration.replace(Some(Registration::default()));
-        let code = self.load_code(&library.code, "=user_function").map_err(failure);
-        let result =
-            code.and_then(|code| self.run(&mut Loading(host), &code, Input::None, allowance));
+        let result = load(self)
+            .map_err(failure)
+            .and_then(|code| self.run(&mut Loading(host), &code, Input::None, allowance));
         let registration = self.state.registration.take().unwrap_or_default();
         if let Err(Failure { text, .. }) = result {
             return Err(format!("ERR Error registering functions: {text}"));
@@ -193,7 +221,7 @@ impl Runtime {
         if registration.functions.is_empty() {
             return Err("ERR No functions registered".into());
         }
-        Ok(self.libraries.insert(library, registration))
+        Ok(registration)
     }
 
     /// Prepares a run of a library's code, of which `new_code_bytes` are not loaded yet. Variables
