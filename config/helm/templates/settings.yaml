@@ -9,7 +9,6 @@ metadata:
     helm.sh/hook: post-install,post-upgrade,post-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
-  # Without `helm --wait`, the Job starts before the cluster is ready. The retries span ten minutes.
   backoffLimit: 6
   template:
     metadata:
@@ -27,6 +26,9 @@ spec:
             - cluster
             - config
             - set
+            # Without `helm --wait`, the Job starts before the cluster is ready. And a network policy
+            # may admit a new pod only after its first moments.
+            - --retry-for=2m
             {{- range $name, $value := . }}
             - {{ ternary (printf "unset=%s" $name) (printf "%s=%s" $name $value) (eq $value "default") | replace "$" "$$" | toJson }}
             {{- end }}

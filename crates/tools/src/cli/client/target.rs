@@ -4,6 +4,7 @@ use super::url::with_local_host;
 use super::{
     Client, ClientError, ClientLimits, ConnectOptions, Endpoint, Explained, OptionNames, Url,
 };
+use crate::command::error_codes::ErrorClass;
 use crate::config::Secret;
 use clap::Args;
 use std::io;
@@ -60,6 +61,22 @@ pub(in crate::cli) enum CallError {
     /// Any other failure.
     #[error("{0}")]
     Other(String),
+}
+
+impl CallError {
+    /// Whether a request that is safe to repeat may succeed later.
+    pub(in crate::cli) fn is_temporary(&self) -> bool {
+        match self {
+            CallError::Unreachable(..) | CallError::TryAgain(_) => true,
+            CallError::Refused(text) => {
+                let class = ErrorClass::of(text);
+                class.is_retryable()
+                    || class == ErrorClass::Uncertain
+                    || text.starts_with("there is no cluster yet")
+            }
+            CallError::UnexpectedReply(_) | CallError::Other(_) => false,
+        }
+    }
 }
 
 impl From<ClientError> for CallError {

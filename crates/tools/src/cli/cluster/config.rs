@@ -4,7 +4,7 @@ use super::change::wish;
 use super::document::{NodeValue, SettingRow, SettingsReport, read};
 use super::show::{Side, table};
 use super::{CallResult, print};
-use crate::cli::client::{CallError, Target};
+use crate::cli::client::{CallError, RetryOptions, Target};
 use crate::config::shared;
 use crate::engine::glob_match;
 use clap::{Args, Subcommand};
@@ -55,6 +55,8 @@ struct Change {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
+    retry: RetryOptions,
+    #[command(flatten)]
     target: Target,
 }
 
@@ -78,7 +80,7 @@ impl Change {
         let mut words = vec!["SETTINGS"];
         words.extend(pairs.iter().flat_map(|(name, value)| [*name, *value]));
         words.extend(self.force.then_some("FORCE"));
-        wish(&self.target, &words)
+        self.retry.run(CallError::is_temporary, || wish(&self.target, &words))
     }
 }
 
