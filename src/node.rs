@@ -39,7 +39,7 @@ mod subscriber_counts;
 mod unix_socket;
 mod vote;
 
-pub(crate) use crate::script::library_check;
+pub(crate) use crate::script::{check_for_redis, check_for_valkey, library_check};
 
 use crate::acl::Acl;
 use crate::clock;

@@ -15,7 +15,7 @@ use crate::node;
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser, Subcommand};
 use config::{ConfigCommand, NodeOptions};
-use crabcache_tools::cli::{Tool, with_config, wrong_use};
+use crabcache_tools::cli::{Product, Tool, with_config, wrong_use};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -66,7 +66,14 @@ pub fn main() -> ExitCode {
             with_config(&settings, &flags, |config| serve(config, settings.config.as_deref()))
         }
         Command::Config(command) => command.run(&flags),
-        Command::Tool(tool) => tool.run(&mut node::library_check()),
+        Command::Tool(tool) => {
+            let mut check_for_node = node::library_check();
+            tool.run(&mut move |code, product| match product {
+                Product::CrabCache => check_for_node(code),
+                Product::Redis => node::check_for_redis(code),
+                Product::Valkey => node::check_for_valkey(code),
+            })
+        }
         Command::Completions { shell } => manual::completions(shell),
         Command::Man { dir } => manual::pages(&dir),
         Command::CheckPod(check) => check.run(),

@@ -182,5 +182,10 @@ impl Runner {
 
 /// Returns a function that refuses every library.
 pub(crate) fn library_check() -> impl FnMut(&[u8]) -> Result<(), String> {
-    |_| Err("this build has no scripts".to_owned())
+    refuse_library
+}
+
+/// Without a Lua runtime, no library is known to load on any server.
+pub(crate) fn refuse_library(_source: &[u8]) -> Result<(), String> {
+    Err("this build has no scripts".to_owned())
 }

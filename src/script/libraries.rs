@@ -5,9 +5,12 @@ use super::host::log_line;
 use super::payload::{self, Policy};
 use crate::clock;
 use crate::folder;
-use crate::limits::{FUNCTION_LOAD_MS_MAX, LIBRARIES_BYTES_MAX, LIBRARIES_MAX, SCRIPT_BYTES_MAX};
+use crate::limits::{
+    FUNCTION_FOLLOW_MS_MAX, FUNCTION_LOAD_MS_MAX, LIBRARIES_BYTES_MAX, LIBRARIES_MAX,
+    SCRIPT_BYTES_MAX,
+};
 use parking_lot::RwLock;
-use scripts::{Bounds, Flags, Host, Library, Reply, Runtime, Sha1};
+use scripts::{Bounds, Flags, ForeignServer, Host, Library, Reply, Runtime, Sha1};
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 use std::io::{self, Write};
@@ -151,6 +154,22 @@ pub(crate) fn library_check() -> impl FnMut(&[u8]) -> Result<(), String> {
     move |source| add(&mut accepted, source, false).map(drop)
 }
 
+/// Checks that Redis can run the top level of a library.
+pub(crate) fn check_for_redis(source: &[u8]) -> Result<(), String> {
+    check_foreign(source, ForeignServer::Redis)
+}
+
+/// Checks that Valkey can run the top level of a library.
+pub(crate) fn check_for_valkey(source: &[u8]) -> Result<(), String> {
+    check_foreign(source, ForeignServer::Valkey)
+}
+
+fn check_foreign(source: &[u8], server: ForeignServer) -> Result<(), String> {
+    let result =
+        runtime(FUNCTION_FOLLOW_MS_MAX)?.check_foreign_library(&mut Nobody, source, server);
+    result.map_err(|text| text.replace("ERR Error registering functions: ERR ", ""))
+}
+
 /// Compiles a library and adds it to others. The error is the text of a reply.
 pub(super) fn add(libraries: &mut Shelf, source: &[u8], replace: bool) -> Result<String, String> {
     let library = learn(source, FUNCTION_LOAD_MS_MAX)?;
@@ -181,9 +200,14 @@ pub(super) fn put(libraries: &mut Shelf, library: Library) -> Result<String, Str
 
 /// Compiles a library in a runtime of its own, to learn its functions, for at most `ms_max`.
 pub(super) fn learn(source: &[u8], ms_max: u64) -> Result<Library, String> {
+    runtime(ms_max)?.load_library(&mut Nobody, source)
+}
+
+/// A runtime for loading one library, which stops it after `ms_max`.
+fn runtime(ms_max: u64) -> Result<Runtime, String> {
     let end = clock::monotonic_nanos() + ms_max * 1_000_000;
     let bounds = Bounds { run_bytes_max: SCRIPT_BYTES_MAX, ..Bounds::default() };
-    let mut runtime = Runtime::new(bounds, move || {
+    Runtime::new(bounds, move || {
         let is_late = clock::monotonic_nanos() > end;
         if is_late {
             ControlFlow::Break("FUNCTION LOAD timeout")
@@ -191,8 +215,7 @@ pub(super) fn learn(source: &[u8], ms_max: u64) -> Result<Library, String> {
             ControlFlow::Continue(())
         }
     })
-    .map_err(|reason| format!("ERR cannot load the library: {reason}"))?;
-    runtime.load_library(&mut Nobody, source)
+    .map_err(|reason| format!("ERR cannot load the library: {reason}"))
 }
 
 /// The host of a library that is loaded: it has no commands.

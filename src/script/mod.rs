@@ -33,13 +33,15 @@ mod scripting;
 mod shared;
 
 #[cfg(not(feature = "scripts"))]
-pub(crate) use absent::library_check;
-#[cfg(not(feature = "scripts"))]
 pub use absent::{Edit, Runner, Scripting};
+#[cfg(not(feature = "scripts"))]
+pub(crate) use absent::{
+    library_check, refuse_library as check_for_redis, refuse_library as check_for_valkey,
+};
 #[cfg(feature = "scripts")]
 pub use edit::Edit;
 #[cfg(feature = "scripts")]
-pub(crate) use libraries::library_check;
+pub(crate) use libraries::{check_for_redis, check_for_valkey, library_check};
 #[cfg(feature = "scripts")]
 pub use runner::Runner;
 #[cfg(feature = "scripts")]

@@ -166,3 +166,71 @@ fn exactly_the_libraries_that_redis_cannot_compile_are_left_out() {
     assert_eq!(redis.connect().info("number_of_libraries"), 14);
     assert_eq!(load(&program, &file, "").1.info("number_of_libraries"), 14);
 }
+
+#[cfg(feature = "scripts")]
+#[test]
+fn exactly_the_libraries_whose_top_level_a_server_cannot_run_are_left_out() {
+    const GLOBALS: &str = "_G _VERSION assert bit cjson cmsgpack collectgarbage coroutine error \
+        gcinfo getmetatable ipairs load loadstring math next os pairs pcall rawequal rawget rawset \
+        redis select server setmetatable string struct table tonumber tostring type unpack xpcall";
+    const MEMBERS: &str = "LOG_DEBUG LOG_VERBOSE LOG_NOTICE LOG_WARNING REPL_NONE REPL_AOF \
+        REPL_SLAVE REPL_REPLICA REPL_ALL REDIS_VERSION REDIS_VERSION_NUM call pcall \
+        register_function sha1hex error_reply status_reply log setresp set_repl acl_check_cmd \
+        replicate_commands breakpoint debug";
+    const STATEMENTS: &str = "local v = math.huge|local v = math.floor(1.5)|type(1)|\
+        local v = select('#', 1)|for k in pairs({}) do end|for k in {1} do end|\
+        local v = ('a'):upper()|for k in ('ab'):gmatch('.') do end|\
+        for k in (function() do end return function() end end)() do end|\
+        local function f(...) return arg.n end f(1)|local function f() return math.pi end|\
+        local function f() return math.pi end f()|if false then local v = math end|\
+        if redis.REDIS_VERSION_NUM >= 0x080000 then local v = math end";
+    // Valkey 9.1 crashes on this statement, so only Redis is asked about it.
+    const LOG: &str = "redis.log(redis.LOG_DEBUG, 'loading')";
+    let (Some(redis), Some(valkey)) = (Redis::reference(), Redis::valkey()) else { return };
+    let members = MEMBERS.split(' ').flat_map(|it| [format!("redis.{it}"), format!("server.{it}")]);
+    let values = GLOBALS.split(' ').map(str::to_owned).chain(members);
+    let statements = STATEMENTS.split('|').chain([LOG]).map(str::to_owned);
+    let library = |(n, line): (usize, String)| {
+        format!("#!lua name=l{n}\n{line}\nredis.register_function('f{n}', function() end)")
+    };
+    let lines = values.map(|it| format!("local v = {it}")).chain(statements);
+    let libraries: Vec<String> = lines.enumerate().map(library).collect();
+    let (_node, address, mut source) = start_node(&[]);
+    source.run(["SET key value"]);
+    libraries.iter().for_each(|it| source.get_with::<()>("FUNCTION LOAD", &[it.as_bytes()]));
+
+    let accepted_by = |program: &String| -> Vec<&String> {
+        let server = Redis::start_program(program, "");
+        let mut client = server.client();
+        let asked = libraries.iter().filter(|it| *program == redis || !it.contains(LOG));
+        let is_loaded = |reply| matches!(reply, testkit::replies::Reply::Bulk(_));
+        asked.filter(|it| is_loaded(client.run(&["FUNCTION", "LOAD", it]))).collect()
+    };
+    let (by_redis, by_valkey) = (accepted_by(&redis), accepted_by(&valkey));
+    let by_both: Vec<_> = by_redis.iter().copied().filter(|it| by_valkey.contains(it)).collect();
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("dump.rdb");
+    let export = |flavor: &str| {
+        run(&format!("export --replace --rdb {} -a {address} --for {flavor}", file.display()))
+    };
+    let assert_starts_with = |program: &str, expected: &[&String]| {
+        let (_server, mut target) = load(program, &file, "");
+        assert_eq!(target.get::<String>("GET key"), "value");
+        assert_eq!(target.info("number_of_libraries"), expected.len() as u64);
+        for code in expected {
+            let name = code.lines().next().and_then(|it| it.split('=').nth(1)).expect("a name");
+            target.run([format!("FUNCTION DELETE {name}")]);
+        }
+    };
+    export("redis").expect(1, &["library 'l0': Redis cannot run", "'_G' does not exist"]);
+    assert_starts_with(&redis, &by_redis);
+    export("valkey").expect(1, &["'redis.call' does not exist", "crashes Valkey"]);
+    assert_starts_with(&valkey, &by_valkey);
+    export("any").expect(1, &["'server' does not exist", "crashes Valkey"]);
+    [&redis, &valkey].into_iter().for_each(|program| assert_starts_with(program, &by_both));
+
+    source.run(["FUNCTION FLUSH"]);
+    by_both.iter().for_each(|it| source.get_with::<()>("FUNCTION LOAD", &[it.as_bytes()]));
+    export("any").expect(0, &["function libraries: 15"]);
+    [&redis, &valkey].into_iter().for_each(|program| assert_starts_with(program, &by_both));
+}

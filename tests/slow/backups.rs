@@ -65,8 +65,16 @@ fn piped_backup_continues_after_its_node_freezes_within_a_group() {
     Run::of(&export).expect(1, &["only part of a cluster's data"]);
     let to = node.address().to_string();
     let import = |option| Run::of(&["import", &partial, "-a", &to, option]);
-    import("--quiet").expect(0, &["only part of a cluster's data"]);
+    import("--quiet").expect(1, &["only part of a cluster's data", "--allow-partial"]);
+    import("--allow-partial").expect(0, &["only part of a cluster's data"]);
     import("--db=16").expect(0, &[]).expect_no("only part");
+
+    for (option, code) in [("--quiet", 1), ("--allow-partial", 0)] {
+        let data = nodes.folder(1).join(format!("restored-{code}")).display().to_string();
+        Run::of(&["restore", "--from", &partial, "--data-dir", &data, option])
+            .expect(code, &["only part of a cluster's data"]);
+    }
+    Run::of(&["restore", "--from", &partial, "--verify-only"]).expect(0, &["intact", "only part"]);
 
     // Backups of another history do not count for --keep.
     let dir = nodes.folder(1).join("kept").display().to_string();
@@ -74,6 +82,29 @@ fn piped_backup_continues_after_its_node_freezes_within_a_group() {
         |port: u16| Run::of(&["backup", "--keep", "1", "--to", &dir, "-a", &port.to_string()]);
     keep(nodes.forward_port(1)).expect(0, &["301 items", "cluster settings"]);
     keep(node.address().port()).expect(0, &["kept 1 backups of another"]).expect_no("deleted");
+}
+
+#[test]
+fn migrate_notices_writes_on_every_node_of_its_source() {
+    let (nodes, target) = (Nodes::steady(), Node::start(&[]));
+    let (mut source, to) = (nodes.plain(1), target.address().to_string());
+    nodes.operate(1, &["move", "--db", "16", "--to", "2"]);
+    source.run_all(&[["SET", "key", "1"], ["SET", "large", &"v".repeat(2 << 20)]]);
+    let from = nodes.port(1).to_string();
+    migrate(&from, &to, &[]).expect(0, &["copied: 2 keys"]).expect_no("write");
+
+    // The writes bypass the named node and keep the value, so only node 2's counters show them.
+    let mut writer = nodes.plain(2);
+    writer.check(&["SELECT", "16"], "+OK\r\n");
+    testkit::nodes::check_answered(&mut writer, &["SET", "pinned", "1"], "+OK\r\n");
+    std::thread::scope(|scope| {
+        let copy = scope.spawn(|| migrate(&from, &to, &["--replace", "--rate=1"]));
+        testkit::eventually("the end of the copy", || {
+            writer.run(&["SET", "pinned", "1"]);
+            copy.is_finished()
+        });
+        copy.join().expect("no panic").expect(1, &["during the copy, which the target may lack"]);
+    });
 }
 
 #[test]

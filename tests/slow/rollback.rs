@@ -86,7 +86,7 @@ fn backup_of_three_nodes_restores_five_after_a_flush() {
     nodes.client(1).check(&["SAVE"], "+OK\r\n");
     let snapshots = fs::read_dir(nodes.folder(1).join("data/snapshots")).expect("snapshots");
     let newest = snapshots.flatten().map(|file| file.path()).max().expect("a snapshot");
-    import(&newest, &seed, &[]).expect(0, &["imported: 0 keys", "already present", "only part"]);
+    import(&newest, &seed, &[]).expect(1, &["imported: 0 keys", "already present", "only part"]);
 }
 
 #[test]

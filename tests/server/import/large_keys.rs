@@ -192,7 +192,7 @@ fn key_that_changes_is_copied_again_or_named() {
     };
     migrate(&writing(9), &to, &[]).expect(1, &["(list), such as 'list': it kept changing"]);
     assert_eq!(target.get::<u64>("DBSIZE"), 0);
-    migrate(&writing(1), &to, &[]).expect(0, &["copied: 1 keys"]);
+    migrate(&writing(1), &to, &["--allow-partial"]).expect(0, &["copied: 1 keys"]);
     source.assert_same(&mut target);
 }
 

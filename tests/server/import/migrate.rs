@@ -67,6 +67,38 @@ fn key_created_during_the_copy_is_named() {
 }
 
 #[test]
+fn writes_to_copied_keys_are_reported() {
+    let Some(redis) = Redis::start("") else { return };
+    let ((_source, own, _), (_target, to, _)) = (start_node(&[]), start_node(&[]));
+    let script = "EVAL return(redis.call('DEL',KEYS[1])) 1 key0";
+    for from in [&redis.address, &own] {
+        // The keys have been compared when the source is asked for its libraries.
+        let copy = |commands: &[&'static str], option: &str| {
+            let (mut source, commands) = (Connection::to(from), commands.to_vec());
+            source.run(keys("key", 2));
+            let from = proxy(from, move |command| {
+                if command.starts_with("FUNCTION LIST") {
+                    source.run(&commands);
+                }
+                Action::Forward
+            });
+            migrate(&from, &to, &["--replace", option])
+        };
+        for write in ["SET key0 other", "DEL key0", "EXPIRE key0 9000", script] {
+            if write != script || cfg!(feature = "scripts") {
+                copy(&[write], "--rate=0").expect(1, &["all equal", "1 write during the copy"]);
+            }
+        }
+        copy(&["DEL key0"], "--allow-partial").expect(0, &["1 write during the copy"]);
+        copy(&["GET key0", "PUBLISH a b"], "--rate=0").expect(0, &[]).expect_no("write");
+        if *from == redis.address {
+            copy(&["DEL missing"], "--rate=0").expect(0, &[]).expect_no("write");
+            copy(&["DEL key0", "SAVE"], "--rate=0").expect(1, &["1 write during the copy"]);
+        }
+    }
+}
+
+#[test]
 fn read_only_user_copies_a_server_but_not_one_node_of_a_cluster() {
     let user = "--user reader on >secret ~* +@read +@connection";
     let Some(single) = Redis::start(user) else { return };

@@ -80,7 +80,7 @@ fn throttled_key_keeps_the_ttl_of_its_value() {
         }
         None => Action::Forward,
     });
-    migrate(&from, &to, &[]).expect(0, &["copied: 10 keys"]);
+    migrate(&from, &to, &["--allow-partial"]).expect(0, &["copied: 10 keys"]);
     assert_eq!(target.get::<String>("GET key:5"), "new");
     assert!(target.get::<i64>("TTL key:5") > 0);
 }

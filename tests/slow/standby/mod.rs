@@ -4,6 +4,7 @@
 mod faults;
 mod link;
 pub(crate) mod pair;
+mod transfers;
 
 use crate::rollback::assert_equal;
 use pair::{EAST, Pair, Region, WEST, single};

@@ -8,8 +8,10 @@ mod whole_cluster;
 use super::WRONG_USE;
 use super::client::{CallError, ClientError, OptionNames, ServerOptions, Target};
 use super::cluster::document::Status;
+use super::completeness::{Evidence, Policy, check_source};
 use super::files::{Output, is_standard, report_on};
 use crate::clock;
+use crate::command::error_codes::ErrorClass;
 use crate::limits::BACKUP_TOLD_MS;
 use crate::wal::backup::{Appendix, BackupError, BackupFacts};
 use clap::Args;
@@ -44,6 +46,9 @@ pub(super) struct BackupOptions {
     /// What to leave out, separated by commas.
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     without: Vec<Section>,
+    /// Back up a standby although it may lack data of the active cluster.
+    #[arg(long, conflicts_with = "keep")]
+    allow_partial: bool,
     /// Overwrite the file if it exists.
     #[arg(long)]
     replace: bool,
@@ -66,6 +71,25 @@ pub(super) enum BackupFailure {
     Transfer(#[from] ClientError),
     #[error("{0}")]
     Incomplete(String),
+    /// The source is a standby that may lack data.
+    #[error("{0}")]
+    Standby(String),
+}
+
+impl BackupFailure {
+    /// Whether another attempt may succeed. A standby may catch up meanwhile.
+    fn is_temporary(&self) -> bool {
+        match self {
+            BackupFailure::Transfer(ClientError::Refused(text)) => {
+                ErrorClass::of(text).is_retryable()
+                    || text.starts_with("ERR another backup")
+                    || text.starts_with("ERR no such backup")
+            }
+            BackupFailure::Transfer(ClientError::Io(..)) | BackupFailure::Standby(_) => true,
+            BackupFailure::Connect(error) => error.is_temporary(),
+            _ => false,
+        }
+    }
 }
 
 fn explain(error: &ClientError) -> String {
@@ -122,17 +146,20 @@ fn make(options: &BackupOptions) -> Result<(), BackupFailure> {
     let (appendix, mut unsaved) = source.sections(&options.without)?;
     check_complete(options, &unsaved)?;
     let download = Download::new(&mut output.file, &output.name, appendix.clone(), *rate, *quiet);
-    let facts = source.copy(download)?;
+    let policy = keep.map_or(Policy::of(options.allow_partial), |_| Policy::ProtectBackups);
+    let (facts, standby_warning) = source.copy(download, policy)?;
     unsaved.extend(sections::dropped(&appendix, &facts.appendix));
     check_complete(options, &unsaved)?;
     if keep.is_some() {
+        let file = Evidence::File { absent: &facts.absent, database: None };
+        check_source(file, policy).map_err(BackupFailure::Incomplete)?;
         output.name = to.join(retention::file_name(&facts.header));
     }
     report(&format!("backed up to {}: {}", output.finish()?.display(), describe(&facts)));
     unsaved.iter().for_each(|section| eprintln!("crabcache: {}", section.with_advice()));
-    if let Some(warning) = other_nodes_advice(&target, &facts.absent) {
-        eprintln!("crabcache: {warning}");
-    } else if unsaved.is_empty() {
+    let warnings = [standby_warning, other_nodes_advice(&target, &facts.absent)];
+    warnings.iter().flatten().for_each(|warning| eprintln!("crabcache: {warning}"));
+    if unsaved.is_empty() && warnings.iter().all(Option::is_none) {
         source.record_success();
     }
     Ok(keep.map_or(Ok(()), |keep| retention::prune(to, &facts, keep, &report))?)

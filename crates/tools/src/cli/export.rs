@@ -1,16 +1,16 @@
 //! `crabcache export`: converts a backup to an RDB file. A running node or cluster is first backed
 //! up to a temporary file.
 
-mod lua_syntax;
 mod rdb_file;
 
+use super::LibraryCheck;
 use super::backup::download::{Download, Source};
 use super::backup::sections::Section;
 use super::backup::{BackupFailure, Progress};
 use super::client::ServerOptions;
+use super::completeness::{Evidence, Policy};
 use super::files::{Output, Temporary, is_standard, report_on, with_input};
 use super::migrate::{FileSource, MigrateError, Report, exit_code};
-use super::restore::partial_backup_warning;
 use crate::wal::backup::{Appendix, DatabaseMap, KeyFile, Renumbering};
 use clap::Args;
 use cluster::database::Database;
@@ -42,8 +42,9 @@ pub(super) struct ExportOptions {
     /// Give a database another number, such as 16=0 for the standalone port. May be repeated.
     #[arg(long, value_name = "FROM=TO")]
     map: Vec<Renumbering>,
-    /// Exit with 0 although the backup has only one node's part of a cluster's data.
-    #[arg(long, requires = "from")]
+    /// Accept a backup that has only one node's part of a cluster's data, or a standby that may
+    /// lack data.
+    #[arg(long)]
     allow_partial: bool,
     /// Overwrite the file if it exists.
     #[arg(long)]
@@ -57,11 +58,11 @@ pub(super) struct ExportOptions {
 }
 
 /// Exports. The exit code is 0 if the file has all selected keys and libraries, unchanged.
-pub(super) fn run(options: &ExportOptions) -> ExitCode {
-    exit_code(export(options))
+pub(super) fn run(options: &ExportOptions, load: &mut LibraryCheck) -> ExitCode {
+    exit_code(export(options, load))
 }
 
-fn export(options: &ExportOptions) -> Result<bool, MigrateError> {
+fn export(options: &ExportOptions, load: &mut LibraryCheck) -> Result<bool, MigrateError> {
     let mut map = DatabaseMap::new(None, &options.map)?;
     map.keep_standalone();
     let source = options.from.as_ref().and_then(|path| path.canonicalize().ok());
@@ -72,7 +73,7 @@ fn export(options: &ExportOptions) -> Result<bool, MigrateError> {
     let mut report = Report::with_verb("exported");
     if let Some(from) = &options.from {
         with_input(from, |path| {
-            convert(options, &map, &verify(options, path)?, &output, &mut report)
+            convert(options, &map, &verify(options, path)?, &output, &mut report, load)
         })?;
     } else {
         let backup = back_up(options, &mut report);
@@ -80,7 +81,7 @@ fn export(options: &ExportOptions) -> Result<bool, MigrateError> {
         let mut file = verify(options, &backup.path())?;
         file.contents.libraries = appendix.functions.clone().unwrap_or_default();
         file.contents.appendix = appendix;
-        convert(options, &map, &file, &output, &mut report)?;
+        convert(options, &map, &file, &output, &mut report, load)?;
     }
     let headline = format!("exported to {}: {} keys", output.finish()?.display(), report.copied);
     Ok(report.conclude_with(&headline, options.quiet, &|line| report_on(&options.rdb, line)))
@@ -100,7 +101,10 @@ fn back_up(
         refusals.iter().for_each(|refusal| report.problem(refusal.to_string()));
     }
     let Temporary { file, name } = &mut backup;
-    source.copy(Download::new(file, name, Appendix::default(), options.rate, options.quiet))?;
+    let download = Download::new(file, name, Appendix::default(), options.rate, options.quiet);
+    if let (_, Some(warning)) = source.copy(download, Policy::of(options.allow_partial))? {
+        report.note(warning);
+    }
     Ok((backup, appendix))
 }
 
@@ -115,18 +119,18 @@ fn convert(
     file: &KeyFile,
     output: &Output,
     report: &mut Report,
+    load: &mut LibraryCheck,
 ) -> Result<(), MigrateError> {
     let routes = routes(options.db, map, file, report)?;
-    if let Some(line) = partial_backup_warning(&file.contents.absent, options.db) {
-        report.partial_source(line, options.allow_partial);
-    }
+    let evidence = Evidence::File { absent: &file.contents.absent, database: options.db };
+    report.check_source(evidence, options.allow_partial);
     if file.contents.appendix.functions.is_none() {
         report.note("the backup was made without function libraries".into());
     }
     report.note("an RDB file holds no users or settings; ACL LIST shows the users".into());
 
     let (pattern, quiet) = (options.pattern.as_deref(), options.quiet);
-    let mut target = RdbFile::new(output, options.flavor, report)?;
+    let mut target = RdbFile::new(output, options.flavor, report, load)?;
     FileSource { file, routes, pattern, rate: 0, quiet }.send(&mut target)?;
     target.finish()?;
     report.note_pattern(pattern);

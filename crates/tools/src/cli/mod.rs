@@ -4,6 +4,7 @@ mod backup;
 pub mod bench;
 mod client;
 mod cluster;
+mod completeness;
 mod demo;
 mod export;
 mod files;
@@ -62,8 +63,19 @@ pub enum Tool {
     Standby(standby::StandbyCommand),
 }
 
-/// Checks that a node can load a function library. The tools have no Lua runtime of their own.
-pub type LibraryCheck = dyn FnMut(&[u8]) -> Result<(), String>;
+/// A kind of server that starts from a file or a data directory which a tool has written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Product {
+    /// A node of this release.
+    CrabCache,
+    /// Redis.
+    Redis,
+    /// Valkey.
+    Valkey,
+}
+
+/// Checks that a server can load a function library. The tools have no Lua runtime of their own.
+pub type LibraryCheck = dyn FnMut(&[u8], Product) -> Result<(), String>;
 
 impl Tool {
     /// Runs the subcommand to its end.
@@ -80,7 +92,7 @@ impl Tool {
             Tool::Restore(options) => restore::run(&options, check_library),
             Tool::Migrate(options) => migrate::run(&options),
             Tool::Import(options) => migrate::import::run(&options),
-            Tool::Export(options) => export::run(&options),
+            Tool::Export(options) => export::run(&options, check_library),
             Tool::Wal(options) => wal::run(options),
             Tool::Cluster(options) => cluster::run(&options),
             Tool::Standby(options) => standby::run(&options),

@@ -1,19 +1,18 @@
 //! `crabcache restore`: creates a data directory from a backup, or from the files of Redis or
 //! Valkey. `wal::backup` knows the file formats.
 
-use super::LibraryCheck;
 use super::backup::{Progress, describe};
+use super::completeness::{self, Evidence, Policy};
 use super::files::{Output, is_standard, with_input};
 use super::migrate::{FileSource, MigrateError, Outcome, Report, Sink, exit_code};
+use super::{LibraryCheck, Product};
 use crate::clock;
 use crate::wal::backup::{
     self, BackupError, DatabaseMap, DirectoryWriter, KeyFile, Renumbering, StoredKey,
     describe_sources, library_name,
 };
 use clap::Args;
-use cluster::database::{Database, name_databases};
-use cluster::group_set::GroupSet;
-use cluster::slot::{GROUPS, Group};
+use cluster::database::Database;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -38,6 +37,9 @@ pub(super) struct RestoreOptions {
     /// Restore a truncated or corrupt append-only file up to the damage. The exit code is still 1.
     #[arg(long, requires = "rdb", conflicts_with = "from")]
     allow_truncated: bool,
+    /// Exit with 0 although the backup has only one node's part of a cluster's data.
+    #[arg(long, conflicts_with = "rdb")]
+    allow_partial: bool,
     /// Data directory to create. It must be empty or not exist.
     #[arg(long, value_name = "DIR", required_unless_present = "verify_only")]
     data_dir: Option<PathBuf>,
@@ -89,7 +91,11 @@ fn from_backup(options: &RestoreOptions, name: &Path, from: &Path) -> Result<boo
     if options.data_dir.is_some() && facts.appendix.settings.is_some() {
         report.note(format!("`{import} --settings` restores the cluster settings"));
     }
-    if let Some(warning) = partial_backup_warning(&facts.absent, None) {
+    let evidence = Evidence::File { absent: &facts.absent, database: None };
+    if options.data_dir.is_some() {
+        report.check_source(evidence, options.allow_partial);
+    } else if let Ok(Some(warning)) = completeness::check_source(evidence, Policy::Accept) {
+        // --verify-only asks whether the file is intact, which one node's backup can be.
         eprintln!("crabcache: {warning}");
     }
     Ok(report.conclude(&format!("{outcome}: {}", describe(&facts)), options.quiet))
@@ -108,28 +114,6 @@ fn write_users(from: &Path, to: &Path, seen: &mut dyn FnMut(u64)) -> Result<Outp
         writeln!(output.file, "user {name} {rules}").map_err(BackupError::io(to))?;
     }
     Ok(output)
-}
-
-/// Warns that the backup holds only part of a cluster, or of the `chosen` database, if it does.
-pub(super) fn partial_backup_warning(absent: &GroupSet, chosen: Option<u64>) -> Option<String> {
-    let is_chosen = |it: &Group| chosen.is_none_or(|n| n == u64::from(it.database().number()));
-    let (pinned, spread): (Vec<Group>, _) =
-        absent.iter().filter(is_chosen).partition(|one| one.is_pinned());
-    let pinned: Vec<Database> = pinned.into_iter().map(Group::database).collect();
-    let mut missing = Vec::new();
-    if !spread.is_empty() {
-        missing.push(format!("{} of the {GROUPS} groups of database 0", spread.len()));
-    }
-    if !pinned.is_empty() {
-        missing.push(name_databases(&pinned));
-    }
-    (!missing.is_empty()).then(|| {
-        format!(
-            "this backup has only part of a cluster's data: its node did not store {}; their keys \
-             are in the backups of other nodes",
-            missing.join(" or ")
-        )
-    })
 }
 
 fn from_redis(
@@ -175,7 +159,6 @@ fn from_redis(
 struct Directory<'a> {
     writer: DirectoryWriter,
     report: Report,
-    /// A node does not start with a library that it cannot load.
     check_library: &'a mut LibraryCheck,
 }
 
@@ -197,7 +180,7 @@ impl Sink for Directory<'_> {
     }
 
     fn add_library(&mut self, code: &[u8]) -> Result<(), MigrateError> {
-        match (self.check_library)(code) {
+        match completeness::check_library(code, &[Product::CrabCache], self.check_library) {
             Ok(()) => {
                 self.writer.add_library(code);
                 self.report.libraries += 1;

@@ -1,10 +1,11 @@
 //! Reads a backup from a node or a whole cluster, and tells the nodes once it is safe.
 
 use super::sections::{self, Section, Unsaved};
-use super::whole_cluster::Nodes;
+use super::whole_cluster::{Nodes, status_of};
 use super::{BackupFailure, Progress, is_single_node, pace};
-use crate::cli::client::{Client, ClientLimits, Target, call_within_rate};
+use crate::cli::client::{CallError, Client, ClientLimits, Target, call_within_rate};
 use crate::cli::cluster::document;
+use crate::cli::completeness::{Evidence, Policy, check_source};
 use crate::clock;
 use crate::wal::backup::{Appendix, BackupFacts, BackupWriter};
 use std::io::Write;
@@ -46,16 +47,33 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Reads all keys and completes the backup.
+    /// Reads all keys and completes the backup. A standby must be complete before and afterwards,
+    /// or else the policy decides between an error and the warning that is returned.
     pub(in crate::cli) fn copy(
         &mut self,
         mut download: Download<'_>,
-    ) -> Result<BackupFacts, BackupFailure> {
+        policy: Policy,
+    ) -> Result<(BackupFacts, Option<String>), BackupFailure> {
+        let earlier_warning = self.check_standby(policy)?;
         match self {
             Source::Node(client) => download.read(client, &[], &mut None)?,
             Source::Cluster(nodes) => nodes.copy(&mut download)?,
         }
-        Ok(download.writer.finish()?)
+        // Before the end marker, so that a piped backup cannot pass for a complete one.
+        let warning = self.check_standby(policy)?.or(earlier_warning);
+        Ok((download.writer.finish()?, warning))
+    }
+
+    fn check_standby(&mut self, policy: Policy) -> Result<Option<String>, BackupFailure> {
+        let standby = match self {
+            Source::Cluster(nodes) => nodes.status()?.standby,
+            Source::Node(client) => match status_of(client) {
+                // The node has no cluster or has not joined it, or the user may only back it up.
+                Err(CallError::Refused(_)) => None,
+                status => status?.standby,
+            },
+        };
+        check_source(Evidence::Pair(standby.as_ref()), policy).map_err(BackupFailure::Standby)
     }
 
     /// Updates the metric for the last backup. Older nodes lack the command, and any other failure

@@ -7,7 +7,6 @@ use crate::cli::client::{CallError, Client, ClientError, ClientLimits, Target};
 use crate::cli::cluster::document::{self, Node, Status};
 use crate::cli::cluster::wait::pause;
 use crate::clock;
-use crate::command::error_codes::ErrorClass;
 use crate::limits::operators::{
     BACKUP_PAUSE_MS, BACKUP_RETRY_MS_MAX, BACKUP_SILENCE_MS_MIN, TRANSFER_CALL_MS_MAX,
 };
@@ -74,6 +73,11 @@ impl<'a> Nodes<'a> {
         }
     }
 
+    /// The cluster's current status.
+    pub(super) fn status(&mut self) -> Result<Status, BackupFailure> {
+        self.ask_a_primary(|client| Ok(status_of(client)?))
+    }
+
     /// Calls `act` for each node that is up and reachable.
     pub(super) fn for_each_live(&mut self, act: impl Fn(&mut Client)) {
         for node in self.status.nodes.clone().iter().filter(|node| node.up) {
@@ -97,7 +101,7 @@ impl<'a> Nodes<'a> {
             Ok(result)
         });
         let error = match result {
-            Err(error) if is_temporary(&error) => error,
+            Err(error) if error.is_temporary() => error,
             Err(BackupFailure::Transfer(ClientError::Refused(text)))
                 if text.contains("wrong number of arguments") =>
             {
@@ -158,7 +162,7 @@ impl<'a> Nodes<'a> {
     }
 }
 
-fn status_of(client: &mut Client) -> Result<Status, CallError> {
+pub(super) fn status_of(client: &mut Client) -> Result<Status, CallError> {
     document::read(&client.call(&[b"CRABCACHE", b"STATUS"])?.into_text()?)
 }
 
@@ -167,18 +171,5 @@ fn leads(node: &Node, group: Group) -> bool {
     match group.is_pinned() {
         true => node.primary_of_databases.contains(&group.database().number()),
         false => node.lacks(slot..=slot) == 0,
-    }
-}
-
-fn is_temporary(error: &BackupFailure) -> bool {
-    match error {
-        BackupFailure::Transfer(ClientError::Refused(text)) => {
-            ErrorClass::of(text).is_retryable()
-                || text.starts_with("ERR another backup")
-                || text.starts_with("ERR no such backup")
-        }
-        BackupFailure::Transfer(ClientError::Io(..))
-        | BackupFailure::Connect(CallError::Unreachable(..) | CallError::TryAgain(_)) => true,
-        _ => false,
     }
 }

@@ -1,8 +1,9 @@
 //! An RDB file as a target. It reports whatever the format cannot hold.
 
-use super::lua_syntax;
+use crate::cli::completeness::check_library;
 use crate::cli::files::Output;
 use crate::cli::migrate::{MigrateError, Outcome, Report, Sink};
+use crate::cli::{LibraryCheck, Product};
 use crate::clock;
 use crate::wal::backup::{BackupError, StoredKey, library_name};
 use clap::ValueEnum;
@@ -36,6 +37,7 @@ pub(super) struct RdbFile<'a> {
     output: &'a Output,
     report: &'a mut Report,
     flavor: Flavor,
+    load: &'a mut LibraryCheck,
 }
 
 impl<'a> RdbFile<'a> {
@@ -43,6 +45,7 @@ impl<'a> RdbFile<'a> {
         output: &'a Output,
         flavor: Flavor,
         report: &'a mut Report,
+        load: &'a mut LibraryCheck,
     ) -> Result<RdbFile<'a>, MigrateError> {
         let version = match flavor {
             Flavor::Any => rdb::VERSION_STREAM,
@@ -51,7 +54,7 @@ impl<'a> RdbFile<'a> {
             Flavor::Valkey => rdb::VERSION_VALKEY,
         };
         let writer = rdb::Writer::new(BufWriter::new(&output.file), version);
-        Ok(RdbFile { writer: writer.map_err(failed(output))?, output, report, flavor })
+        Ok(RdbFile { writer: writer.map_err(failed(output))?, output, report, flavor, load })
     }
 
     pub(super) fn finish(self) -> Result<(), MigrateError> {
@@ -114,10 +117,13 @@ impl Sink for RdbFile<'_> {
     }
 
     fn add_library(&mut self, code: &[u8]) -> Result<(), MigrateError> {
-        // A server refuses the whole file if it cannot compile one library.
-        if let Err(reason) = lua_syntax::check(code) {
-            let name = library_name(code);
-            self.report.omit(&format!("function library {name}: {reason}; rewrite it in Lua 5.1"));
+        let targets: &[Product] = match self.flavor {
+            Flavor::Any => &[Product::Redis, Product::Valkey],
+            Flavor::Redis | Flavor::Redis86 => &[Product::Redis],
+            Flavor::Valkey => &[Product::Valkey],
+        };
+        if let Err(reason) = check_library(code, targets, self.load) {
+            self.report.omit(&format!("function library {}: {reason}", library_name(code)));
             return Ok(());
         }
         self.report.libraries += 1;

@@ -8,8 +8,8 @@ use super::target::Target;
 use super::{FileSource, MigrateError, endpoint, exit_code, verify};
 use crate::cli::backup::Progress;
 use crate::cli::client::ConnectOptions;
+use crate::cli::completeness::Evidence;
 use crate::cli::files::with_input;
-use crate::cli::restore::partial_backup_warning;
 use crate::wal::backup::{DatabaseMap, KeyFile, Renumbering, describe_sources};
 use clap::Args;
 use std::collections::BTreeMap;
@@ -40,6 +40,9 @@ pub(in crate::cli) struct ImportOptions {
     /// Overwrite keys and function libraries that already exist.
     #[arg(long)]
     replace: bool,
+    /// Exit with 0 although the file has only one node's part of a cluster's data.
+    #[arg(long)]
+    allow_partial: bool,
     #[command(flatten)]
     appendix: AppendixOptions,
     /// Import no keys and no function libraries, but only --users or --settings.
@@ -77,6 +80,8 @@ fn import(options: &ImportOptions, path: &Path) -> Result<bool, MigrateError> {
     let mut written = Ok(());
     if !options.no_keys {
         let (routes, pattern) = (routes(options, &file, &mut loader)?, options.pattern.as_deref());
+        let evidence = Evidence::File { absent: &file.contents.absent, database: options.db };
+        loader.report.check_source(evidence, options.allow_partial);
         if !is_dry_run {
             changes.apply_storage_settings(&mut loader.writer.target, &mut loader.report)?;
         }
@@ -90,10 +95,6 @@ fn import(options: &ImportOptions, path: &Path) -> Result<bool, MigrateError> {
     }
     let verb = if is_dry_run { "would import" } else { "imported" };
     let is_complete = report.conclude(&format!("{verb}: {} keys", report.copied), quiet);
-    let warning = partial_backup_warning(&file.contents.absent, options.db);
-    if let Some(warning) = warning.filter(|_| !options.no_keys) {
-        eprintln!("crabcache: {warning}");
-    }
     written.map(|()| is_complete)
 }
 

@@ -8,6 +8,7 @@ use super::source::Source;
 use super::target::{RENUMBER, Target};
 use super::{MigrateError, MigrateOptions, overlap};
 use crate::cli::client::Reply;
+use crate::cli::completeness::Evidence;
 use crate::limits::IMPORT_DATABASES_MAX;
 use crate::wal::backup::{DatabaseMap, describe_size, describe_sources, library_name};
 use cluster::database::DATABASES;
@@ -80,12 +81,7 @@ impl Plan {
         const LATE: &str = "it was empty when the copy began; run the same command again";
         let counts = key_counts(&self.map, source, report)?;
         if source.zero != 0 && !is_spread_database_empty(&mut source.seed)? {
-            let line = format!(
-                "not copied: any keys in the source's real database 0, since this port serves \
-                 database {} as 0; name the main port to copy both",
-                source.zero
-            );
-            report.partial_source(line, self.allows_partial);
+            report.check_source(Evidence::StandalonePort(source.zero), self.allows_partial);
         }
         match (self.map.omission(&counts), self.map.skipped(&counts)) {
             (Some(omission), _) => report.problem(format!("not copied: {omission}")),

@@ -2,8 +2,8 @@
 //!
 //! A source delivers keys: a scanned server (`source`, `inventory`, `copy`), a replication stream
 //! (`follow`) or a `file`. A target stores them; for a running server that is `loader`, with
-//! `large` for keys in pieces. `verify` and `evictions` look for losses, and `report` decides the
-//! exit code.
+//! `large` for keys in pieces. `verify`, `evictions` and `writes` look for losses, and `report`
+//! decides the exit code.
 
 mod appendix;
 mod budget;
@@ -26,6 +26,7 @@ mod server;
 mod source;
 mod target;
 mod verify;
+mod writes;
 
 pub(super) use file::{FileSource, Sink};
 pub(super) use outcome::Outcome;
@@ -44,6 +45,7 @@ use source::Source;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use target::Target;
+use writes::Writes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Options of `migrate`.
@@ -85,7 +87,8 @@ pub(super) struct MigrateOptions {
     /// databases that it writes to, within --match and --prefix.
     #[arg(long)]
     replace: bool,
-    /// Exit with 0 although --from is a standalone port, which does not serve database 0.
+    /// Accept a source that is written to during the copy, a standby that may lack data, or a
+    /// standalone port, which does not serve database 0.
     #[arg(long, conflicts_with = "follow")]
     allow_partial: bool,
     /// Maximum read rate in MiB per second; 0 means no limit.
@@ -191,6 +194,12 @@ fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateE
     overlap::check(&mut source, &mut target, false)?;
     source.for_each_node(report, |node, _| node.prepare())?;
     let plan = Plan::new(options, map, &mut source, &mut target, report)?;
+    let status = source.check_standby(options.allow_partial, report)?;
+    // Within one cluster, the counters would show this command's own writes.
+    let writes = match overlap::is_same_cluster(status.as_ref(), &mut target)? {
+        true => None,
+        false => Some(Writes::of(&source, status.as_ref())),
+    };
     let mut total = 0;
     source.for_each_node(report, |node, _| {
         total += node.note_key_count(&plan.routes)?;
@@ -214,10 +223,15 @@ fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateE
     plan.check_databases(&mut source, report)?;
     inventory::copy_libraries(options, &mut source, &mut writer, report)?;
     source.check_slots_unchanged(report)?;
+    match writes {
+        Some(writes) => writes.check(options.allow_partial, report),
+        None => report.note("not checked: writes to the source, which is the target too".into()),
+    }
     // Where the counters are unknown, every key has been looked up.
     evictions.check(&mut writer.target.server, report);
     if options.replace {
         writer.target.check_no_lost_writes(report)?;
     }
+    source.check_standby(options.allow_partial, report)?;
     Ok(())
 }

@@ -4,6 +4,7 @@ use super::server::Server;
 use super::source::Source;
 use super::target::Target;
 use super::{MigrateError, MigrateOptions};
+use crate::cli::cluster::document::Status;
 use cluster::database::Database;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -84,9 +85,7 @@ pub(super) fn check_databases(
         sources.values().map(|it| if *it == 0 { source.zero } else { *it }).collect();
     let shared = sources.keys().find(|to| read.contains(&to.number().into()));
     let Some(database) = shared.filter(|_| may_select_copies(options)) else { return Ok(()) };
-    if let Some(from) = source.seed.cluster_status()?
-        && target.server.cluster_status()?.is_some_and(|to| to.is_same_cluster(&from))
-    {
+    if is_same_cluster(source.seed.cluster_status()?.as_ref(), target)? {
         return Err(MigrateError::Usage(format!(
             "{} and {} are in the same cluster, whose database {database} would be both read and \
              written. To copy one database to another, use --db FROM --map FROM=TO. To copy within \
@@ -96,6 +95,15 @@ pub(super) fn check_databases(
         )));
     }
     Ok(())
+}
+
+/// Whether the target is known to be in the CrabCache cluster that has sent this status.
+pub(super) fn is_same_cluster(
+    source: Option<&Status>,
+    target: &mut Target,
+) -> Result<bool, MigrateError> {
+    let Some(from) = source else { return Ok(false) };
+    Ok(target.server.cluster_status()?.is_some_and(|to| to.is_same_cluster(from)))
 }
 
 /// Whether `--match` can select a name that begins with `--prefix`.

@@ -5,6 +5,7 @@ use super::outcome::Outcome;
 use super::{MigrateError, key_hash};
 use crate::cli::WRONG_USE;
 use crate::cli::backup::say;
+use crate::cli::completeness::{Evidence, Policy, check_source};
 use crate::limits::operators::{MIGRATE_FAILED_KEYS_MAX, MIGRATE_FULL_MAX};
 use crate::wal::backup::{Omissions, StoredKey, quoted};
 use std::collections::{BTreeMap, HashSet};
@@ -117,11 +118,11 @@ impl Report {
         self.problem(self.omission(&what.replace(char::is_control, " ")));
     }
 
-    /// Names data that the source does not offer, which is missing unless the user allows that.
-    pub(in crate::cli) fn partial_source(&mut self, line: String, is_allowed: bool) {
-        match is_allowed {
-            true => self.note(line),
-            false => self.problem(format!("{line}. If that is intended, add --allow-partial")),
+    /// Names data that the source may lack, which is missing unless the user allows that.
+    pub(in crate::cli) fn check_source(&mut self, evidence: Evidence<'_>, allow_partial: bool) {
+        match check_source(evidence, Policy::of(allow_partial)) {
+            Ok(warning) => warning.into_iter().for_each(|line| self.note(line)),
+            Err(line) => self.problem(line),
         }
     }
 

@@ -80,6 +80,11 @@ impl Server {
         Server { limits: ClientLimits::PROBE, ..Server::new(side, endpoint) }
     }
 
+    /// A server for queries that are asked once, and that the command can do without.
+    pub(super) fn optional(side: Side, endpoint: Endpoint) -> Server {
+        Server { limits: ClientLimits::ADMIN, ..Server::new(side, endpoint) }
+    }
+
     /// The servers that each need a command about all keys or about function libraries.
     pub(super) fn primaries(&mut self) -> &mut [Server] {
         match self {

@@ -6,6 +6,8 @@ use super::inventory::Route;
 use super::report::Report;
 use super::server::{Info, Server, Side};
 use crate::cli::client::{ClientError, Endpoint, Reply};
+use crate::cli::cluster::document::{self, Status};
+use crate::cli::completeness::{Evidence, Policy, check_source};
 use crate::limits::operators::MIGRATE_SCAN_KEYS;
 use std::collections::BTreeSet;
 
@@ -68,6 +70,41 @@ impl Source {
         let named = self.seed.endpoint.address.clone();
         let nodes = self.nodes.iter_mut().map(|node| &mut node.server);
         std::iter::once(&mut self.seed).chain(nodes.filter(move |it| it.endpoint.address != named))
+    }
+
+    /// The addresses that keys are read from.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = String> {
+        self.nodes.iter().map(|node| node.server.endpoint.address.clone())
+    }
+
+    /// Refuses a standby that may lack data, unless the user allows that. Returns the status of a
+    /// CrabCache cluster, if the user may see it.
+    pub(super) fn check_standby(
+        &mut self,
+        allow_partial: bool,
+        report: &mut Report,
+    ) -> Result<Option<Status>, MigrateError> {
+        const UNCHECKED: &str = "not checked: whether the source is a standby, and writes to its \
+            other nodes; the user needs +crabcache|status";
+        if !self.is_crabcache() {
+            return Ok(None);
+        }
+        let reply = self.seed.read(&[[b"CRABCACHE".as_slice(), b"STATUS"]])?.pop();
+        let status: Status = match reply.unwrap_or(Reply::Null).into_text() {
+            Ok(text) => document::read(&text)
+                .map_err(|error| MigrateError::Fatal(format!("{}: {error}", self.seed)))?,
+            Err(ClientError::Refused(text)) if text.starts_with("NOPERM") => {
+                report.note(UNCHECKED.to_owned());
+                return Ok(None);
+            }
+            // The node does not belong to a cluster.
+            Err(ClientError::Refused(text)) if text.starts_with("ERR") => return Ok(None),
+            Err(error) => return Err(self.seed.refused("CRABCACHE STATUS", error)),
+        };
+        let verdict =
+            check_source(Evidence::Pair(status.standby.as_ref()), Policy::of(allow_partial));
+        verdict.map_err(MigrateError::Fatal)?.into_iter().for_each(|line| report.note(line));
+        Ok(Some(status))
     }
 
     /// Visits the nodes in turn, each on a new connection. A node that fails is reported and not
@@ -161,14 +198,12 @@ impl Node {
     /// Refuses a replica that may lack its primary's keys.
     fn check_link(&mut self) -> Result<(), MigrateError> {
         let info = describe(&mut self.server)?;
-        let problem = match info.text("master_link_status") {
-            _ if !is_replica(&info) || self.server.is_crabcache => return Ok(()),
-            Some("up") => return Ok(()),
-            Some(_) => "whose link to its primary is down: wait until it has synced",
-            None => "whose link to its primary cannot be checked: allow INFO",
-        };
-        let message = format!("{} is a replica {problem}, or name the primary", self.server);
-        Err(MigrateError::Fatal(message))
+        if !is_replica(&info) || self.server.is_crabcache {
+            return Ok(());
+        }
+        let (address, link) = (&self.server.endpoint.address, info.text("master_link_status"));
+        let verdict = check_source(Evidence::Replica { address, link }, Policy::Reject);
+        verdict.map(drop).map_err(MigrateError::Fatal)
     }
 
     /// Passes the node's keys to `visit`, one page of SCAN at a time.

@@ -1,0 +1,200 @@
+//! Decides, for all commands that move data, whether a source has all the data and whether a target
+//! can load a function library. The commands only collect the evidence. Pure.
+
+mod lua_syntax;
+
+use super::{LibraryCheck, Product};
+use crate::config::plural;
+use crate::vitals::StandbyFacts;
+use cluster::database::{Database, name_databases};
+use cluster::group_set::GroupSet;
+use cluster::slot::{GROUPS, GROUPS_WITH_PINNED, Group};
+
+/// Something that a command has learnt about its source.
+#[derive(Clone, Copy)]
+pub(super) enum Evidence<'a> {
+    /// The groups that a backup or a snapshot lacks, and the database that the user has chosen.
+    File { absent: &'a GroupSet, database: Option<u64> },
+    /// What a CrabCache cluster reports about its pair, if it is part of one.
+    Pair(Option<&'a StandbyFacts>),
+    /// A Redis or Valkey at this address is a replica, with this `master_link_status`.
+    Replica { address: &'a str, link: Option<&'a str> },
+    /// The port serves this database as 0, and the real database 0 may have keys.
+    StandalonePort(u64),
+    /// The number of writes that the source has counted while its keys were copied.
+    Writes(u64),
+}
+
+/// What the options say about a source that is not complete.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Policy {
+    /// It is an error, which `--allow-partial` would avoid.
+    Reject,
+    /// The user accepts it.
+    Accept,
+    /// It cannot be accepted, because the result would replace a complete backup.
+    ProtectBackups,
+}
+
+impl Policy {
+    pub(super) fn of(allow_partial: bool) -> Policy {
+        if allow_partial { Policy::Accept } else { Policy::Reject }
+    }
+}
+
+/// Returns a warning if the source is incomplete and the policy accepts that. The error says what
+/// is missing and what to do, and must lead to exit code 1.
+pub(super) fn check_source(
+    evidence: Evidence<'_>,
+    policy: Policy,
+) -> Result<Option<String>, String> {
+    let gap = match evidence {
+        Evidence::File { absent, database } => absent_groups(absent, database),
+        Evidence::Pair(facts) => facts.and_then(standby_gap),
+        Evidence::Replica { link: Some("up"), .. } | Evidence::Writes(0) => None,
+        // Such a replica may be empty, or about to be emptied, so no option accepts it.
+        Evidence::Replica { address, link } => {
+            let problem = match link {
+                Some(_) => "is down: wait until it has synced",
+                None => "cannot be checked: allow INFO",
+            };
+            return Err(format!(
+                "the source {address} is a replica whose link to its primary {problem}, or name \
+                 the primary"
+            ));
+        }
+        Evidence::StandalonePort(zero) => Some(format!(
+            "not copied: any keys in the source's real database 0, since this port serves \
+             database {zero} as 0; name the main port to copy both"
+        )),
+        Evidence::Writes(count) => Some(format!(
+            "the source had {} during the copy, which the target may lack: stop the writers and \
+             run the command again with --replace",
+            plural(count, "write", "writes")
+        )),
+    };
+    match (gap, policy) {
+        (Some(gap), Policy::Reject) => Err(format!("{gap}. To accept that, add --allow-partial")),
+        (Some(gap), Policy::ProtectBackups) => Err(format!(
+            "{gap}. No backup was added or deleted. To save what there is, name a file and \
+             replace --keep with --cluster --allow-partial"
+        )),
+        (gap, _) => Ok(gap),
+    }
+}
+
+fn absent_groups(absent: &GroupSet, chosen: Option<u64>) -> Option<String> {
+    let is_chosen = |it: &Group| chosen.is_none_or(|n| n == u64::from(it.database().number()));
+    let (pinned, spread): (Vec<Group>, _) =
+        absent.iter().filter(is_chosen).partition(|one| one.is_pinned());
+    let pinned: Vec<Database> = pinned.into_iter().map(Group::database).collect();
+    let mut missing = Vec::new();
+    if !spread.is_empty() {
+        missing.push(format!("{} of the {GROUPS} groups of database 0", spread.len()));
+    }
+    if !pinned.is_empty() {
+        missing.push(name_databases(&pinned));
+    }
+    (!missing.is_empty()).then(|| {
+        format!(
+            "this backup has only part of a cluster's data: its node did not store {}; their keys \
+             are in the backups of other nodes",
+            missing.join(" or ")
+        )
+    })
+}
+
+/// In any other role, a cluster has the writes that it has accepted itself.
+fn standby_gap(facts: &StandbyFacts) -> Option<String> {
+    if facts.role != "standby" {
+        return None;
+    }
+    let groups = facts.groups;
+    let reported = groups.following + groups.not_following();
+    let mut reasons = Vec::new();
+    if let Some(error) = &facts.error {
+        reasons.push(format!("its link is down ({})", error.replace(char::is_control, " ")));
+    }
+    if facts.is_behind() {
+        reasons.push(format!("it is {} s behind", facts.lag_ms / 1000));
+    }
+    for (count, state) in [
+        (groups.partial, "with evicted keys"),
+        (groups.copying, "still being copied"),
+        (groups.full, "out of memory"),
+        (groups.diverged, "diverged"),
+        (u32::from(GROUPS_WITH_PINNED).saturating_sub(reported), "not reported"),
+    ] {
+        if count > 0 {
+            reasons.push(format!("{} {state}", plural(count.into(), "group", "groups")));
+        }
+    }
+    if !facts.is_paired {
+        reasons = vec!["it is detached".to_owned()];
+    }
+    (!reasons.is_empty()).then(|| {
+        format!(
+            "the source is a standby that may lack data: {}; see `crabcache standby status`, or \
+             name the active cluster",
+            reasons.join(", ")
+        )
+    })
+}
+
+/// Checks a library for a file or a data directory, from which these servers will start. None of
+/// them starts if it cannot load a library. A running target decides for itself.
+pub(super) fn check_library(
+    code: &[u8],
+    targets: &[Product],
+    load: &mut LibraryCheck,
+) -> Result<(), String> {
+    if targets.iter().any(|target| *target != Product::CrabCache) {
+        lua_syntax::check(code).map_err(|reason| format!("{reason}; rewrite it in Lua 5.1"))?;
+    }
+    targets.iter().try_for_each(|target| {
+        load(code, *target).map_err(|reason| match target {
+            Product::CrabCache => reason,
+            Product::Redis | Product::Valkey => format!(
+                "{target:?} cannot run its top level: {reason}; move that code into its functions"
+            ),
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Evidence, GROUPS_WITH_PINNED, Policy, StandbyFacts, check_source};
+
+    #[test]
+    fn standby_is_complete_only_while_all_its_groups_follow() {
+        type Change = fn(&mut StandbyFacts);
+        let mut healthy =
+            StandbyFacts { role: "standby".into(), is_paired: true, ..StandbyFacts::default() };
+        healthy.groups.following = GROUPS_WITH_PINNED.into();
+        let check =
+            |facts: &StandbyFacts, policy| check_source(Evidence::Pair(Some(facts)), policy);
+        assert_eq!(check(&healthy, Policy::ProtectBackups), Ok(None));
+        let changes: [(Change, &str); 8] = [
+            (|it| it.groups.partial = 2, "2 groups with evicted keys"),
+            (|it| it.groups.copying = 1, "1 group still being copied"),
+            (|it| it.groups.full = 1, "out of memory"),
+            (|it| it.groups.diverged = 1, "diverged"),
+            (|it| it.groups.following -= 3, "3 groups not reported"),
+            (|it| it.error = Some("refused".into()), "link is down (refused)"),
+            (|it| it.lag_ms = 60_000, "60 s behind"),
+            (|it| it.is_paired = false, "detached"),
+        ];
+        for (change, reason) in changes {
+            let mut facts = healthy.clone();
+            change(&mut facts);
+            for policy in [Policy::Reject, Policy::ProtectBackups] {
+                assert!(check(&facts, policy).unwrap_err().contains(reason), "{reason}");
+            }
+            assert!(check(&facts, Policy::Accept).unwrap().unwrap().contains(reason));
+            for role in ["active", "draining", "superseded"] {
+                facts.role = role.into();
+                assert_eq!(check(&facts, Policy::Reject), Ok(None));
+            }
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! A standby as the source of `backup`, `export` and `migrate`.
+
+use super::pair::{EAST, Pair, WEST, single};
+use std::fs;
+use testkit::eventually;
+use testkit::import::{Run, migrate, start_node};
+
+#[test]
+fn a_standby_is_a_complete_source_only_while_it_has_all_data() {
+    let pair = Pair::following(single(&[]), single(&[]));
+    let (mut east, mut west) = (pair.regions[EAST].connect(), pair.regions[WEST].connect());
+    east.run((0..100).map(|i| format!("SET key:{i} {i}")));
+    pair.assert_equal(WEST);
+    let (dir, (_node, to, mut target)) =
+        (tempfile::tempdir().expect("a directory"), start_node(&[]));
+    let from = pair.regions[WEST].nodes.port(1).to_string();
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let (kept, file, rdb) = (path("kept"), path("file"), path("rdb"));
+    let keep = ["backup", "--keep=1", "--to", &kept, "-a", &from];
+    let others = [
+        ["backup", "--cluster", "--to", &file, "-a", &from, "--replace"],
+        ["backup", "--rate=0", "--to", &file, "-a", &from, "--replace"],
+        ["export", "--rate=0", "--rdb", &rdb, "-a", &from, "--replace"],
+        ["migrate", "--rate=0", "--from", &from, "-a", &to, "--replace"],
+    ];
+    let files = || {
+        let backups = fs::read_dir(&kept).expect("a directory").flatten().map(|it| it.path());
+        let all = backups.chain([&file, &rdb].map(Into::into));
+        Vec::from_iter(all.map(|path| fs::read(path).expect("a file")))
+    };
+    Run::of(&keep).expect(0, &["100 items"]);
+    others.iter().for_each(|words| _ = Run::of(words).expect(0, &["100"]).expect_no("standby"));
+    let mut assert_refused = |reason: &str| {
+        target.run(["FLUSHALL"]);
+        let before = files();
+        Run::of(&keep).expect(1, &[reason, "No backup was added or deleted"]);
+        others.iter().for_each(|words| _ = Run::of(words).expect(1, &[reason, "--allow-partial"]));
+        assert!(files() == before && target.get::<u64>("DBSIZE") == 0);
+        for words in &others {
+            Run::of(&[&words[..], &["--allow-partial"]].concat()).expect(0, &[reason]);
+        }
+    };
+
+    pair.link.set_up(false);
+    eventually("the error", || {
+        pair.regions[WEST].nodes.status(1).is_some_and(|it| it["standby"]["error"].is_string())
+    });
+    assert_refused("its link is down");
+    pair.link.set_up(true);
+    pair.assert_equal(WEST);
+
+    // A standby receives its writes as records, not as commands.
+    east.run([format!("SET large {}", "v".repeat(2 << 20))]);
+    pair.assert_equal(WEST);
+    std::thread::scope(|scope| {
+        let copy = scope.spawn(|| migrate(&from, &to, &["--replace", "--rate=1"]));
+        eventually("the end of the copy", || {
+            east.run(["SET key:0 0"]);
+            copy.is_finished()
+        });
+        copy.join().expect("no panic").expect(1, &["during the copy, which the target may lack"]);
+    });
+
+    west.run(["CONFIG SET maxmemory-policy allkeys-lru memory.max_items 50"]);
+    east.run((0..100).map(|i| format!("SET more:{i} {i}")));
+    eventually("evictions", || pair.regions[WEST].status()["groups"]["partial"].as_u64() > Some(0));
+    let began = crabcache::clock::boot_millis();
+    eventually("the standby catches up", || {
+        let passed = crabcache::clock::boot_millis() - began;
+        pair.regions[WEST].status()["lag_ms"].as_u64().is_some_and(|lag| lag < passed)
+    });
+    assert_refused("with evicted keys");
+}
