@@ -24,7 +24,8 @@ class Templates(Case):
         values = "backup.enabled=true,backup.maxAgeHours=3,backup.existingClaim=mine,backup.upload.image=rclone"
         text = " ".join(run(*template, values).split())
         for expected in ('redis_uptime_in_seconds{job="b/a-crabcache"})) > 3 * 3600', 'claimName: "mine"',
-                         "initContainers: - name: backup", 'containers: - {"image":"rclone","name":"upload"'):
+                         "--retry-for=10m]", "initContainers: - name: backup",
+                         'containers: - {"image":"rclone","name":"upload"'):
             self.assertIn(expected, text)
         self.assertNotIn("kind: PersistentVolumeClaim", text)
 
@@ -137,3 +138,4 @@ class Templates(Case):
         for expected in ("balance=off", "sync_databases=1,16", "memory.max_items=10000000", "insight.enabled=false",
                          r'insight.prefixes=[\"a,b\",\"$$(HOME)\"]', "unset=lease"):
             self.assertIn(f'- "{expected}"', text)
+        self.assertIn("- --retry-for=2m", text)

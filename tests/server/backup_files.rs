@@ -179,6 +179,31 @@ fn keep_deletes_only_its_own_old_backups() {
 }
 
 #[test]
+fn retry_outlasts_temporary_errors_but_not_its_limit() {
+    let temporary = tempfile::tempdir().expect("a directory");
+    let (dir, (_node, address, mut client)) = (temporary.path(), start_node(&[]));
+    client.run(["SET a b"]);
+    let failing_once = |start: &'static str, action: Action| {
+        let mut action = Some(action);
+        proxy(&address, move |line| {
+            action.take_if(|_| line.starts_with(start)).unwrap_or(Action::Forward)
+        })
+    };
+    let error = |text: &str| Action::Reply(format!("-{text}\r\n"));
+    let options = "--keep 1 --retry-for 10m";
+    backup(&failing_once("", error("LOADING")), dir, "--keep 1").expect(1, &["LOADING"]);
+    backup(&failing_once("", error("NOPERM")), dir, options).expect(1, &[]).expect_no("retrying");
+    let closed = format!("127.0.0.1:{}", free_port());
+    backup(&closed, dir, "--keep 1 --retry-for 1ms").expect(1, &["cannot reach"]);
+    backup(&address, "-".as_ref(), "--retry-for 1s").expect(2, &["needs a file"]);
+    assert!(files(dir).is_empty());
+    for (start, action) in [("", error("LOADING")), ("BACKUP START", Action::Close)] {
+        backup(&failing_once(start, action), dir, options).expect(0, &["retrying", "1 items"]);
+        assert_eq!(files(dir).len(), 1);
+    }
+}
+
+#[test]
 fn time_of_the_last_complete_backup_survives_a_restart() {
     let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
     let settings = [format!("data.dir={}/data", dir.path().display()), format!("http.port={port}")];

@@ -1,6 +1,6 @@
 //! Backups of clusters under faults.
 
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use testkit::import::{Run, migrate, noise};
@@ -82,6 +82,33 @@ fn piped_backup_continues_after_its_node_freezes_within_a_group() {
         |port: u16| Run::of(&["backup", "--keep", "1", "--to", &dir, "-a", &port.to_string()]);
     keep(nodes.forward_port(1)).expect(0, &["301 items", "cluster settings"]);
     keep(node.address().port()).expect(0, &["kept 1 backups of another"]).expect_no("deleted");
+}
+
+#[test]
+fn commands_of_jobs_wait_for_a_cluster_that_starts_later() {
+    let mut nodes = Nodes::prepare(1, &[], (0, ""));
+    let (dir, port) = (tempfile::tempdir().expect("a directory"), nodes.port(1).to_string());
+    let backup = ["backup", "--keep=1", "--to", &dir.path().to_string_lossy()].map(String::from);
+    let set = ["cluster", "config", "set", "memory.policy=noeviction"].map(String::from);
+    let jobs = [backup, set].map(|words| {
+        let mut command = crabcache(&words.each_ref().map(String::as_str));
+        command.args(["-a", &port, "--retry-for=2m"]).stderr(Stdio::piped());
+        let mut job = Running(command.spawn().expect("it runs"));
+        let mut errors = BufReader::new(job.0.stderr.take().expect("a pipe")).lines();
+        let first = errors.next().expect("a line").expect("text");
+        assert!(first.contains("retrying: cannot reach"), "{first}");
+        (job, errors)
+    });
+    nodes.start_one(1);
+    for (mut job, errors) in jobs {
+        let errors: Vec<_> = errors.collect();
+        assert!(job.0.wait().expect("it ends").success(), "{errors:?}");
+    }
+    assert_eq!(dir.path().read_dir().expect("a directory").count(), 1);
+    Run::of(&["cluster", "config", "get", "memory.policy", "-a", &port]).expect(0, &["noeviction"]);
+    Run::of(&["cluster", "config", "set", "memory.policy=newest", "-a", &port, "--retry-for=2m"])
+        .expect(1, &["allkeys-lru"])
+        .expect_no("retrying");
 }
 
 #[test]

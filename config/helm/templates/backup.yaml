@@ -29,7 +29,8 @@ spec:
               resources:
                 requests: {cpu: 100m, memory: 64Mi}
                 limits: {memory: {{ $v.memory }}}
-              args: [backup, --to, /backups, --keep, {{ int $v.backup.keep | quote }}]
+              # A network policy may admit a new pod only after its first moments.
+              args: [backup, --to, /backups, --keep, {{ int $v.backup.keep | quote }}, --retry-for=10m]
               env: {{- include "crabcache.clientEnv" . | nindent 16 }}
               volumeMounts:
                 - {name: backups, mountPath: /backups}

@@ -6,7 +6,7 @@ pub(super) mod sections;
 mod whole_cluster;
 
 use super::WRONG_USE;
-use super::client::{CallError, ClientError, OptionNames, ServerOptions, Target};
+use super::client::{CallError, ClientError, OptionNames, RetryOptions, ServerOptions, Target};
 use super::cluster::document::Status;
 use super::completeness::{Evidence, Policy, check_source};
 use super::files::{Output, is_standard, report_on};
@@ -49,6 +49,8 @@ pub(super) struct BackupOptions {
     /// Back up a standby although it may lack data of the active cluster.
     #[arg(long, conflicts_with = "keep")]
     allow_partial: bool,
+    #[command(flatten)]
+    retry: RetryOptions,
     /// Overwrite the file if it exists.
     #[arg(long)]
     replace: bool,
@@ -121,7 +123,13 @@ pub(super) fn backup(options: &BackupOptions) -> ExitCode {
         None if !is_standard(&options.to) && options.to.is_dir() => {
             "--to is a directory: name a file, or add --keep N"
         }
-        _ => return make(options).map_or_else(|error| fail(&error), |()| ExitCode::SUCCESS),
+        None if is_standard(&options.to) && options.retry.retry_for.is_some() => {
+            "--retry-for needs a file, since standard output cannot be written again"
+        }
+        _ => {
+            let result = options.retry.run(BackupFailure::is_temporary, || make(options));
+            return result.map_or_else(|error| fail(&error), |()| ExitCode::SUCCESS);
+        }
     };
     eprintln!("crabcache: {reason}");
     ExitCode::from(WRONG_USE)
