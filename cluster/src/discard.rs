@@ -25,6 +25,11 @@ pub enum Grounds {
         /// copy any more.
         is_complete: bool,
     },
+    /// A standby cannot continue its copy with the active cluster's records, and would replace it.
+    Outdated {
+        /// Whether the active cluster has all writes of the copy.
+        source_has_writes: bool,
+    },
     /// An operator's command continues without the copy.
     Operator {
         /// Whether the operator has accepted that data may be lost.
@@ -41,6 +46,7 @@ pub fn may_discard(grounds: Grounds) -> bool {
         }
         Grounds::Unreachable { is_cache } => is_cache,
         Grounds::Damaged { is_complete } => !is_complete,
+        Grounds::Outdated { source_has_writes } => source_has_writes,
         Grounds::Operator { accepts_loss } => accepts_loss,
     }
 }

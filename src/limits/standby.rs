@@ -31,12 +31,17 @@ pub const RECONNECT_MS: u64 = 250;
 pub const STANDBY_POLL_MS: u64 = 200;
 /// … and how often a node of the active cluster reads that of its standby.
 pub const ACTIVE_POLL_MS: u64 = 1000;
+/// How long a state counts that the other cluster has sent by itself.
+pub const REPORTED_STATE_MS_MAX: u64 = 5 * ACTIVE_POLL_MS;
 /// Pause before a group whose primary has changed is requested again.
 pub const MOVED_RETRY_MS: u64 = 50;
 /// Pause before a record that did not fit is requested again, …
 pub const FULL_RETRY_MS: u64 = 1000;
-/// … and before a group is requested again that needs an operator, or whose copy did not fit.
+/// … and before a group is requested again whose copy did not fit.
 pub const STUCK_RETRY_MS: u64 = 10_000;
+/// A full group is copied again once the active cluster's is smaller by this part. Both sizes are
+/// estimates, and a copy that does not fit leaves the standby without the group.
+pub const COPY_MARGIN_PART: u64 = 8;
 /// How often a standby's node checks whether its log and replicas can take records again.
 pub const BACKPRESSURE_POLL_MS: u64 = 5;
 

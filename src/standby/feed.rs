@@ -1,13 +1,13 @@
 //! Answers STANDBY READ on the active cluster: turns the subscriptions of one connection into a
 //! stream of messages. It produces them only on request, so a stalled standby costs little memory.
 
-use super::{Reader, Standby, explain, now};
+use super::{Reader, Standby, Subscribed, explain, now};
 use crate::clock;
 use crate::dispatch::ClusterView;
 use crate::engine::{Engine, GroupState, WalkChunk, WalkId, WalkStep};
 use crate::limits::standby::{
-    COPIES_MAX, COPY_CPU_PART, COPY_PART_BYTES, COPY_WINDOW_MS, FEED_IDLE_MS_MAX, FEEDS_MAX,
-    REPLY_BYTES,
+    COPIES_MAX, COPY_CPU_PART, COPY_MARGIN_PART, COPY_PART_BYTES, COPY_WINDOW_MS, FEED_IDLE_MS_MAX,
+    FEEDS_MAX, REPLY_BYTES,
 };
 use crate::wal::snapshot::chunk;
 use crate::worker::Client;
@@ -15,11 +15,11 @@ use bytes::Bytes;
 use cluster::control::Position;
 use cluster::features::PRODUCERS_PROTOCOL;
 use cluster::group_set::GroupSet;
-use cluster::record::Epoch;
 use cluster::record::select::Selection;
+use cluster::record::{GroupTime, Seq};
 use cluster::slot::Group;
 use cluster::standby::wire::{Message, Request};
-use cluster::standby::{Cursor, Head, Next, Side, Step, Subscription};
+use cluster::standby::{Cursor, Head, Held, Next, Side, Step, Subscription};
 use cluster::time::Millis;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -149,15 +149,15 @@ impl Feed {
     fn send(&mut self, group: Group, step: Step, payload: &Selection<Bytes>) {
         let Some(&(serial, _)) = self.subscriptions.get(&group) else { return };
         self.output.put(&Message::Step { group, serial, step }, payload);
-        if matches!(step, Step::Moved | Step::Recreated) {
+        if matches!(step, Step::Moved | Step::Diverged) {
             self.subscribe(group, None);
         }
     }
 
-    fn subscribe(&mut self, group: Group, from: Option<(u64, Cursor)>) {
+    fn subscribe(&mut self, group: Group, new: Option<(u64, Subscription)>) {
         self.copy.take_if(|copy| copy.walk.group == group);
-        match from {
-            Some((serial, at)) => self.subscriptions.insert(group, (serial, Subscription::new(at))),
+        match new {
+            Some(new) => self.subscriptions.insert(group, new),
             None => self.subscriptions.remove(&group),
         };
     }
@@ -188,7 +188,7 @@ impl Standby {
     pub fn read(
         &self,
         client: &Arc<Client>,
-        Reader { side: standby, protocol }: &Reader,
+        Reader { side: standby, protocol, groups }: &Reader,
         request: &Request,
     ) -> Result<Vec<u8>, &'static str> {
         self.source_view(standby)?;
@@ -197,8 +197,10 @@ impl Standby {
         let (feed, began) = (self.feeds.of(client, request.serial)?, now());
         let feed = &mut *feed.lock();
         feed.used = began;
+        let held: BTreeMap<_, _> = groups.iter().map(|it| (it.group, self.held(it))).collect();
         for (group, cursor) in &request.changes {
-            feed.subscribe(*group, cursor.map(|cursor| (request.serial, cursor)));
+            let new = cursor.map(|cursor| Subscription::new(cursor, held.get(group).copied()));
+            feed.subscribe(*group, new.map(|new| (request.serial, new)));
         }
         if !feed.output.is_full() {
             let groups: GroupSet = feed.subscriptions.keys().copied().collect();
@@ -246,15 +248,27 @@ impl Standby {
         own.check_source_of(standby).map_err(explain).map(|()| view)
     }
 
+    fn held(&self, standby: &Subscribed) -> Held {
+        let own_bytes = || self.shared.engine.try_group_bytes(standby.group, clock::now());
+        let fits = |bytes| own_bytes().is_some_and(|own| own + own / COPY_MARGIN_PART <= bytes);
+        let prefers_copy = standby.full_bytes.is_some_and(fits);
+        Held { time: GroupTime(standby.time), is_empty: standby.is_empty, prefers_copy }
+    }
+
     fn head(&self, view: &ClusterView, standby: &Side, state: &GroupState) -> Option<Head> {
         let (cluster, config) = (view.state(), view.state().group(state.group));
-        let has_losses = cluster.groups_lost > standby.pairing.accepted_losses;
+        // Without this, a power cut would leave the standby ahead by writes that no client saw.
+        let log = self.shared.log.as_ref().filter(|log| log.is_gating());
+        let durable = log.map_or(Seq(u64::MAX), |log| log.last_durable(state.group));
         (config.epoch == state.position.epoch).then(|| Head {
             group: state.group,
             position: state.position,
             upstream: state.upstream,
-            replicated: self.replicated(view, state.group),
-            recreated: if has_losses { config.emptied } else { Epoch(0) },
+            replicated: self.replicated(view, state.group).min(durable),
+            continuous_since: config.continuous_since(),
+            is_empty: state.keys == 0,
+            recreated: config.emptied,
+            is_recreation_accepted: cluster.groups_lost <= standby.pairing.accepted_losses,
             link: cluster.pairing.link,
             switchover: cluster.pairing.role.switchover(),
         })
@@ -327,17 +341,15 @@ impl Standby {
             let step = engine.walk_step(walk, clock::now(), &mut walked);
             feed.send_parts(walk.group, &mut walked);
             self.feeds.spend(clock::thread_nanos() - began);
-            let cursor = match step {
+            let next = match step {
                 WalkStep::More => continue,
-                WalkStep::Overrun => Cursor::Start,
+                WalkStep::Overrun => Subscription::new(Cursor::Start, None),
                 WalkStep::End { epoch, seq, time } => {
-                    let position = Position { epoch, seq };
-                    feed.send(walk.group, Step::CopyEnd(position, time), &Selection::default());
-                    Cursor::After(position)
+                    Subscription::after_copy(Position { epoch, seq }, time)
                 }
             };
             let serial = feed.subscriptions.get(&walk.group).map(|(serial, _)| *serial);
-            feed.subscribe(walk.group, serial.map(|serial| (serial, cursor)));
+            feed.subscribe(walk.group, serial.map(|serial| (serial, next)));
         }
     }
 }

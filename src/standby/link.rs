@@ -1,9 +1,9 @@
 //! The standby's side: one link to each primary of the active cluster whose groups this node leads.
 //! A link sends STANDBY READ at intervals without waiting for replies, and applies what arrives.
 
-use super::progress::Stop;
-use super::{Connection, LinkError, Reader, Standby, now};
+use super::{Connection, LinkError, Reader, Standby, Subscribed, now};
 use crate::clock;
+use crate::command::Time;
 use crate::dispatch::Wakeup;
 use crate::engine::StepError;
 use crate::limits::standby::{
@@ -16,8 +16,9 @@ use cluster::group_set::GroupSet;
 use cluster::record::Epoch;
 use cluster::slot::Group;
 use cluster::standby::wire::{Message, Request};
-use cluster::standby::{Cursor, LINK_VERSION, Pairing, Side, Step};
+use cluster::standby::{LINK_VERSION, Pairing, Side, Step};
 use cluster::time::Millis;
+use serde_json::json;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -35,8 +36,8 @@ struct Groups {
     subscribed: GroupSet,
     /// When a group may be subscribed again.
     retry: BTreeMap<Group, Millis>,
-    /// Diverged groups without keys, which lose nothing by a copy.
-    empty: GroupSet,
+    /// The groups whose last record did not fit.
+    full: GroupSet,
 }
 
 struct Link {
@@ -178,9 +179,9 @@ impl Link {
         loop {
             let may_send = self.unanswered.len() < REQUESTS_MAX;
             if may_send && now().since(sent) >= interval_ms {
-                let request = self.next_request();
+                let (request, groups) = self.next_request();
                 let protocol = self.standby.shared.views.get().map_or(0, |view| view.protocol());
-                let reader = serde_json::json!(Reader { side: self.side, protocol }).to_string();
+                let reader = json!(Reader { side: self.side, protocol, groups }).to_string();
                 let words =
                     [b"STANDBY", &b"READ"[..], version.as_bytes(), reader.as_bytes(), &request];
                 sent = now();
@@ -209,8 +210,9 @@ impl Link {
         }
     }
 
-    /// Encodes the next request, which makes the subscriptions match the link's assignment.
-    fn next_request(&mut self) -> Vec<u8> {
+    /// Encodes the next request, which makes the subscriptions match the link's assignment. Also
+    /// returns its [`Reader::groups`].
+    fn next_request(&mut self) -> (Vec<u8>, Vec<Subscribed>) {
         self.request.serial += 1;
         let assigned =
             self.groups.borrow().assigned.get(&self.address).cloned().unwrap_or_default();
@@ -221,20 +223,28 @@ impl Link {
         groups.retry.retain(|_, at| now() < *at);
         let mut wanted = assigned.difference(&groups.subscribed);
         groups.retry.keys().for_each(|group| wanted.remove(*group));
-        let states = self.standby.shared.engine.group_states(&wanted);
+        let (engine, mut begun) = (&self.standby.shared.engine, Vec::new());
+        let states = engine.group_states(&wanted);
         for state in states.iter().filter(|state| state.pairing == self.side.pairing) {
-            let cursor = match groups.empty.contains(state.group) && state.keys == 0 {
-                true => Cursor::Start,
-                false => state.upstream.cursor(self.side.pairing.link),
+            let Some(cursor) = state.upstream.request(&state.pairing) else {
+                continue;
             };
-            groups.empty.remove(state.group);
+            let (group, is_full) = (state.group, groups.full.contains(state.group));
+            let full_bytes = is_full.then(|| engine.try_group_bytes(group, Time(0))).flatten();
+            begun.push(Subscribed {
+                group,
+                time: state.time.0,
+                is_empty: state.keys == 0,
+                full_bytes,
+            });
+            groups.full.remove(group);
             groups.subscribed.insert(state.group);
             self.subscriptions.insert(state.group, (self.request.serial, state.position.epoch));
             self.request.changes.push((state.group, Some(cursor)));
         }
         let encoded = self.request.encode();
         self.request.changes.clear();
-        encoded
+        (encoded, begun)
     }
 
     fn unsubscribe(&mut self, group: Group, retry_ms: u64) {
@@ -305,7 +315,7 @@ impl Link {
             let lag_ms = behind.get(group).copied();
             progress.advance(*group, sent, lag_ms.unwrap_or(0));
             if lag_ms.is_none() {
-                progress.set_stop(*group, None);
+                progress.set_full(*group, false);
             }
         }
     }
@@ -314,36 +324,29 @@ impl Link {
         let (standby, link) = (self.standby.clone(), self.side.pairing.link);
         let engine = &standby.shared.engine;
         self.last_step = now();
-        let (stop, retry_ms) = match step {
-            Step::Moved => {
-                standby.peer.refresh.notify_one();
-                (None, MOVED_RETRY_MS)
-            }
-            Step::Recreated if engine.is_group_empty(group) => {
-                self.groups.borrow_mut().empty.insert(group);
-                (None, 0)
-            }
-            Step::Recreated => (Some(Stop::Diverged), STUCK_RETRY_MS),
-            _ => match engine.apply_step((group, epoch, link), step, payload, clock::now()) {
-                Ok(()) => {
-                    match step {
-                        Step::CopyBegin => standby.progress.lock().copies += 1,
-                        Step::CopyEnd(..) => standby.progress.lock().set_stop(group, None),
-                        _ => {}
-                    }
-                    return Some(());
-                }
-                Err(StepError::Invalid) => return None,
-                Err(StepError::Outdated) => (None, MOVED_RETRY_MS),
-                Err(StepError::Full) if engine.is_copying(group) => {
-                    (Some(Stop::Full), STUCK_RETRY_MS)
-                }
-                Err(StepError::Full) => (Some(Stop::Full), FULL_RETRY_MS),
-            },
-        };
-        if stop.is_some() {
-            standby.progress.lock().set_stop(group, stop);
+        if step == Step::Moved {
+            standby.peer.refresh.notify_one();
+            self.unsubscribe(group, MOVED_RETRY_MS);
+            return Some(());
         }
+        let retry_ms = match engine.apply_step((group, epoch, link), step, payload, clock::now()) {
+            Ok(()) if step == Step::Diverged => 0,
+            Ok(()) => {
+                match step {
+                    Step::CopyBegin => standby.progress.lock().copies += 1,
+                    Step::CopyEnd(..) => standby.progress.lock().set_full(group, false),
+                    _ => {}
+                }
+                return Some(());
+            }
+            Err(StepError::Invalid) => return None,
+            Err(StepError::Outdated) => MOVED_RETRY_MS,
+            Err(StepError::Full) => {
+                standby.progress.lock().set_full(group, true);
+                self.groups.borrow_mut().full.insert(group);
+                if engine.is_copying(group) { STUCK_RETRY_MS } else { FULL_RETRY_MS }
+            }
+        };
         self.unsubscribe(group, retry_ms);
         Some(())
     }

@@ -12,7 +12,7 @@ mod progress;
 mod roles;
 
 pub use connection::{Connection, LinkError};
-pub use peer::{Details, PeerRequest, PeerState, Reader, explain};
+pub use peer::{Details, PeerRequest, PeerState, Reader, Subscribed, Summary, explain};
 
 use crate::clock;
 use crate::config;
@@ -64,6 +64,12 @@ pub struct NodeReport {
     pub sealed: Vec<u16>,
     /// The keys in the groups that it leads.
     pub keys: u64,
+    /// The keys in each group of `led`. Release 0.1.1 sends neither this nor the next field.
+    #[serde(default)]
+    pub group_keys: Vec<u64>,
+    /// The groups that keep writes which the active cluster has lost.
+    #[serde(default)]
+    pub diverged: Vec<u16>,
 }
 
 fn now() -> Millis {
@@ -175,13 +181,15 @@ impl Standby {
     /// waits for a shard.
     pub fn facts(&self) -> Option<StandbyFacts> {
         let pairing = *self.pairing.borrow();
-        if pairing.role == Role::Active && pairing.peer.is_none() {
+        let view = self.shared.views.get()?;
+        let has_active_peer = self.has_active_peer(&view);
+        if pairing.role == Role::Active && pairing.peer.is_none() && !has_active_peer {
             return None;
         }
-        let view = self.shared.views.get()?;
         let mut facts = self.progress.lock().facts(view.primary_of(), &pairing, now());
         (facts.backlog_bytes, facts.backlog_ms) =
             (self.backlog.with(Backlog::bytes), self.backlog_ms());
+        facts.has_active_peer = has_active_peer;
         if facts.is_paired {
             self.add_peer_errors(&view, &mut facts);
         }
@@ -205,8 +213,17 @@ impl Standby {
                     && log.is_none_or(|log| log.is_durable(state.group, seal.at.seq))
             })
         };
+        let mut facts = self.facts().unwrap_or_default();
+        if pairing.role == Role::Standby {
+            // A switchover relies on this, so it must be as recent as the seals.
+            facts.groups.partial = states.iter().filter(|it| it.upstream.is_partial).count() as u32;
+        }
+        let diverged =
+            states.iter().filter(|it| pairing.role == Role::Standby && it.upstream.is_diverged());
         NodeReport {
-            facts: self.facts().unwrap_or_default(),
+            facts,
+            group_keys: states.iter().map(|state| state.keys).collect(),
+            diverged: diverged.map(|state| state.group.number()).collect(),
             is_configured: self.is_configured(),
             version: states.iter().map(|it| it.pairing.version).fold(pairing.version, u64::min),
             led: states.iter().map(|state| state.group.number()).collect(),

@@ -1,14 +1,17 @@
 //! What the two clusters tell each other about their roles, and the task that watches the other.
 
-use super::{Connection, LinkError, Standby};
+use super::{Connection, LinkError, Standby, now};
 use crate::config::{self, host_and_port};
 use crate::dispatch::ClusterView;
-use crate::limits::standby::{ACTIVE_POLL_MS, MOVED_RETRY_MS, STANDBY_POLL_MS};
+use crate::limits::standby::{
+    ACTIVE_POLL_MS, MOVED_RETRY_MS, REPORTED_STATE_MS_MAX, STANDBY_POLL_MS,
+};
 use crate::metrics::StandbyFacts;
 use cluster::control::HistoryId;
 use cluster::features::STANDBY_PROTOCOL;
 use cluster::slot::Group;
-use cluster::standby::{Change, LINK_VERSION, Pairing, Refusal, Role, Side};
+use cluster::standby::{Change, LINK_VERSION, Pairing, Reaction, Refusal, Role, Side};
+use cluster::time::Millis;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
@@ -23,6 +26,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const NOT_FOLLOWING: &str = "the other cluster does not follow since the promotion; see Failback \
     in docs/operate/standby.md";
+
+const NOT_CONFIGURED: &str = "standby.peer is not set";
 
 /// A cluster's description of itself: the reply to STANDBY STATE.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -43,6 +48,18 @@ pub struct PeerState {
     tag: String,
     /// `None` if the request had that tag.
     pub details: Option<Details>,
+    /// Only if the request has the option SUMMARY, which release 0.1.1 ignores.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<Summary>,
+}
+
+/// What `standby status` compares between the clusters.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Summary {
+    /// The number of keys in each group whose primary has reported.
+    pub keys: BTreeMap<u16, u64>,
+    /// The settings that decide what a cluster can keep, by name.
+    pub settings: BTreeMap<String, String>,
 }
 
 /// The parts of a description that seldom change.
@@ -68,7 +85,7 @@ pub struct PeerRequest {
 }
 
 /// The sender of STANDBY READ.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Reader {
     /// Its cluster.
     #[serde(flatten)]
@@ -76,12 +93,31 @@ pub struct Reader {
     /// The message version of its cluster. Release 0.1.1 neither sends nor reads this.
     #[serde(default)]
     pub protocol: u16,
+    /// The groups whose subscriptions this request begins. Release 0.1.1 ignores this too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<Subscribed>,
+}
+
+/// The state of a standby's group, beyond its cursor.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Subscribed {
+    /// The group.
+    pub group: Group,
+    /// The time of its last record, in Unix milliseconds.
+    pub time: u64,
+    /// Whether it has no keys.
+    pub is_empty: bool,
+    /// The bytes that it holds, if its next record did not fit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub full_bytes: Option<u64>,
 }
 
 /// What this node has last heard from the other cluster.
 #[derive(Default)]
 pub(super) struct Watched {
     latest: Mutex<Option<Result<Arc<PeerState>, LinkError>>>,
+    /// The last state that the other cluster has sent by itself, and when.
+    reported: Mutex<Option<(Side, Millis)>>,
     was_polled: AtomicBool,
     /// Requests a poll now.
     pub(super) refresh: Notify,
@@ -107,6 +143,10 @@ pub fn explain(refusal: Refusal) -> &'static str {
         Refusal::PeerIsActive => {
             "the other cluster responds and is active; use `crabcache standby switchover`, which \
              loses nothing"
+        }
+        Refusal::PeerIsAttached => {
+            "the other cluster responds and is active, and a promotion would make it read-only; to \
+             use both clusters on their own, run `crabcache standby detach` on it too"
         }
     }
 }
@@ -136,7 +176,7 @@ impl Details {
 
 impl Watched {
     pub(super) fn forget(&self) {
-        *self.latest.lock() = None;
+        (*self.latest.lock(), *self.reported.lock()) = (None, None);
         self.refresh.notify_one();
     }
 
@@ -167,6 +207,13 @@ impl Connection {
         let mut state: PeerState = serde_json::from_slice(&reply).map_err(|_| self.invalid())?;
         state.details = state.details.or_else(|| known?.details.clone());
         Ok(state)
+    }
+
+    /// Reads the other cluster's summary; `None` if it sends none.
+    pub async fn summary(&mut self) -> Option<Summary> {
+        let version = LINK_VERSION.to_string();
+        let reply = self.call(&[b"STANDBY", b"STATE", version.as_bytes(), b"", b"SUMMARY"]).await;
+        serde_json::from_slice::<PeerState>(&reply.ok()?).ok()?.summary
     }
 
     /// Requests a change of the other cluster's role, and returns its state afterwards.
@@ -210,12 +257,26 @@ impl Standby {
             backlog_ms: self.backlog_ms(),
             details: (tag.as_bytes() != known).then(|| Details::of(view, entrance)),
             tag,
+            summary: None,
         })
     }
 
     /// The cluster that has last responded at the peer's address.
     pub fn responder(&self) -> Option<HistoryId> {
         self.peer.state().map(|peer| peer.side.history)
+    }
+
+    /// Notes a state that the other cluster has sent by itself.
+    pub fn note_reported_state(&self, peer: Side) {
+        *self.peer.reported.lock() = Some((peer, now()));
+    }
+
+    /// Whether both clusters accept writes, as far as either direction of the link shows.
+    pub(super) fn has_active_peer(&self, view: &ClusterView) -> bool {
+        let reported =
+            self.peer.reported.lock().filter(|(_, at)| now().since(*at) < REPORTED_STATE_MS_MAX);
+        let peer = self.peer.state().map(|peer| peer.side).or(reported.map(|(peer, _)| peer));
+        view.state().side().zip(peer).is_some_and(|(own, peer)| own.conflicts_with(&peer))
     }
 
     /// Connects to the first node of the other cluster that reports its state.
@@ -276,9 +337,17 @@ impl Standby {
                 self.note_poll(polled.clone());
             }
             if let Some(own) = self.shared.views.get().and_then(|view| view.state().side()) {
-                match polled.ok().and_then(|peer| own.react(&peer.side)) {
-                    Some(next) => drop(self.commit(next).await),
-                    None => self.peer.was_polled.store(true, Ordering::Release),
+                let reaction = polled.ok().and_then(|peer| own.after_poll(&peer.side));
+                match reaction {
+                    Some(Reaction::Commit(next)) => drop(self.commit(next).await),
+                    _ => self.peer.was_polled.store(true, Ordering::Release),
+                }
+                if let Some(mut open) = connection.take_if(|_| reaction == Some(Reaction::Inform)) {
+                    let reply =
+                        open.change(PeerRequest { standby: own, change: Change::Observe }).await;
+                    // After any other error, the reply may still arrive.
+                    connection =
+                        matches!(reply, Ok(_) | Err(LinkError::Refused(..))).then_some(open);
                 }
             }
             let is_active = pairings.borrow().role == Role::Active;
@@ -313,7 +382,7 @@ impl Standby {
     fn peer_error(&self) -> Option<String> {
         match self.is_configured() {
             true => self.peer.error().map(|error| error.to_string()),
-            false => Some("standby.peer is not set".into()),
+            false => Some(NOT_CONFIGURED.into()),
         }
     }
 
@@ -333,5 +402,18 @@ impl Standby {
         let unused = self.peer.state().is_some_and(is_superseded).then_some(NOT_FOLLOWING);
         let refusal = refusal.map(explain).or(unused).map(str::to_owned);
         facts.error = refusal.or_else(|| self.peer_error()).or(facts.error.take());
+        facts.one_way_error = self.one_way_error();
+    }
+
+    fn one_way_error(&self) -> Option<String> {
+        let error = match self.peer.latest.lock().as_ref()? {
+            Ok(peer) => {
+                let error = peer.peer_error.as_ref().filter(|error| *error != NOT_CONFIGURED)?;
+                format!("the other cluster cannot reach this one: {error}")
+            }
+            Err(LinkError::Unreachable(..)) => return None,
+            Err(error) => error.to_string(),
+        };
+        Some(error.replace(char::is_control, " "))
     }
 }

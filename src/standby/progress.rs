@@ -8,20 +8,13 @@ use cluster::standby::{Pairing, Role, Upstream};
 use cluster::time::Millis;
 use std::collections::BTreeMap;
 
-/// Why a group does not follow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stop {
-    Diverged,
-    Full,
-}
-
 #[derive(Clone, Copy, Debug)]
 struct GroupProgress {
     /// The lag that the group had at `measured`.
     lag_ms: u64,
     measured: Millis,
     upstream: Option<Upstream>,
-    stop: Option<Stop>,
+    is_full: bool,
 }
 
 /// The progress of all groups of a node.
@@ -50,7 +43,7 @@ impl Progress {
     pub(super) fn track(&mut self, led: &GroupSet, first_lag_ms: u64, now: Millis) {
         let lag_ms = self.groups.values().map(|it| it.lag_ms(now)).min().unwrap_or(first_lag_ms);
         self.groups.retain(|group, _| led.contains(*group));
-        let new = GroupProgress { lag_ms, measured: now, upstream: None, stop: None };
+        let new = GroupProgress { lag_ms, measured: now, upstream: None, is_full: false };
         led.iter().for_each(|group| _ = self.groups.entry(group).or_insert(new));
     }
 
@@ -65,8 +58,8 @@ impl Progress {
         self.groups.entry(group).and_modify(|own| own.upstream = Some(upstream));
     }
 
-    pub(super) fn set_stop(&mut self, group: Group, stop: Option<Stop>) {
-        self.groups.entry(group).and_modify(|own| own.stop = stop);
+    pub(super) fn set_full(&mut self, group: Group, is_full: bool) {
+        self.groups.entry(group).and_modify(|own| own.is_full = is_full);
     }
 
     /// The node's report, without what concerns the backlog or the peer.
@@ -79,11 +72,13 @@ impl Progress {
             let own = self.groups.get(&group);
             let upstream = own.and_then(|own| own.upstream);
             groups.partial += u32::from(upstream.is_some_and(|upstream| upstream.is_partial));
-            *match own.and_then(|own| own.stop) {
-                Some(Stop::Diverged) => &mut groups.diverged,
-                Some(Stop::Full) => &mut groups.full,
-                None if upstream.is_none_or(|upstream| upstream.is_copying) => &mut groups.copying,
-                None => &mut groups.following,
+            *match own {
+                _ if upstream.is_some_and(|upstream| upstream.is_diverged()) => {
+                    &mut groups.diverged
+                }
+                Some(own) if own.is_full => &mut groups.full,
+                _ if upstream.is_none_or(|upstream| upstream.is_copying) => &mut groups.copying,
+                _ => &mut groups.following,
             } += 1;
         }
         StandbyFacts {

@@ -6,7 +6,7 @@ use super::functions::FunctionsChange;
 use super::pinned_moves::first_target;
 use super::settings::{ExtendedSettings, Settings, SettingsError};
 use super::shared::SharedChange;
-use super::state::{ControlState, GroupConfig};
+use super::state::{Continuity, ControlState, GroupConfig};
 use super::successors::{Tolerance, spread};
 use super::users::UsersChange;
 use super::voters::wanted_voters;
@@ -235,6 +235,7 @@ impl ControlState {
             }
             let config = Arc::make_mut(config);
             config.unreleased.retain(|node| *node != now.node);
+            config.keep_continuity();
             if held && synchronous.contains(group.database()) {
                 config.restart_synchronous(now, is_intact);
             } else if held {
@@ -244,6 +245,8 @@ impl ControlState {
                 } else if restored {
                     let place = config.in_sync.iter_mut().find(|member| member.node == now.node);
                     place.into_iter().for_each(|member| *member = now);
+                    // Its files may lack any number of writes.
+                    config.continuity = Continuity(Some(Epoch(config.epoch.0 + 1)));
                 }
             }
             config.version += 1;

@@ -3,7 +3,7 @@
 
 use super::command::{Change, GroupChange, Rejection};
 use super::settings::FACTOR_MAX;
-use super::state::{ControlState, GroupConfig};
+use super::state::{Continuity, ControlState, GroupConfig};
 use crate::mutant::Mutant;
 use crate::node::{Incarnation, Member, Node, NodeId};
 use crate::slot::Group;
@@ -182,6 +182,7 @@ impl ControlState {
             return Err(Rejection::Incarnation);
         }
         if config.in_sync.contains(&to) {
+            config.keep_continuity();
             let deposed = from.map(|from| from.node);
             let kept = config.in_sync.len() - usize::from(deposed.is_some());
             if let Some(deposed) = deposed.filter(|_| kept >= self.settings.floor(group.database()))
@@ -223,7 +224,7 @@ impl ControlState {
         let wanted = config.target.iter().copied();
         let member = |node: &NodeId| self.nodes.get(node).is_some_and(Node::is_member);
         config.learners = wanted.filter(|node| *node != to.node && member(node)).collect();
-        config.in_sync = vec![to];
+        (config.in_sync, config.continuity) = (vec![to], Continuity(None));
     }
 
     pub(super) fn check_target(&self, target: &[NodeId]) -> Result<Vec<NodeId>, Rejection> {

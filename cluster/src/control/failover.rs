@@ -91,10 +91,29 @@ pub(crate) fn fail_over(
     let unreachable =
         Grounds::Unreachable { is_cache: !group.is_pinned() && !state.is_sync(group) };
     match most_complete(config, &copies, preferred.flatten()) {
+        _ if !in_sync && state.recovers_by_itself(group) => {
+            let mut holders = config.nodes().filter(|node| state.member(*node).is_some());
+            if holders.any(is_silent) { None } else { recover(state, health, now, group, copies) }
+        }
         Some(to) => Some(Change::Failover { from, to }),
         None if state.is_sync(group) && !Mutant::RecreateLostGroup.is_on() => None,
         // Even a stale replica of a pinned database is worth waiting for.
         None if state.has_absent_holder(config, health) && !may_discard(unreachable) => None,
+        None => recreate(state, health, now, group),
+    }
+}
+
+/// Continues a synchronous group from the longest of these logs, as `cluster recover` does.
+fn recover(
+    state: &ControlState,
+    health: &Health,
+    now: Millis,
+    group: Group,
+    mut copies: Vec<(Member, Position)>,
+) -> Option<Change> {
+    copies.retain(|(member, _)| state.check_active(member.node).is_ok());
+    match most_complete(state.group(group), &copies, None) {
+        Some(to) => Some(Change::Recreate { to }),
         None => recreate(state, health, now, group),
     }
 }
@@ -208,8 +227,8 @@ impl ControlState {
             self.is_current(*member)
                 && (is_dead || !health.reachability.sidelined.contains(&member.node))
         });
-        let learners =
-            config.learners.iter().filter(move |_| is_dead && self.promotes_learners(group));
+        let has_learners = self.promotes_learners(group) || self.recovers_by_itself(group);
+        let learners = config.learners.iter().filter(move |_| is_dead && has_learners);
         let learners = learners.filter_map(|node| self.member(*node));
         in_sync.chain(learners).filter(|member| health.is_up(member.node))
     }
@@ -231,6 +250,12 @@ impl ControlState {
             return !health.has_answered(member.node, group);
         }
         !health.is_gone_for(member.node, given_up_after, now)
+    }
+
+    /// Whether a synchronous group without an intact replica continues from its longest log, once
+    /// all its nodes are up. A cluster that is not active has no clients whose writes depend on it.
+    fn recovers_by_itself(&self, group: Group) -> bool {
+        self.is_sync(group) && !self.pairing.role.is_source()
     }
 
     /// Whether a failover may choose a replica that is not in sync.

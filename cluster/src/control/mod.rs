@@ -63,7 +63,7 @@ pub use settings::{
     Settings, SettingsError, VIRTUAL_NODES_MAX,
 };
 pub use shared::{SHARED_BYTES_MAX, SharedChange, SharedSettings, shared_change_bytes};
-pub use state::{ControlState, GroupConfig};
+pub use state::{Continuity, ControlState, GroupConfig};
 pub use swaps::{Resource, Swap};
 pub use users::{LoginKey, Rules, USERS_BYTES_MAX, Users, UsersChange};
 pub use voters::{

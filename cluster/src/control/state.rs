@@ -101,7 +101,25 @@ pub struct GroupConfig {
     /// The last epoch that began without the previous primary. Writes that had reached no replica
     /// by then are lost.
     pub taken_over: Epoch,
+    /// See [`GroupConfig::continuous_since`].
+    #[serde(skip)]
+    pub continuity: Continuity,
 }
+
+/// The epoch since which all failovers of a group are known to have chosen an in-sync replica.
+///
+/// This is derived from the control log but not stored in its snapshots, so it differs between
+/// nodes. It must never influence the outcome of a command, and all its values are equal.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Continuity(pub(super) Option<Epoch>);
+
+impl PartialEq for Continuity {
+    fn eq(&self, _: &Continuity) -> bool {
+        true
+    }
+}
+
+impl Eq for Continuity {}
 
 fn each_group<S: Serializer>(groups: &[Arc<GroupConfig>], to: S) -> Result<S::Ok, S::Error> {
     to.collect_seq(groups[..usize::from(GROUPS)].iter().map(|config| &**config))
@@ -214,6 +232,21 @@ impl ControlState {
 }
 
 impl GroupConfig {
+    /// An epoch after which every new primary was an in-sync replica that kept running. Only
+    /// before it can the group have lost more writes than an ordinary failover does.
+    pub fn continuous_since(&self) -> Epoch {
+        self.continuity.0.unwrap_or(self.taken_over.max(self.emptied))
+    }
+
+    /// Keeps the next failover from changing [`GroupConfig::continuous_since`]. Call this before
+    /// the group loses its primary. Of a group that has none in a snapshot, it is unknown whether
+    /// its replicas have restarted.
+    pub(super) fn keep_continuity(&mut self) {
+        if self.primary.is_some() {
+            self.continuity = Continuity(Some(self.continuous_since()));
+        }
+    }
+
     /// Whether the node has or is receiving a replica.
     pub fn is_holder(&self, node: NodeId) -> bool {
         self.nodes().any(|holder| holder == node)

@@ -14,6 +14,8 @@ use std::collections::VecDeque;
 const OVERSIZED_MS: u64 = 60_000;
 /// Memory of a record beside its payload, with the unused capacity of queues and allocations.
 const RECORD_OVERHEAD_BYTES: u64 = 160;
+/// For how many epochs of a group the last record is remembered.
+const EPOCH_ENDS_MAX: usize = 8;
 
 /// The newest records of all groups, within a limit on their memory.
 #[derive(Debug)]
@@ -43,6 +45,12 @@ struct GroupLog<V> {
     records: VecDeque<Entry<V>>,
     /// Positions of earlier epochs cannot be continued.
     epoch_min: Epoch,
+    /// Whether the group has lost keys before that epoch which its policy does not evict.
+    has_lost_keys: bool,
+    /// The last record of each of the latest epochs that have ended, oldest first.
+    epoch_ends: VecDeque<Position>,
+    /// The first write after the start of these records, and its time.
+    first_write: Option<(Position, GroupTime)>,
 }
 
 #[derive(Debug)]
@@ -53,12 +61,25 @@ pub(super) struct Entry<V> {
 }
 
 impl<V> GroupLog<V> {
+    fn new() -> GroupLog<V> {
+        let (base, records, epoch_min, has_lost_keys, epoch_ends, first_write) = Default::default();
+        GroupLog { base, records, epoch_min, has_lost_keys, epoch_ends, first_write }
+    }
+
     fn newest(&self) -> Option<Position> {
         self.records.back().map(|entry| entry.position).or(self.base)
     }
 
     fn restart(&mut self, base: Option<Position>) {
         (self.base, self.records) = (base, VecDeque::new());
+        (self.epoch_ends, self.first_write) = (VecDeque::new(), None);
+    }
+
+    fn end_epoch(&mut self, last: Position) {
+        if self.epoch_ends.len() == EPOCH_ENDS_MAX {
+            self.epoch_ends.pop_front();
+        }
+        self.epoch_ends.push_back(last);
     }
 
     /// The number of records up to and including this position, if it is known.
@@ -98,7 +119,11 @@ impl<V: Clone + AsRef<[u8]>> Backlog<V> {
             (Meaning::Note, _) => return,
             (Meaning::Base, _) => return log.restart(Some(position)),
             (Meaning::Forget, _) => return log.restart(None),
-            (Meaning::Data, Some(newest)) if newest.seq.next() == position.seq => {}
+            (Meaning::Data, Some(newest)) if newest.seq.next() == position.seq => {
+                if newest.epoch != position.epoch {
+                    log.end_epoch(newest);
+                }
+            }
             // The record was on its way here when the group was seeded.
             (Meaning::Data, Some(newest)) if position <= newest => return,
             // The epoch of the record before is unknown.
@@ -106,6 +131,9 @@ impl<V: Clone + AsRef<[u8]>> Backlog<V> {
             (Meaning::Data, _) => {
                 log.restart(Some(Position { seq: Seq(position.seq.0 - 1), ..position }));
             }
+        }
+        if header.kind != Kind::EpochStart {
+            log.first_write.get_or_insert((position, header.time));
         }
         log.records.push_back(Entry { position, time: header.time, payload });
         let arrival = Arrival { group, position, bytes };
@@ -129,9 +157,10 @@ impl<V: Clone + AsRef<[u8]>> Backlog<V> {
     }
 
     /// Notes that the group has lost keys without a record before this epoch. A standby that may
-    /// still have them needs a copy.
-    pub fn break_before(&mut self, group: Group, epoch: Epoch) {
-        self.log_mut(group).epoch_min = epoch;
+    /// still have them needs a copy if they were evictable, and otherwise has the better copy.
+    pub fn break_before(&mut self, group: Group, epoch: Epoch, are_evictable: bool) {
+        let log = self.log_mut(group);
+        (log.epoch_min, log.has_lost_keys) = (epoch, !are_evictable);
     }
 
     /// Frees an oversized record that has been kept long enough.
@@ -157,6 +186,24 @@ impl<V: Clone + AsRef<[u8]>> Backlog<V> {
         self.log(group)?.newest()
     }
 
+    /// Whether the group has the writes up to a position of an earlier epoch; `None` if this node
+    /// has not seen that epoch end.
+    pub(super) fn contains(&self, group: Group, position: Position) -> Option<bool> {
+        let log = self.log(group)?;
+        if log.has_lost_keys && position.epoch < log.epoch_min {
+            return Some(false);
+        }
+        let end = log.epoch_ends.iter().rfind(|end| end.epoch <= position.epoch)?;
+        Some(position <= *end)
+    }
+
+    /// Whether the log had not reached this position at this time. A cluster that was restored from
+    /// old files uses positions again, and only their times tell the two logs apart.
+    pub(super) fn is_later(&self, group: Group, position: Position, time: GroupTime) -> bool {
+        let first = self.log(group).and_then(|log| log.first_write);
+        first.is_some_and(|(at, written)| at <= position && written > time)
+    }
+
     /// The records after a position; `None` unless that is known to be part of the group's log.
     pub(super) fn after(
         &self,
@@ -178,8 +225,7 @@ impl<V: Clone + AsRef<[u8]>> Backlog<V> {
     fn log_mut(&mut self, group: Group) -> &mut GroupLog<V> {
         let index = usize::from(group.number());
         if self.groups.len() <= index {
-            let empty = || GroupLog { base: None, records: VecDeque::new(), epoch_min: Epoch(0) };
-            self.groups.resize_with(index + 1, empty);
+            self.groups.resize_with(index + 1, GroupLog::new);
         }
         &mut self.groups[index]
     }
@@ -213,8 +259,28 @@ mod tests {
         let found = [(1, 3), (1, 4), (1, 5), (1, 6), (2, 6), (2, 7)];
         let found = found.map(|(epoch, seq)| after(&backlog, 0, epoch, seq));
         assert_eq!(found, [None, Some(2), Some(1), None, Some(0), None]);
-        backlog.break_before(group(0), Epoch(2));
+        backlog.break_before(group(0), Epoch(2), true);
         assert_eq!([after(&backlog, 0, 1, 5), after(&backlog, 0, 2, 6)], [None, Some(0)]);
+    }
+
+    #[test]
+    fn the_ends_of_epochs_outlast_their_records() {
+        let mut backlog = Backlog::new(1000);
+        for (epoch, seq) in [(2, 5), (4, 6), (4, 7), (5, 8)] {
+            push(&mut backlog, (0, epoch, seq), 1);
+        }
+        (9..99).for_each(|seq| push(&mut backlog, (0, 5, seq), 1));
+        let contains = |(epoch, seq)| {
+            backlog.contains(group(0), Position { epoch: Epoch(epoch), seq: Seq(seq) })
+        };
+        assert_eq!([(2, 1), (2, 5), (4, 7)].map(contains), [Some(true); 3]);
+        assert_eq!([(2, 6), (3, 5), (4, 8)].map(contains), [Some(false); 3]);
+        assert_eq!(contains((1, 1)), None);
+        for are_evictable in [true, false] {
+            backlog.break_before(group(0), Epoch(5), are_evictable);
+            let last = Position { epoch: Epoch(4), seq: Seq(7) };
+            assert_eq!(backlog.contains(group(0), last), Some(are_evictable));
+        }
     }
 
     #[test]

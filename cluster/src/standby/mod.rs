@@ -2,6 +2,7 @@
 //! `docs/internals/decisions/0064-standby-clusters.md`.
 //!
 //! - [`Pairing`] is a cluster's role, which its Raft group stores.
+//! - [`switchover`] swaps the roles of the two clusters.
 //! - [`Upstream`] is a group's position in the other cluster's log. It is stored with the group's
 //!   data, and in the same record.
 //! - [`Backlog`] keeps recent records, and a [`Subscription`] decides which of them a standby gets.
@@ -14,13 +15,14 @@ mod readers;
 #[cfg(test)]
 mod simulation;
 mod subscription;
+pub mod switchover;
 mod upstream;
 pub mod wire;
 
 pub use backlog::Backlog;
-pub use pairing::{Change, Pairing, Refusal, Role, Side};
+pub use pairing::{Change, Pairing, Reaction, Refusal, Role, Side};
 pub use readers::RecordReaders;
-pub use subscription::{Head, Next, Subscription};
+pub use subscription::{Head, Held, Next, Subscription};
 pub use upstream::{Cursor, Seal, Settlement, Step, Upstream};
 
 /// The version of what the two clusters exchange. The effects in their records also depend on the

@@ -62,7 +62,7 @@ pub struct Side {
     pub losses: u64,
 }
 
-/// What a standby requests from the active cluster.
+/// What a cluster requests from its peer. Only a standby sends any other than `Observe`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
@@ -82,6 +82,17 @@ pub enum Change {
     Resume(u64),
     /// Complete this switchover, because the sender has all seals.
     Yield(u64),
+    /// React to the sender's state, as after a poll.
+    Observe,
+}
+
+/// What a cluster does after it has polled its peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reaction {
+    /// It commits this pairing.
+    Commit(Pairing),
+    /// It sends [`Change::Observe`], because the peer's own polls may be failing.
+    Inform,
 }
 
 /// Why a transition or a read is not allowed.
@@ -105,6 +116,9 @@ pub enum Refusal {
     Cancelled,
     /// The cluster cannot be promoted while its peer responds as active.
     PeerIsActive,
+    /// A promotion would make the other cluster read-only, which responds as active and has not
+    /// ended the pairing.
+    PeerIsAttached,
 }
 
 impl Role {
@@ -194,6 +208,7 @@ impl Side {
                 ..own.with_role(Role::Standby)
             }),
             Change::Yield(_) => Err(Refusal::Cancelled),
+            Change::Observe => Ok(self.react(standby).unwrap_or(own)),
         }
     }
 
@@ -252,15 +267,36 @@ impl Side {
     /// This cluster's state after a promotion. `peer` is what responds at the peer's address.
     ///
     /// # Errors
-    /// If the peer responds as active.
+    /// If the peer responds as active, and either cluster regards the other as its peer.
     pub fn promote(&self, peer: Option<&Side>, flush: DatabaseSet) -> Result<Pairing, Refusal> {
         let own = self.pairing;
-        let peer = peer.filter(|peer| own.peer == Some(peer.history));
-        if peer.is_some_and(|peer| peer.pairing.role.is_source()) {
-            return Err(Refusal::PeerIsActive);
+        let is_attached = |peer: &Side| {
+            peer.pairing.peer == Some(self.history) && !Mutant::GuardIgnoresDetached.is_on()
+        };
+        let peer = peer.filter(|peer| own.peer == Some(peer.history) || is_attached(peer));
+        if let Some(peer) = peer.filter(|peer| peer.pairing.role.is_source()) {
+            let is_paired = own.peer == Some(peer.history);
+            return Err(if is_paired { Refusal::PeerIsActive } else { Refusal::PeerIsAttached });
         }
         let term = own.term.max(peer.map_or(0, |peer| peer.pairing.term)) + 1;
         Ok(Pairing { term, flush, ..own.with_role(Role::Active) })
+    }
+
+    /// Whether both clusters accept writes, although they are or were a pair.
+    pub fn conflicts_with(&self, peer: &Side) -> bool {
+        let (own, theirs) = (self.pairing, peer.pairing);
+        let is_pair = own.peer == Some(peer.history) && theirs.peer == Some(self.history)
+            || self.is_unpaired_half(peer)
+            || peer.is_unpaired_half(self);
+        is_pair && own.role == Role::Active && theirs.role == Role::Active
+    }
+
+    /// What to do about the peer's state. One working direction of the link is thus enough for both
+    /// clusters to learn their roles.
+    pub fn after_poll(&self, peer: &Side) -> Option<Reaction> {
+        let is_needed = peer.react(self).is_some() || self.conflicts_with(peer);
+        let informs = is_needed && !Mutant::FenceOnlyByPolling.is_on();
+        self.react(peer).map(Reaction::Commit).or(informs.then_some(Reaction::Inform))
     }
 
     /// The transition that follows from the peer's state, if any. The state may be outdated.

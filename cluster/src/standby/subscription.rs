@@ -2,6 +2,7 @@
 
 use super::{Backlog, Cursor, Step, Upstream};
 use crate::control::Position;
+use crate::discard::{Grounds, may_discard};
 use crate::mutant::Mutant;
 use crate::record::select::Selection;
 use crate::record::{Epoch, GroupTime, Seq};
@@ -19,11 +20,17 @@ pub struct Head {
     pub position: Position,
     /// Its seal is in here.
     pub upstream: Upstream,
-    /// The last record that all in-sync replicas have. Later ones are not sent, since a failover
-    /// could leave the standby ahead, which costs a copy.
+    /// The last record that all in-sync replicas have. Later ones are not sent, so that a failover
+    /// does not leave the standby ahead.
     pub replicated: Seq,
-    /// The epoch in which it was last recreated, unless the standby has accepted all losses.
+    /// Whether it has no keys.
+    pub is_empty: bool,
+    /// Since this epoch, every new primary was a running in-sync replica.
+    pub continuous_since: Epoch,
+    /// The epoch in which it was last recreated.
     pub recreated: Epoch,
+    /// Whether the standby has accepted all recreations of groups so far.
+    pub is_recreation_accepted: bool,
     /// The link of the pair.
     pub link: u64,
     /// The ID of the switchover in progress.
@@ -35,7 +42,7 @@ pub struct Head {
 pub enum Next {
     /// Send this step, and poll again.
     Send(Step),
-    /// Copy the group, and then call [`Subscription::new`] with its position.
+    /// Copy the group, and then call [`Subscription::after_copy`].
     Copy,
     /// The standby has been sent everything.
     Current,
@@ -43,18 +50,38 @@ pub enum Next {
     Behind(GroupTime),
 }
 
+/// A standby's group at the start of a subscription.
+#[derive(Clone, Copy, Debug)]
+pub struct Held {
+    /// The time of its last record, which is never earlier than that of the record at its cursor.
+    pub time: GroupTime,
+    /// Whether it has no keys.
+    pub is_empty: bool,
+    /// Whether it has no memory for the next records, but enough for their result.
+    pub prefers_copy: bool,
+}
+
 /// How far a standby has been sent a group.
 #[derive(Clone, Copy, Debug)]
 pub struct Subscription {
     cursor: Cursor,
+    /// What the standby has reported, until it is sent a record. Release 0.1.1 reports nothing.
+    held: Option<Held>,
+    /// The time of the copy that ends at the cursor, until its end has been sent.
+    copied: Option<GroupTime>,
     /// The switchover whose seal was sent last.
     sealed: Option<u64>,
 }
 
 impl Subscription {
     /// Creates a subscription that continues at `cursor`.
-    pub fn new(cursor: Cursor) -> Subscription {
-        Subscription { cursor, sealed: None }
+    pub fn new(cursor: Cursor, held: Option<Held>) -> Subscription {
+        Subscription { cursor, held, copied: None, sealed: None }
+    }
+
+    /// Creates a subscription whose standby has been sent all parts of a copy as of this record.
+    pub fn after_copy(position: Position, time: GroupTime) -> Subscription {
+        Subscription { copied: Some(time), ..Subscription::new(Cursor::After(position), None) }
     }
 
     /// Decides on the next step, and writes its payload to the empty `payload`.
@@ -69,6 +96,12 @@ impl Subscription {
             Cursor::After(position) => position,
             Cursor::AfterSeal(position) => return self.resume_at_seal(head, position),
         };
+        if let Some(time) = self.copied {
+            return self.end_copy(head, from, time);
+        }
+        if self.held.is_some_and(|held| backlog.is_later(head.group, from, held.time)) {
+            return self.copy_if(head, false);
+        }
         let seal = head.switchover.and_then(|id| head.upstream.seal_of(id));
         if let Some(seal) = seal.filter(|seal| seal.at == from) {
             let is_new = self.sealed.replace(seal.id) != Some(seal.id);
@@ -77,12 +110,17 @@ impl Subscription {
         if from == head.position {
             return Next::Current;
         }
-        let Some(records) = backlog.after(head.group, from) else {
+        let prefers_copy = self.held.is_some_and(|held| held.prefers_copy);
+        let Some(records) = backlog.after(head.group, from).filter(|_| !prefers_copy) else {
             // The backlog receives records a moment after they were executed.
             let newest = backlog.newest(head.group).unwrap_or_default();
             let is_late = newest.epoch < head.position.epoch
                 || from.epoch == head.position.epoch && newest < from && from < head.position;
-            return if is_late { Next::Behind(GroupTime(0)) } else { head.start_over(from.epoch) };
+            return if is_late {
+                Next::Behind(GroupTime(0))
+            } else {
+                self.replace(head, from, backlog)
+            };
         };
         let last = head.replicated.min(seal.map_or(head.position, |seal| seal.at).seq);
         let mut next = Next::Behind(GroupTime(0));
@@ -93,33 +131,77 @@ impl Subscription {
                 return if let Next::Send(_) = next { next } else { Next::Behind(record.time) };
             }
             payload.append(&record.payload);
-            self.cursor = Cursor::After(record.position);
+            (self.cursor, self.held) = (Cursor::After(record.position), None);
             next = Next::Send(Step::Records(record.position, record.time));
         }
         next
+    }
+
+    /// A copy may contain unreplicated writes, so it counts only once the replicas have them.
+    fn end_copy(&mut self, head: &Head, position: Position, time: GroupTime) -> Next {
+        if position.epoch != head.position.epoch {
+            *self = Subscription::new(Cursor::Start, None);
+            return head.copy_or_wait();
+        }
+        if head.replicated < position.seq && !Mutant::UnreplicatedCopy.is_on() {
+            return Next::Behind(GroupTime(0));
+        }
+        self.copied = None;
+        Next::Send(Step::CopyEnd(position, time))
     }
 
     fn resume_at_seal(&mut self, head: &Head, position: Position) -> Next {
         // This cluster logs no deletion of a key that it has evicted, so the other would keep it.
         let is_complete = !head.upstream.is_partial || Mutant::ResumePartialGroup.is_on();
         let is_same = head.upstream.position == position || Mutant::AnySealResumes.is_on();
-        match head.upstream.seal_of(head.link).filter(|_| is_complete && is_same) {
-            Some(seal) => {
-                self.cursor = Cursor::After(seal.at);
+        match head.upstream.seal_of(head.link) {
+            Some(seal) if is_complete && is_same => {
+                (self.cursor, self.held) = (Cursor::After(seal.at), None);
                 Next::Send(Step::Records(seal.at, GroupTime(0)))
             }
-            None => head.start_over(Epoch(1)),
+            Some(_) => head.copy_or_wait(),
+            // A later switchover has replaced the seal, unless the group has lost it with its data.
+            None => {
+                let has_seal = head.upstream.seal.is_some();
+                self.copy_if(head, has_seal && head.continuous_since <= Epoch(1))
+            }
         }
+    }
+
+    /// Decides on a standby that has the group up to `from`, but cannot continue from there.
+    fn replace<V: Clone + AsRef<[u8]>>(
+        &self,
+        head: &Head,
+        from: Position,
+        backlog: &Backlog<V>,
+    ) -> Next {
+        let is_continuous =
+            head.continuous_since <= from.epoch || Mutant::UnknownHistoryIsCopied.is_on();
+        let has_writes = match from {
+            _ if from > head.position || from.seq > head.position.seq => false,
+            _ if from.epoch == head.position.epoch => true,
+            _ => backlog.contains(head.group, from).unwrap_or(is_continuous),
+        };
+        let is_accepted = head.is_recreation_accepted || self.is_standby_empty();
+        self.copy_if(head, has_writes || is_accepted && head.recreated > from.epoch)
+    }
+
+    /// Deletions are writes too, so an empty group is replaced freely only by another empty one.
+    fn copy_if(&self, head: &Head, has_writes: bool) -> Next {
+        let source_has_writes = has_writes || head.is_empty && self.is_standby_empty();
+        if may_discard(Grounds::Outdated { source_has_writes }) || Mutant::IgnoredRollback.is_on() {
+            head.copy_or_wait()
+        } else {
+            Next::Send(Step::Diverged)
+        }
+    }
+
+    fn is_standby_empty(&self) -> bool {
+        self.held.is_some_and(|held| held.is_empty)
     }
 }
 
 impl Head {
-    /// Decides on a standby that has the group as of `epoch`, but cannot continue from there.
-    fn start_over(&self, epoch: Epoch) -> Next {
-        let is_recreated = self.recreated > epoch && !Mutant::IgnoredRecreation.is_on();
-        if is_recreated { Next::Send(Step::Recreated) } else { self.copy_or_wait() }
-    }
-
     /// No copy begins during a switchover. It would empty a group that the standby may already have
     /// reported as sealed.
     fn copy_or_wait(&self) -> Next {

@@ -3,7 +3,8 @@
 use super::wire::{put_number, put_position, take_position};
 use super::{Pairing, Role};
 use crate::control::Position;
-use crate::record::{GroupTime, varint};
+use crate::mutant::Mutant;
+use crate::record::{Epoch, GroupTime, Seq, varint};
 use crate::slot::Group;
 
 /// A group's position in the log of the active cluster. The default means that it has none.
@@ -11,7 +12,8 @@ use crate::slot::Group;
 pub struct Upstream {
     /// The [`Pairing::link`] under which the group has received `position`; 0 for its own log.
     pub link: u64,
-    /// The last record that the group contains.
+    /// The last record that the group contains. If the group has diverged, the epoch is 0, which no
+    /// record has, and the sequence number is the [`Pairing::version`] of that time.
     pub position: Position,
     /// Whether the group has only a part of a copy. `position` then means nothing.
     pub is_copying: bool,
@@ -55,8 +57,8 @@ pub enum Step {
     CopyEnd(Position, GroupTime),
     /// No write follows unless the switchover with this ID is cancelled.
     Sealed(u64),
-    /// The source has lost the group and recreated it. This ends the subscription.
-    Recreated,
+    /// The source may have lost writes that the standby has. This ends the subscription.
+    Diverged,
     /// Another node leads the group. This ends the subscription.
     Moved,
 }
@@ -95,19 +97,40 @@ impl Upstream {
         }
     }
 
+    /// Whether the group keeps writes that the active cluster may have lost. This is stored, since
+    /// a cluster that was restored from old files uses the group's position again for other writes.
+    pub fn is_diverged(&self) -> bool {
+        self.link != 0 && !self.is_copying && self.position.epoch == Epoch(0)
+    }
+
+    /// From where a standby requests the group; `None` while it waits for an operator, whose
+    /// `standby follow --discard` commits the next version of the pairing.
+    pub fn request(&self, pairing: &Pairing) -> Option<Cursor> {
+        if !self.is_diverged() || self.link != pairing.link {
+            return Some(self.cursor(pairing.link));
+        }
+        let is_accepted =
+            pairing.version > self.position.seq.0 || Mutant::DivergenceIsForgotten.is_on();
+        is_accepted.then_some(Cursor::Start)
+    }
+
     /// The seal of this switchover, if the group has it.
     pub fn seal_of(&self, switchover: u64) -> Option<Seal> {
         self.seal.filter(|seal| seal.id == switchover)
     }
 
     /// The state after a step that is logged as the record `own`; `None` if the step cannot follow.
-    pub fn after(self, link: u64, step: Step, own: Position) -> Option<Upstream> {
+    pub fn after(self, pairing: &Pairing, step: Step, own: Position) -> Option<Upstream> {
+        let link = pairing.link;
         let at = |position| Upstream { link, position, is_copying: false, seal: None, ..self };
         match (step, self.is_copying) {
             (Step::CopyBegin, _) => Some(Upstream::copying(link)),
             (Step::CopyPart, true) => Some(self),
             (Step::CopyEnd(position, _), true) | (Step::Records(position, _), false) => {
                 Some(at(position))
+            }
+            (Step::Diverged, false) => {
+                Some(at(Position { epoch: Epoch(0), seq: Seq(pairing.version) }))
             }
             (Step::Sealed(id), false) if self.link == link => {
                 Some(Upstream { seal: Some(Seal { id, at: own }), ..self })

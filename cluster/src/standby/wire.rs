@@ -105,7 +105,7 @@ impl Message {
                     Step::CopyPart => (3, &[]),
                     Step::CopyEnd(at, time) => (4, &[at.epoch.0, at.seq.0, time.0]),
                     Step::Sealed(id) => (5, &[id]),
-                    Step::Recreated => (6, &[]),
+                    Step::Diverged => (6, &[]),
                     Step::Moved => (7, &[]),
                 };
                 out.push(kind);
@@ -141,7 +141,7 @@ impl Message {
             3 => Step::CopyPart,
             4 => Step::CopyEnd(take_position(&mut rest)?, GroupTime(varint::take(&mut rest)?)),
             5 => Step::Sealed(varint::take(&mut rest)?),
-            6 => Step::Recreated,
+            6 => Step::Diverged,
             7 => Step::Moved,
             _ => return None,
         };
@@ -201,7 +201,7 @@ mod tests {
             (of(Step::CopyPart), &[3, 9, 5], b"items"),
             (of(Step::CopyEnd(AT, GroupTime(4))), &[4, 9, 5, 2, 3, 4], b""),
             (of(Step::Sealed(8)), &[5, 9, 5, 8], b""),
-            (of(Step::Recreated), &[6, 9, 5], b""),
+            (of(Step::Diverged), &[6, 9, 5], b""),
             (of(Step::Moved), &[7, 9, 5], b""),
         ];
         for (message, head, payload) in messages {

@@ -88,6 +88,26 @@ fn a_start_registers_once_and_a_new_one_ends_the_old() {
 }
 
 #[test]
+fn only_a_failover_to_a_running_in_sync_replica_is_continuous() {
+    // The nodes that restart, the new primary, and the expected epoch.
+    let cases: [(&[u64], Member, u64); 5] = [
+        (&[], member(2, 1), 1),
+        (&[1], member(2, 1), 1),
+        (&[2], member(2, 2), 2),
+        (&[1, 2], member(2, 2), 2),
+        (&[2, 1], member(1, 2), 2),
+    ];
+    for (restarted, to, expected) in cases {
+        let mut state = formed(3);
+        let group = kept_by(&state, 1, 2);
+        restarted.iter().for_each(|number| _ = register(&mut state, *number, 2, true));
+        let from = state.group(group).primary;
+        assert_eq!(change(&mut state, group, Change::Failover { from, to }), Ok(()));
+        assert_eq!(state.group(group).continuous_since(), Epoch(expected), "{restarted:?}");
+    }
+}
+
+#[test]
 fn a_hand_over_that_is_refused_is_refused_once_and_for_all() {
     let mut state = formed(3);
     let group = kept_by(&state, 1, 2);

@@ -118,6 +118,11 @@ groups:
         for: 2m
         labels: {severity: ticket}
         annotations: {summary: "Replication lag is high", playbook: "copies_behind"}
+      - alert: CrabStandbyBothActive
+        expr: max by (job) (crabcache_finding{code="standby_both_active"}) > 0
+        for: 10s
+        labels: {severity: page}
+        annotations: {summary: "Both clusters of a pair accept writes", playbook: "standby_both_active"}
       - alert: CrabStandbyPromoted
         expr: max by (job) (crabcache_finding{code="standby_promoted"}) > 0
         labels: {severity: page}
@@ -132,6 +137,11 @@ groups:
         for: 2m
         labels: {severity: ticket}
         annotations: {summary: "The standby lacks recent writes", playbook: "standby_behind"}
+      - alert: CrabStandbyOneWay
+        expr: max by (job) (crabcache_finding{code="standby_one_way"}) > 0
+        for: 2m
+        labels: {severity: ticket}
+        annotations: {summary: "One cluster of a pair cannot reach the other", playbook: "standby_one_way"}
       - alert: CrabClientsNearlyFull
         expr: max by (instance) (crabcache_finding{code=~"clients_nearly_full|files_nearly_full"}) > 0
         for: 2m

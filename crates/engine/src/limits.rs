@@ -183,6 +183,9 @@ pub const COPY_LEAVES_PART: u64 = 8;
 /// overdraft. Scripts that first remove data begin until half of it is used. Scripts and
 /// transactions that have written may use all of it, and the headroom beyond it.
 pub const OVERDRAFT_PART: u64 = 8;
+/// A standby cluster's nodes may exceed their limit by this part of it. The same keys take slightly
+/// different amounts of memory in two clusters, so an equal standby would otherwise evict some.
+pub const STANDBY_EXTRA_PART: u64 = 32;
 /// Debt that replicas or overhead cause does not reduce that overdraft, up to this part of the
 /// limit.
 pub const EXCUSED_DEBT_PART: u64 = 16;

@@ -2,6 +2,7 @@
 
 mod operations;
 mod status;
+mod switchover;
 
 use super::Server;
 use super::admin_cluster::NO_CLUSTER;
@@ -87,7 +88,9 @@ impl Options {
         while let Some(word) = words.next() {
             match (op, &word.to_ascii_lowercase()[..]) {
                 (StandbyOp::Follow, b"discard") => options.discards = true,
-                (StandbyOp::Promote, b"accept-data-loss") => options.accepts_loss = true,
+                (StandbyOp::Promote | StandbyOp::Switchover, b"accept-data-loss") => {
+                    options.accepts_loss = true
+                }
                 (StandbyOp::Promote, b"flush") => {
                     let text = str::from_utf8(words.next().ok_or(errors::SYNTAX)?).ok();
                     let expected = "FLUSH expects database numbers from 0 to 16, such as 0,3";
@@ -113,7 +116,9 @@ fn of_operator(pair: Pair, op: StandbyOp, args: Args<'_>) -> Result<Reply, Strin
     Ok(Box::pin(async move {
         let reply = match op {
             StandbyOp::Follow => pair.follow(options.discards).await,
-            StandbyOp::Switchover => pair.switchover(options.timeout_ms).await,
+            StandbyOp::Switchover => {
+                pair.switchover(options.timeout_ms, options.accepts_loss).await
+            }
             StandbyOp::Promote => pair.promote(options.accepts_loss, options.flush).await,
             StandbyOp::Detach => pair.detach().await,
             _ => pair.status().await,
@@ -129,18 +134,24 @@ fn of_peer(pair: Pair, op: StandbyOp, args: Args<'_>, session: &Session) -> Resu
              release on both clusters"
         ));
     }
-    let ready = |bytes: Vec<u8>| -> Reply { Box::pin(async { Ok(bytes) }) };
     match op {
         StandbyOp::State => {
             let state = pair.standby.describe(&*pair.view()?, session.entrance, args.get(1));
-            Ok(ready(json!(state.ok_or("there is no cluster yet")?).to_string().into_bytes()))
+            let mut state = state.ok_or("there is no cluster yet")?;
+            let has_summary = args.get(2).eq_ignore_ascii_case(b"summary");
+            Ok(Box::pin(async move {
+                if has_summary {
+                    state.summary = Some(pair.summary(&*pair.view()?, &pair.reports(None).await));
+                }
+                Ok(json!(state).to_string().into_bytes())
+            }))
         }
         StandbyOp::Change => {
             let request = serde_json::from_slice(args.get(1)).map_err(|_| INVALID)?;
             Ok(Box::pin(async move { change(&pair, request).await }))
         }
         // The standby only checks that its user may read.
-        _ if args.get(1).is_empty() => Ok(ready(Vec::new())),
+        _ if args.get(1).is_empty() => Ok(Box::pin(async { Ok(Vec::new()) })),
         _ => {
             let reader: Reader = serde_json::from_slice(args.get(1)).map_err(|_| INVALID)?;
             let (request, client) =
@@ -153,7 +164,7 @@ fn of_peer(pair: Pair, op: StandbyOp, args: Args<'_>, session: &Session) -> Resu
     }
 }
 
-/// Changes this cluster's role as its standby requests, and returns its new state.
+/// Changes this cluster's role as its peer requests, and returns its new state.
 async fn change(pair: &Pair, request: PeerRequest) -> Result<Vec<u8>, String> {
     let mut own = side_of(&*pair.view()?)?;
     match request.change {
@@ -171,11 +182,14 @@ async fn change(pair: &Pair, request: PeerRequest) -> Result<Vec<u8>, String> {
         Change::Yield(id) if own.pairing.role.switchover() == Some(id) => {
             pair.until_sealed(id, clock::boot_millis() + ROLE_WAIT_MS_MAX).await?;
         }
+        Change::Observe => pair.standby.note_reported_state(request.standby),
         Change::Drain { .. } | Change::Yield(_) | Change::Resume(_) => {}
     }
     let pairing = own.change(&request.standby, request.change).map_err(explain)?;
-    pair.standby.commit(pairing).await?;
-    pair.until_known(pairing).await;
+    if pairing != own.pairing {
+        pair.standby.commit(pairing).await?;
+        pair.until_known(pairing).await;
+    }
     Ok(json!(Side { pairing, ..own }).to_string().into_bytes())
 }
 

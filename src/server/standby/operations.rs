@@ -4,22 +4,24 @@ use super::side_of;
 use crate::clock;
 use crate::config::plural;
 use crate::dispatch::ClusterView;
-use crate::limits::standby::{ROLE_WAIT_MS_MAX, STEP_POLL_MS, SWITCHOVER_LAG_MS_MAX};
+use crate::limits::standby::{ROLE_WAIT_MS_MAX, STEP_POLL_MS};
 use crate::metrics::StandbyFacts;
 use crate::server::peers::{PeerQuery, Peers};
 use crate::standby::{Connection, NodeReport, PeerRequest, PeerState, Standby, explain};
 use cluster::database::{DatabaseSet, name_databases};
 use cluster::features::STANDBY_PROTOCOL;
 use cluster::slot::GROUPS_WITH_PINNED;
-use cluster::standby::{Change, Pairing, Role, Side};
+use cluster::standby::{Change, Pairing, Refusal, Role, Side};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-const SUPERSEDED: &str = "the other cluster was promoted, so this one has to follow it first; see \
-    Failback in docs/operate/standby.md";
+pub(super) const SUPERSEDED: &str = "the other cluster was promoted, so this one has to follow it \
+    first; see Failback in docs/operate/standby.md";
+const DIVERGED: &str = "the other cluster responds and is active; to keep this cluster's data, \
+    stop the other one first, or else accept its loss with `crabcache standby follow --discard`";
 
 /// The result of a command, or why it was refused.
 pub(super) type Outcome = Result<Value, String>;
@@ -45,16 +47,29 @@ impl Reports {
     }
 
     /// The number of groups that no report has in this list.
-    fn groups_not_in(&self, list: fn(&NodeReport) -> &[u16]) -> usize {
+    pub(super) fn groups_not_in(&self, list: fn(&NodeReport) -> &[u16]) -> usize {
         let listed: BTreeSet<&u16> = self.0.iter().flat_map(|(_, report)| list(report)).collect();
         usize::from(GROUPS_WITH_PINNED).saturating_sub(listed.len())
     }
 
-    fn check_complete(&self) -> Result<(), String> {
+    /// The number of keys in each group.
+    pub(super) fn keys(&self) -> BTreeMap<u16, u64> {
+        let reports = self.0.iter().map(|(_, report)| report);
+        reports.flat_map(|it| it.led.iter().copied().zip(it.group_keys.iter().copied())).collect()
+    }
+
+    /// The groups that keep writes which the active cluster has lost.
+    pub(super) fn diverged(&self) -> BTreeSet<u16> {
+        self.0.iter().flat_map(|(_, report)| report.diverged.iter().copied()).collect()
+    }
+
+    pub(super) fn check_complete(&self) -> Result<(), String> {
         if let missing @ 1.. = self.missing_groups() {
             let groups = plural(missing as u64, "group has", "groups have");
             return Err(format!(
-                "{groups} no primary that responds; see `crabcache cluster status`"
+                "{groups} no primary that responds; see `crabcache cluster status`, and if a \
+                 synchronous database waits for a node that will not return, `crabcache cluster \
+                 recover`"
             ));
         }
         match self.0.iter().find(|(_, report)| !report.is_configured) {
@@ -64,15 +79,15 @@ impl Reports {
     }
 }
 
-fn changed(message: &str) -> Value {
+pub(super) fn changed(message: &str) -> Value {
     json!({ "changed": true, "message": message })
 }
 
-fn unchanged(message: &str) -> Value {
+pub(super) fn unchanged(message: &str) -> Value {
     json!({ "changed": false, "message": message })
 }
 
-fn seconds(millis: u64) -> String {
+pub(super) fn seconds(millis: u64) -> String {
     format!("{:.1} s", millis as f64 / 1000.0)
 }
 
@@ -83,7 +98,7 @@ impl Pair {
         view.ok_or_else(|| "this node cannot reach a quorum of its cluster".into())
     }
 
-    fn side(&self) -> Result<Side, String> {
+    pub(super) fn side(&self) -> Result<Side, String> {
         side_of(&*self.view()?)
     }
 
@@ -94,7 +109,7 @@ impl Pair {
         Reports(reports)
     }
 
-    async fn contact(&self) -> Result<(Connection, PeerState), String> {
+    pub(super) async fn contact(&self) -> Result<(Connection, PeerState), String> {
         self.standby.contact().await.map_err(|error| error.to_string())
     }
 
@@ -118,7 +133,7 @@ impl Pair {
         }
     }
 
-    async fn commit(&self, pairing: Pairing) -> Result<(), String> {
+    pub(super) async fn commit(&self, pairing: Pairing) -> Result<(), String> {
         self.standby.commit(pairing).await?;
         self.until_obeyed(pairing).await;
         Ok(())
@@ -132,7 +147,9 @@ impl Pair {
             return Err("upgrade all nodes of both clusters first".into());
         }
         if own.follows(&peer.side) {
-            if !discards || own.pairing.accepted_losses >= peer.side.losses {
+            let has_losses = own.pairing.accepted_losses < peer.side.losses
+                || !self.reports(None).await.diverged().is_empty();
+            if !discards || !has_losses {
                 return Ok(unchanged("this cluster already follows its peer"));
             }
             self.commit(own.follow(&peer.side)).await?;
@@ -162,98 +179,6 @@ impl Pair {
         Ok(changed(&message))
     }
 
-    pub(super) async fn switchover(&self, timeout_ms: u64) -> Outcome {
-        if self.side()?.pairing.role.is_source() {
-            return Ok(unchanged(
-                "this cluster is active already; to swap the roles, run this on the standby",
-            ));
-        }
-        let (mut connection, peer) = self.contact().await?;
-        let own = self.side()?;
-        // An earlier attempt has lost its connection after the peer had yielded.
-        if own.react(&peer.side).is_some_and(|next| next.role == Role::Active) {
-            self.take_over(&own, &peer.side).await?;
-            return Ok(changed("this cluster is now active"));
-        }
-        let facts = self.check_switchover(&own, &peer).await?;
-        let (id, began) = (clock::random_u64().max(1), clock::boot_millis());
-        let request = |change| PeerRequest { standby: own, change };
-        let drained = connection.change(request(Change::Drain { id, timeout_ms })).await;
-        let sealed = match drained {
-            Ok(_) => self.until_sealed(id, began + timeout_ms).await,
-            Err(error) => Err(error.to_string()),
-        };
-        if let Err(reason) = sealed {
-            // If this fails too, the peer resumes after the timeout.
-            let _ = connection.change(request(Change::Resume(id))).await;
-            return Err(format!("the roles are unchanged: {reason}"));
-        }
-        let yielded = connection.change(request(Change::Yield(id))).await.map_err(|error| {
-            format!(
-                "the switchover may not have completed: {error}; see `crabcache standby status`"
-            )
-        })?;
-        self.take_over(&own, &yielded).await?;
-        let took = seconds(clock::boot_millis() - began);
-        let mut message = format!("this cluster is now active; the switchover took {took}");
-        if facts.groups.partial > 0 {
-            let groups = plural(facts.groups.partial.into(), "group lacks", "groups lack");
-            message += &format!("; {groups} keys that this cluster had evicted");
-        }
-        Ok(changed(&message))
-    }
-
-    async fn check_switchover(&self, own: &Side, peer: &PeerState) -> Result<StandbyFacts, String> {
-        if own.pairing.role == Role::Superseded {
-            return Err(SUPERSEDED.into());
-        }
-        if own.pairing.peer.is_none() {
-            return Err("this cluster follows no other; see `crabcache standby follow`".into());
-        }
-        peer.side.check_source_of(own).map_err(explain)?;
-        if let Some(error) = &peer.peer_error {
-            return Err(format!("the active cluster could not follow this one: {error}"));
-        }
-        if !peer.is_served {
-            return Err("the active cluster has groups without a primary".into());
-        }
-        let reports = self.reports(None).await;
-        reports.check_complete()?;
-        let facts = reports.facts();
-        if let waiting @ 1.. = facts.groups.not_following() {
-            let groups = plural(waiting.into(), "group is", "groups are");
-            return Err(format!("{groups} not following yet; see `crabcache standby status`"));
-        }
-        if facts.lag_ms >= SWITCHOVER_LAG_MS_MAX {
-            let (lag, most) = (seconds(facts.lag_ms), seconds(SWITCHOVER_LAG_MS_MAX));
-            return Err(format!("the standby is {lag} behind; try again when it is below {most}"));
-        }
-        Ok(facts)
-    }
-
-    /// Waits until every group has the seal of a switchover on all its in-sync replicas.
-    pub(super) async fn until_sealed(&self, id: u64, until_ms: u64) -> Result<(), String> {
-        loop {
-            let missing = self.reports(Some(id)).await.groups_not_in(|report| &report.sealed);
-            if missing == 0 {
-                return Ok(());
-            }
-            if clock::boot_millis() >= until_ms {
-                let groups = plural(missing as u64, "group", "groups");
-                return Err(format!("{groups} did not catch up within the timeout"));
-            }
-            sleep(Duration::from_millis(STEP_POLL_MS)).await;
-        }
-    }
-
-    /// Becomes active after the peer has yielded. Another node may have seen that first.
-    async fn take_over(&self, own: &Side, peer: &Side) -> Result<(), String> {
-        let active = own.react(peer).ok_or("the other cluster has not yielded")?;
-        self.commit(active).await.map_err(|error| {
-            format!("the other cluster has yielded, but this one is not active yet: {error}")
-        })
-    }
-
     pub(super) async fn promote(&self, accepts_loss: bool, flush: DatabaseSet) -> Outcome {
         let own = self.side()?;
         if own.pairing.role.is_source() {
@@ -264,8 +189,10 @@ impl Pair {
         }
         let contact = async { self.contact().await.map(|(_, peer)| peer.side) };
         let (peer, reports) = tokio::join!(contact, self.reports(None));
-        let pairing = own.promote(peer.as_ref().ok(), flush).map_err(|refusal| {
-            if own.pairing.role == Role::Superseded { SUPERSEDED } else { explain(refusal) }
+        let pairing = own.promote(peer.as_ref().ok(), flush).map_err(|refusal| match refusal {
+            Refusal::PeerIsActive if own.pairing.role == Role::Superseded => SUPERSEDED,
+            Refusal::PeerIsActive if !reports.diverged().is_empty() => DIVERGED,
+            refusal => explain(refusal),
         })?;
         let (facts, missing) = (reports.facts(), reports.missing_groups());
         let losses = losses(own.pairing.role, &facts, missing, flush);

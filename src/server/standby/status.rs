@@ -1,10 +1,13 @@
 //! STANDBY STATUS: the roles of both clusters, the lag, and what differs between them.
 
-use super::operations::{Outcome, Pair};
+use super::operations::{Outcome, Pair, Reports};
 use super::side_of;
-use crate::standby::{Details, PeerState};
+use crate::config::format_size;
+use crate::dispatch::ClusterView;
+use crate::standby::{Details, PeerState, Summary};
+use cluster::database::{Database, name_databases};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl Pair {
     pub(super) async fn status(&self) -> Outcome {
@@ -12,7 +15,7 @@ impl Pair {
         let own = side_of(&view)?;
         let contact = async {
             let wanted = own.pairing.peer.is_some() || self.standby.is_configured();
-            if wanted { Some(self.standby.contact().await.map(|(_, peer)| peer)) } else { None }
+            if wanted { Some(self.peer_with_summary().await) } else { None }
         };
         let (peer, reports) = tokio::join!(contact, self.reports(None));
         let mut status = json!(reports.facts());
@@ -25,18 +28,81 @@ impl Pair {
             Some(Ok(peer)) => {
                 let mut described = describe(&peer, &Details::of(&view, 0));
                 described["is_paired"] = (own.pairing.peer == Some(peer.side.history)).into();
+                if let Some(theirs) = &peer.summary {
+                    let own = self.summary(&view, &reports);
+                    described["differing_settings"] = differing_settings(&own, theirs);
+                    status["diverged_keys"] = diverged_keys(&reports.diverged(), &own, theirs);
+                }
                 described
             }
-            Some(Err(error)) => json!({ "error": error.to_string() }),
+            Some(Err(error)) => json!({ "error": error }),
             None => Value::Null,
         };
         Ok(status)
     }
+
+    async fn peer_with_summary(&self) -> Result<PeerState, String> {
+        let (mut connection, mut peer) = self.contact().await?;
+        peer.summary = connection.summary().await;
+        Ok(peer)
+    }
+
+    /// This cluster's keys, and its settings as this node has them.
+    pub(super) fn summary(&self, view: &ClusterView, reports: &Reports) -> Summary {
+        let (state, engine) = (view.state(), &self.peers.shared.engine);
+        let synchronous = Vec::from_iter(state.settings.synchronous().iter());
+        let synchronous =
+            if synchronous.is_empty() { "none".into() } else { name_databases(&synchronous) };
+        let nodes = state.nodes.values().filter(|node| node.takes_copies()).count();
+        let settings = [
+            ("synchronous databases", Some(synchronous)),
+            ("eviction policy", self.policies()),
+            ("memory.max_memory", Some(engine.max_memory().map_or("none".into(), format_size))),
+            ("nodes", Some(nodes.to_string())),
+            ("replication_factor", Some(state.settings.factor.to_string())),
+        ];
+        let settings = settings.into_iter().filter_map(|(name, value)| Some((name.into(), value?)));
+        Summary { keys: reports.keys(), settings: settings.collect() }
+    }
+
+    /// The eviction policies of all databases; `None` while a long command holds one of them.
+    fn policies(&self) -> Option<String> {
+        let engine = &self.peers.shared.engine;
+        let mut policies: BTreeMap<&str, Vec<Database>> = BTreeMap::new();
+        for database in Database::all() {
+            let policy = engine.try_lock(engine.shards_of(database).start)?.store().policy();
+            policies.entry(policy.name()).or_default().push(database);
+        }
+        let mut policies = Vec::from_iter(policies);
+        policies.sort_by_key(|(_, databases)| databases.len());
+        let (usual, _) = policies.pop()?;
+        let others =
+            policies.iter().map(|(name, of)| format!(", {name} in {}", name_databases(of)));
+        Some([usual.to_owned()].into_iter().chain(others).collect())
+    }
+}
+
+fn differing_settings(own: &Summary, theirs: &Summary) -> Value {
+    let difference = |(name, own): (&String, &String)| {
+        let theirs = theirs.settings.get(name).filter(|theirs| *theirs != own)?;
+        Some(json!({ "name": name, "here": own, "peer": theirs }))
+    };
+    own.settings.iter().filter_map(difference).collect()
+}
+
+/// How many keys each cluster has in the diverged groups; null without any, or if that is unknown.
+fn diverged_keys(groups: &BTreeSet<u16>, own: &Summary, theirs: &Summary) -> Value {
+    let count = |of: &Summary| groups.iter().map(|it| of.keys.get(it)).sum::<Option<u64>>();
+    let counts = count(own).zip(count(theirs)).filter(|_| !groups.is_empty());
+    counts.map_or(Value::Null, |(here, peer)| json!({ "here": here, "peer": peer }))
 }
 
 fn describe(peer: &PeerState, own: &Details) -> Value {
     let theirs = peer.details.as_ref().unwrap_or(own);
-    let users = |details: &Details| BTreeSet::from_iter(details.users.iter().cloned());
+    // Every cluster has the user `default`, whether or not it is stored.
+    let users = |details: &Details| {
+        BTreeSet::from_iter(details.users.iter().filter(|name| *name != "default").cloned())
+    };
     let names: BTreeSet<&String> = own.libraries.keys().chain(theirs.libraries.keys()).collect();
     let differs = |name: &&String| own.libraries.get(*name) != theirs.libraries.get(*name);
     json!({

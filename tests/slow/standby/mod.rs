@@ -3,6 +3,8 @@
 
 mod faults;
 mod link;
+mod memory;
+mod outages;
 pub(crate) mod pair;
 mod transfers;
 
@@ -234,31 +236,6 @@ fn groups_that_the_active_cluster_recreates_keep_their_data_on_the_standby() {
     pair.until(DISCARD_WEST, "");
     write(&pair.regions[EAST], 1);
     pair.assert_equal(WEST);
-}
-
-#[test]
-fn a_full_standby_waits_for_memory_or_evicts() {
-    let small = single(&["memory.max_memory=16MiB", "memory.policy=noeviction"]);
-    let pair = Pair::following(single(&[]), small);
-    let (mut east, mut west) = (pair.regions[EAST].connect(), pair.regions[WEST].connect());
-    let value = |i: usize| format!("{i:04000}");
-    east.run((0..6000).map(|i| format!("SET key:{i} {}", value(i))));
-    pair.regions[WEST].until_finding("standby_full");
-    pair.refuses("crabcache standby switchover -a west:7001", "not following yet");
-    west.run(["CONFIG SET maxmemory 64mb"]);
-    pair.assert_equal(WEST);
-
-    west.run(["CONFIG SET maxmemory-policy allkeys-lru maxmemory 16mb"]);
-    east.run((0..6000).map(|i| format!("APPEND key:{i} !")));
-    eventually("evictions", || pair.regions[WEST].status()["groups"]["partial"].as_u64() > Some(0));
-    assert!(pair.switch_to(WEST).contains("evicted"));
-    let values = west.get_all::<Option<String>>((0..6000).map(|i| format!("GET key:{i}")));
-    let kept: Vec<_> = values.iter().enumerate().filter(|(_, it)| it.is_some()).collect();
-    assert!((1..6000).contains(&kept.len()), "{}", kept.len());
-    assert!(kept.iter().all(|(i, found)| **found == Some(value(*i) + "!")));
-    // The former active cluster must not keep keys that the new one will never delete.
-    west.run(["CONFIG SET maxmemory 64mb"]);
-    pair.assert_equal(EAST);
 }
 
 #[test]

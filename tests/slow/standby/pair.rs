@@ -15,6 +15,8 @@ pub(crate) const PAGE: &str = include_str!("../../../docs/operate/standby.md");
 pub(crate) const EAST: usize = 0;
 pub(crate) const WEST: usize = 1;
 pub(crate) const NAMES: [&str; 2] = ["east", "west"];
+pub(crate) const STATUS_EAST: &str = "crabcache standby status -a east:7001";
+pub(crate) const STATUS_WEST: &str = "crabcache standby status -a west:7001";
 const DATABASES: [u8; 3] = [0, 1, 16];
 
 pub(crate) struct Region {

@@ -3,14 +3,18 @@
 use super::group::{Data, Items, live};
 use super::world::{Cluster, GROUPS};
 use crate::control::{HistoryId, Position};
-use crate::standby::{Cursor, Role};
-use std::collections::BTreeMap;
+use crate::standby::{Cursor, Head, Role, Side};
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) type Violation = &'static str;
 
 pub(super) struct Checks {
     /// The items of each group at each record of each cluster.
     past: BTreeMap<(u64, usize, Position), Items>,
+    /// The records that were lost when a group returned to a snapshot.
+    rolled_back: BTreeSet<(u64, usize, Position)>,
+    /// The pairings, by cluster and version, that `standby follow --discard` has proposed.
+    discards: BTreeSet<(u64, u64)>,
     /// Whether both clusters may write, because of a promotion or because they are not paired.
     may_be_split: bool,
     /// The number of losses of data so far, and of those that an operator has accepted.
@@ -26,6 +30,8 @@ impl Checks {
     pub(super) fn new() -> Checks {
         Checks {
             past: BTreeMap::new(),
+            rolled_back: BTreeSet::new(),
+            discards: BTreeSet::new(),
             may_be_split: true,
             losses: 0,
             accepted_losses: 0,
@@ -48,8 +54,24 @@ impl Checks {
         self.losses
     }
 
+    pub(super) fn note_rollback(&mut self, history: HistoryId, group: usize, saved: &Data) {
+        self.note_loss(Some(group));
+        let (first, end) = (saved.next_position(), Position::default());
+        let lost = (history.number(), group, first)..(history.number(), group + 1, end);
+        self.rolled_back.extend(self.past.range(lost).map(|(record, _)| *record));
+    }
+
+    pub(super) fn note_discard(&mut self, standby: &Side) {
+        self.discards.insert((standby.history.number(), standby.pairing.version));
+    }
+
     pub(super) fn accept_losses(&mut self) {
         self.accepted_losses = self.losses;
+    }
+
+    /// Whether any failure was worse than a failover.
+    pub(super) fn has_seen_loss(&self) -> bool {
+        self.losses > 0
     }
 
     pub(super) fn note_promotion(&mut self) {
@@ -73,9 +95,36 @@ impl Checks {
 
     /// A standby is about to apply a step from data with this origin.
     pub(super) fn check_kept(&self, data: &Data, origin: u64) -> Result<(), Violation> {
-        let has_data = !data.upstream.is_copying && data.items != Items::default();
+        // `check_replaced` covers a diverged group.
+        let has_data = !data.upstream.is_copying && !data.upstream.is_diverged() && data.has_keys();
         let is_unaccepted = origin != data.origin && origin > self.accepted_losses;
         if has_data && is_unaccepted { Err("a loss reaches the standby") } else { Ok(()) }
+    }
+
+    /// The source is about to replace a standby's data with a copy.
+    pub(super) fn check_replaced(
+        &self,
+        data: &Data,
+        (standby, source): (&Side, &Side),
+        head: &Head,
+    ) -> Result<(), Violation> {
+        let Cursor::After(position) = data.upstream.cursor(standby.pairing.link) else {
+            return Ok(());
+        };
+        let is_better = if data.upstream.is_diverged() {
+            let id = standby.history.number();
+            let later = position.seq.0..standby.pairing.version;
+            !later.into_iter().any(|version| self.discards.contains(&(id, version)))
+        } else {
+            let record = (source.history.number(), head.group.number().into(), position);
+            let is_accepted = head.is_recreation_accepted || !data.has_keys();
+            self.rolled_back.contains(&record) && !(is_accepted && head.recreated > position.epoch)
+        };
+        if is_better && (data.has_keys() || !head.is_empty) {
+            Err("the better copy is given up")
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn check(&mut self, clusters: &[Cluster; 2], now: u64) -> Result<(), Violation> {
@@ -102,8 +151,9 @@ impl Checks {
     /// A group of a standby is the source's group at one of its records, perhaps without some keys.
     fn check_prefix(&self, cluster: &Cluster, group: usize, now: u64) -> Result<(), Violation> {
         let (pairing, data) = (cluster.seen_by(group).pairing, &cluster.groups[group].primary.data);
-        let (Role::Standby, Some(peer), Cursor::After(position)) =
-            (pairing.role, pairing.peer, data.upstream.cursor(pairing.link))
+        let upstream = data.upstream;
+        let (Role::Standby, Some(peer), Cursor::After(position), false) =
+            (pairing.role, pairing.peer, upstream.cursor(pairing.link), upstream.is_diverged())
         else {
             return Ok(());
         };

@@ -59,6 +59,10 @@ pub(super) struct SimulatedGroup {
     /// The entry of the cluster's Raft log that the primary has applied.
     pub(super) applied: usize,
     pub(super) emptied: Epoch,
+    /// See `GroupConfig`.
+    pub(super) continuous_since: Epoch,
+    /// The last snapshot on disk.
+    pub(super) saved: Data,
     backlog_bytes: u64,
 }
 
@@ -98,6 +102,10 @@ impl Data {
         self.items = live(self.items, up_to);
     }
 
+    pub(super) fn has_keys(&self) -> bool {
+        self.items != Items::default()
+    }
+
     pub(super) fn writes(&self) -> u64 {
         self.items[0].map_or(0, |(count, _)| count)
     }
@@ -126,7 +134,8 @@ impl Node {
 
 impl SimulatedGroup {
     pub(super) fn new(group: Group, origin: u64, backlog_bytes: u64) -> SimulatedGroup {
-        let node = || Node::new(group, Data { origin, ..Data::default() }, backlog_bytes);
+        let saved = Data { origin, ..Data::default() };
+        let node = || Node::new(group, saved, backlog_bytes);
         let (primary, replica, (uncollected, unreplicated)) = (node(), node(), Default::default());
         let (applied, emptied) = (0, Epoch(1));
         SimulatedGroup {
@@ -137,6 +146,8 @@ impl SimulatedGroup {
             unreplicated,
             applied,
             emptied,
+            continuous_since: emptied,
+            saved,
             backlog_bytes,
         }
     }
@@ -181,6 +192,12 @@ impl SimulatedGroup {
         self.replica.data.apply(&record);
         self.replica.keep(&record);
         true
+    }
+
+    /// Both nodes crash, and start from the last snapshot.
+    pub(super) fn roll_back(&mut self) {
+        self.replica.data = self.saved;
+        self.lose_primary(true);
     }
 
     /// The primary is lost with its unreplicated records. The replica takes over, perhaps after a

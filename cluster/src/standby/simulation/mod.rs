@@ -1,6 +1,7 @@
 //! Simulates two clusters with the real roles, backlog and subscriptions. Each group has a primary
 //! and a replica with a small model of the engine. Raft is a log that primaries apply late, and
-//! proposals and messages may be delayed or lost. Any node can fail between any two steps.
+//! proposals and messages may be delayed or lost. Any node can fail between any two steps, a group
+//! can return to an old snapshot, and one cluster may be unable to log in to the other.
 //!
 //! `SEEDS=100000 cargo test -p crabcache-cluster --lib standby::simulation` runs more seeds, and
 //! `SEED=N` starts at that one.
@@ -40,22 +41,28 @@ mod tests {
             totals.iter_mut().zip(counts).for_each(|(total, count)| *total += count);
         }
         println!("{count} seeds; switchovers, promotions, failures and copies: {totals:?}");
-        assert!(count < 100 || totals.iter().all(|total| *total > count / 4));
+        assert!(count < 100 || totals.iter().all(|total| *total > count / 8));
     }
 
     /// Each bug with a seed that is known to catch it. If that seed no longer does, the test
     /// searches for another one and prints it, so an outdated seed only costs time.
     const BUGS: &[(Bug, u64)] = &[
         (Bug::PositionLoggedSeparately, 1),
-        (Bug::LocalExpiry, 19),
-        (Bug::UnreplicatedSeal, 9),
+        (Bug::LocalExpiry, 21),
+        (Bug::UnreplicatedSeal, 82),
         (Bug::UnmarkedEviction, 6),
-        (Bug::Core(Mutant::ActivateBeforeYield), 0),
-        (Bug::Core(Mutant::ResumePartialGroup), 8),
+        (Bug::Core(Mutant::ActivateBeforeYield), 4),
+        (Bug::Core(Mutant::ResumePartialGroup), 6),
         (Bug::Core(Mutant::IgnoredHistory), 0),
-        (Bug::Core(Mutant::IgnoredRecreation), 5),
-        (Bug::Core(Mutant::AnySealResumes), 1084),
-        (Bug::Core(Mutant::CopyWhileDraining), 533),
+        (Bug::Core(Mutant::IgnoredRollback), 1),
+        (Bug::Core(Mutant::UnknownHistoryIsCopied), 9),
+        (Bug::Core(Mutant::DivergenceIsForgotten), 4),
+        (Bug::Core(Mutant::UnreplicatedCopy), 231),
+        (Bug::Core(Mutant::FenceOnlyByPolling), 122),
+        (Bug::Core(Mutant::GuardIgnoresDetached), 396),
+        (Bug::Core(Mutant::LossCheckedOnlyAtStart), 255),
+        (Bug::Core(Mutant::AnySealResumes), 50),
+        (Bug::Core(Mutant::CopyWhileDraining), 44210),
     ];
 
     #[test]

@@ -2,13 +2,13 @@
 
 use super::Bug;
 use super::checks::{Checks, Violation};
-use super::group::{Effect, Items, KEYS, NEVER, SimulatedGroup, encode, live};
-use super::operators::{Proposal, Switchover};
+use super::group::{Effect, KEYS, NEVER, SimulatedGroup, encode, live};
+use super::operators::{Attempt, Proposal};
 use crate::control::HistoryId;
 use crate::record::select::Selection;
 use crate::record::{Epoch, GroupTime, Seq};
 use crate::slot::Group;
-use crate::standby::{Cursor, Head, Next, Pairing, Role, Side, Step, Subscription, Upstream};
+use crate::standby::{Head, Held, Next, Pairing, Role, Side, Step, Subscription, Upstream};
 use crate::sync_simulation::Random;
 use std::collections::VecDeque;
 
@@ -21,6 +21,8 @@ pub(super) struct Cluster {
     pub(super) groups: [SimulatedGroup; GROUPS],
     /// The subscription of each group to the other cluster.
     links: [Option<Link>; GROUPS],
+    /// The groups whose last record did not fit.
+    is_full: [bool; GROUPS],
 }
 
 struct Link {
@@ -39,12 +41,14 @@ pub(super) struct World {
     pub(super) now: u64,
     pub(super) clusters: [Cluster; 2],
     pub(super) proposals: Vec<Proposal>,
-    pub(super) switchover: Option<Switchover>,
+    pub(super) switchover: Option<Attempt>,
     pub(super) checks: Checks,
+    /// The cluster, if any, whose polls of the other one fail, for example at the login.
+    pub(super) locked_out: Option<usize>,
     /// One in this many steps is a fault.
     fault_interval: u64,
     /// Whether records are sent before the replica has them, as when a learner is promoted.
-    sends_unreplicated: bool,
+    pub(super) sends_unreplicated: bool,
     backlog_bytes: u64,
     pub(super) switchovers: u64,
     pub(super) promotions: u64,
@@ -60,11 +64,15 @@ impl Cluster {
             std::array::from_fn(|index| SimulatedGroup::new(group(index), origin, backlog_bytes));
         groups.iter_mut().for_each(|group: &mut SimulatedGroup| group.begin_epoch(Epoch(1)));
         let states = vec![Side { history, pairing: Pairing::default(), losses: 0 }];
-        Cluster { states, groups, links: Default::default() }
+        Cluster { states, groups, links: Default::default(), is_full: [false; GROUPS] }
     }
 
     pub(super) fn latest(&self) -> Side {
         self.states[self.states.len() - 1]
+    }
+
+    pub(super) fn has_diverged(&self) -> bool {
+        self.groups.iter().any(|group| group.primary.data.upstream.is_diverged())
     }
 
     /// The state that a group's primary obeys.
@@ -80,6 +88,7 @@ impl World {
         World {
             fault_interval: [10, 40, 200][random.below(3) as usize],
             sends_unreplicated: random.one_in(3),
+            locked_out: Some(random.below(4) as usize).filter(|cluster| *cluster < 2),
             random,
             bug,
             now: 1,
@@ -124,11 +133,15 @@ impl World {
             6..10 => (0..=self.pick(3))
                 .for_each(|_| _ = self.clusters[cluster].groups[group].replicate()),
             10..12 => self.catch_up(cluster, group),
-            12..17 => self.serve(cluster, group),
+            12..17 => self.serve(cluster, group)?,
             17..23 => self.receive(cluster, group)?,
             23 => self.expire(cluster, group),
             24 if self.random.one_in(12) => self.evict(cluster, group),
-            _ => self.operate(cluster),
+            25 if self.random.one_in(8) => {
+                let own = &mut self.clusters[cluster].groups[group];
+                own.saved = own.replica.data;
+            }
+            _ => self.operate(cluster)?,
         }
         Ok(())
     }
@@ -138,14 +151,19 @@ impl World {
         let own = &mut self.clusters[cluster];
         let epoch = Epoch(own.groups[group].primary.data.position.epoch.0 + 1);
         match self.random.below(100) {
-            0..30 => return own.links[group] = None,
-            30..97 => own.groups[group].lose_primary(self.random.one_in(4)),
+            0..30 => return (own.links[group], own.is_full[group]) = (None, self.random.one_in(2)),
+            30..93 => own.groups[group].lose_primary(self.random.one_in(4)),
+            93..97 => {
+                own.groups[group].roll_back();
+                own.groups[group].continuous_since = epoch;
+                self.checks.note_rollback(own.latest().history, group, &own.groups[group].saved);
+            }
             97..99 => {
                 let (origin, latest) = (self.checks.note_loss(Some(group)), own.latest());
                 own.states.push(Side { losses: latest.losses + 1, ..latest });
                 own.groups[group] =
                     SimulatedGroup::new(own.groups[group].group, origin, self.backlog_bytes);
-                own.groups[group].emptied = epoch;
+                (own.groups[group].emptied, own.groups[group].continuous_since) = (epoch, epoch);
             }
             _ => {
                 let origin = self.checks.note_loss(None);
@@ -224,49 +242,61 @@ impl World {
     }
 
     /// The other cluster answers a request of this one, which subscribes first if necessary.
-    fn serve(&mut self, standby: usize, group: usize) {
+    fn serve(&mut self, standby: usize, group: usize) -> Result<(), Violation> {
         let [first, second] = &mut self.clusters;
         let (own, source) = if standby == 0 { (first, second) } else { (second, first) };
         let (side, data) = (own.seen_by(group), own.groups[group].primary.data);
-        if own.links[group].is_none() && side.pairing.role == Role::Standby {
-            let subscription = Some(Subscription::new(data.upstream.cursor(side.pairing.link)));
+        if own.links[group].is_none()
+            && side.pairing.role == Role::Standby
+            && let Some(cursor) = data.upstream.request(&side.pairing)
+        {
+            let prefers_copy = std::mem::take(&mut own.is_full[group]);
+            let held = Held { time: data.time, is_empty: !data.has_keys(), prefers_copy };
+            let subscription = Some(Subscription::new(cursor, Some(held)));
             let (epoch, in_flight) = (data.position.epoch, VecDeque::new());
             own.links[group] = Some(Link { epoch, side, subscription, in_flight });
         }
-        let Some(link) = &mut own.links[group] else { return };
+        let Some(link) = &mut own.links[group] else { return Ok(()) };
         let (seen, served) = (source.seen_by(group), &source.groups[group]);
         link.subscription.take_if(|_| seen.check_source_of(&link.side).is_err());
-        let Some(subscription) = &mut link.subscription else { return };
+        let Some(subscription) = &mut link.subscription else { return Ok(()) };
         let (data, replica) = (served.primary.data, served.replica.data.position);
-        let has_losses = seen.losses > link.side.pairing.accepted_losses;
         let head = Head {
             group: served.group,
             position: data.position,
             upstream: data.upstream,
             replicated: if self.sends_unreplicated { Seq(u64::MAX) } else { replica.seq },
-            recreated: if has_losses { served.emptied } else { Epoch(0) },
+            continuous_since: served.continuous_since,
+            is_empty: !data.has_keys(),
+            recreated: served.emptied,
+            is_recreation_accepted: seen.losses <= link.side.pairing.accepted_losses,
             link: seen.pairing.link,
             switchover: seen.pairing.role.switchover(),
         };
         let mut payload = Selection::default();
+        let is_first = link.in_flight.is_empty();
         let mut send = |step, payload| link.in_flight.push_back((step, payload, data.origin));
         match subscription.poll(&head, &served.primary.backlog, &mut payload) {
-            Next::Send(Step::Recreated) => {
-                send(Step::Recreated, Vec::new());
+            Next::Send(Step::Diverged) => {
+                send(Step::Diverged, Vec::new());
                 link.subscription = None;
             }
             Next::Send(step) => send(step, payload.bytes),
             Next::Copy => {
+                let kept = &own.groups[group].primary.data;
+                if is_first && link.epoch == kept.position.epoch {
+                    self.checks.check_replaced(kept, (&link.side, &seen), &head)?;
+                }
                 send(Step::CopyBegin, Vec::new());
                 for (key, item) in data.items.into_iter().enumerate() {
                     item.inspect(|item| send(Step::CopyPart, encode(&[Effect::Set(key, *item)])));
                 }
-                send(Step::CopyEnd(data.position, data.time), Vec::new());
-                *subscription = Subscription::new(Cursor::After(data.position));
+                *subscription = Subscription::after_copy(data.position, data.time);
                 self.copies += 1;
             }
             Next::Current | Next::Behind(_) => {}
         }
+        Ok(())
     }
 
     /// A standby's primary applies the next step that has arrived.
@@ -274,20 +304,15 @@ impl World {
         let own = &mut self.clusters[cluster];
         let (pairing, data) = (own.seen_by(group).pairing, own.groups[group].primary.data);
         let Some(link) = &mut own.links[group] else { return Ok(()) };
-        let is_current = link.epoch == data.position.epoch
-            && (pairing.role, pairing.link) == (Role::Standby, link.side.pairing.link);
+        let is_current = link.epoch == data.position.epoch && pairing == link.side.pairing;
         let Some((step, payload, origin)) = link.in_flight.pop_front().filter(|_| is_current)
         else {
             own.links[group].take_if(|link| !is_current || link.subscription.is_none());
             return Ok(());
         };
-        if step == Step::Recreated {
-            let is_empty = data.items == Items::default();
-            link.subscription = is_empty.then(|| Subscription::new(Cursor::Start));
-            return Ok(());
-        }
+        let origin = if step == Step::Diverged { data.origin } else { origin };
         self.checks.check_kept(&data, origin)?;
-        let upstream = data.upstream.after(pairing.link, step, data.next_position());
+        let upstream = data.upstream.after(&pairing, step, data.next_position());
         let upstream = upstream.ok_or("a step does not follow the one before")?;
         own.groups[group].primary.data.origin = origin;
         let mut payload = if step == Step::CopyBegin { encode(&[Effect::Flush]) } else { payload };
@@ -301,12 +326,12 @@ impl World {
     /// Delivers everything, without faults or writes.
     pub(super) fn drain(&mut self) -> Result<(), Violation> {
         self.clusters.iter_mut().for_each(|cluster| cluster.links = Default::default());
-        for round in 0..16 * 2 * GROUPS {
+        for round in 0..20 * 2 * GROUPS {
             let (cluster, group) = (round % 2, round / 2 % GROUPS);
             self.catch_up(cluster, group);
             let own = &mut self.clusters[cluster].groups[group];
             while own.collect() || own.replicate() {}
-            self.serve(cluster, group);
+            self.serve(cluster, group)?;
             self.receive(cluster, group)?;
             self.checks.check(&self.clusters, self.now)?;
         }

@@ -52,6 +52,10 @@ pub struct StandbyFacts {
     pub error: Option<String>,
     /// Whether the other cluster responds, but is no longer the one that this standby followed.
     pub has_lost_source: bool,
+    /// Whether the other cluster accepts writes too.
+    pub has_active_peer: bool,
+    /// Why one cluster cannot poll the other, although the other one is running.
+    pub one_way_error: Option<String>,
 }
 
 impl StandbyFacts {
@@ -74,6 +78,8 @@ impl StandbyFacts {
         self.copies += other.copies;
         self.error = self.error.take().or_else(|| other.error.clone());
         self.has_lost_source |= other.has_lost_source;
+        self.has_active_peer |= other.has_active_peer;
+        self.one_way_error = self.one_way_error.take().or_else(|| other.one_way_error.clone());
     }
 
     /// The reports of several nodes together; `None` without any.

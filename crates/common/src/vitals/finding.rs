@@ -33,7 +33,7 @@ impl Level {
 pub const REPLICAS_DO_NOT_FIT: &str = "replicas_do_not_fit";
 
 /// All codes, each with its level. Causes come before the symptoms that they explain.
-pub const CODES: [(&str, Level); 48] = [
+pub const CODES: [(&str, Level); 50] = [
     ("no_cluster", Level::Bad),
     ("no_majority", Level::Bad),
     ("node_impaired", Level::Bad),
@@ -49,6 +49,7 @@ pub const CODES: [(&str, Level); 48] = [
     ("stalled", Level::Bad),
     ("log_failing", Level::Bad),
     ("node_silent", Level::Bad),
+    ("standby_both_active", Level::Bad),
     ("standby_promoted", Level::Bad),
     ("standby_diverged", Level::Bad),
     ("connections_refused", Level::Bad),
@@ -70,6 +71,7 @@ pub const CODES: [(&str, Level); 48] = [
     ("copies_behind", Level::Attention),
     ("standby_full", Level::Attention),
     ("standby_behind", Level::Attention),
+    ("standby_one_way", Level::Attention),
     ("clocks_differ", Level::Attention),
     ("policies_differ", Level::Attention),
     ("one_copy", Level::Attention),

@@ -8,6 +8,11 @@ use crate::metrics::StandbyFacts;
 pub(super) fn finding(node: Option<u64>, facts: &StandbyFacts) -> Option<Finding> {
     let (name, groups) = (node_name(node), facts.groups);
     let error = facts.error.clone().unwrap_or_default();
+    if facts.has_active_peer {
+        let title = "both clusters of the pair accept writes".into();
+        let detail = "send all clients to one of them, and let the other follow it";
+        return Some(Finding::new("standby_both_active", None, title).detail(detail));
+    }
     if facts.role == "superseded" {
         let title = "this cluster is read-only, because its standby was promoted".into();
         let detail = "send clients to the other cluster";
@@ -28,6 +33,10 @@ pub(super) fn finding(node: Option<u64>, facts: &StandbyFacts) -> Option<Finding
         return Some(Finding::new("standby_full", node, title).detail(detail));
     }
     if !facts.is_behind() {
+        if let Some(error) = &facts.one_way_error {
+            let title = "the link to the other cluster does not work in both directions".into();
+            return Some(Finding::new("standby_one_way", None, title).detail(error.clone()));
+        }
         let title = format!("{name} is copying {} groups from the active cluster", groups.copying);
         return (groups.copying > 0).then(|| Finding::new("standby_copying", node, title));
     }
@@ -51,11 +60,15 @@ mod tests {
         assert_eq!(code(&facts), None);
         facts.groups.copying = 3;
         assert_eq!(code(&facts).unwrap(), "standby_copying");
+        facts.one_way_error = Some("WRONGPASS".into());
+        assert_eq!(code(&facts).unwrap(), "standby_one_way");
         facts.lag_ms = STANDBY_LAG_MS_MAX;
         assert_eq!(code(&facts).unwrap(), "standby_behind");
         facts.groups.full = 1;
         assert_eq!(code(&facts).unwrap(), "standby_full");
         facts.groups.diverged = 1;
         assert_eq!(code(&facts).unwrap(), "standby_diverged");
+        facts.has_active_peer = true;
+        assert_eq!(code(&facts).unwrap(), "standby_both_active");
     }
 }

@@ -12,7 +12,7 @@ use super::layout::Layout;
 use super::share::Ledger;
 use crate::limits::{
     DATA_PART_MIN, LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_PART, RETAINED_PART, SPREAD_MIN_PART,
-    SPREAD_MIN_PART_MAX,
+    SPREAD_MIN_PART_MAX, STANDBY_EXTRA_PART,
 };
 use cluster::database::{DATABASES, Database};
 use parking_lot::Mutex;
@@ -53,6 +53,8 @@ pub(super) struct Pool {
     promised: AtomicU64,
     /// Bytes beyond the limit that shards may use until huge replicas are evicted.
     borrowed: AtomicU64,
+    /// Whether the node's cluster is a standby.
+    is_standby: AtomicBool,
     pub(super) loan: Mutex<Loan>,
     extents: Arc<Extents>,
     layout: Layout,
@@ -105,6 +107,7 @@ impl Pool {
             usable: AtomicU64::new(NO_LIMIT),
             promised: AtomicU64::new(0),
             borrowed: AtomicU64::new(0),
+            is_standby: AtomicBool::new(false),
             loan: Mutex::default(),
             extents,
             layout: Layout::new(shards),
@@ -251,6 +254,15 @@ impl Pool {
         self.borrowed.store(bytes, Relaxed);
     }
 
+    #[inline]
+    pub(super) fn is_standby(&self) -> bool {
+        self.is_standby.load(Relaxed)
+    }
+
+    pub(super) fn set_standby(&self, is_standby: bool) {
+        self.is_standby.store(is_standby, Relaxed);
+    }
+
     pub(super) fn is_loading(&self) -> bool {
         self.is_loading.load(Relaxed)
     }
@@ -290,7 +302,9 @@ impl Pool {
     /// The part of the limit that shards may use.
     #[inline]
     fn for_shards(&self) -> i64 {
-        signed(self.limit()) + signed(self.borrowed()) - signed(self.outside_bytes())
+        let limit = self.limit();
+        let extra = if self.is_standby() { limit / STANDBY_EXTRA_PART } else { 0 };
+        signed(limit.saturating_add(extra)) + signed(self.borrowed()) - signed(self.outside_bytes())
     }
 
     /// Free bytes; negative while the node is in debt.

@@ -2,11 +2,13 @@
 //! and log them as their own. `cluster::standby` makes the decisions.
 
 use super::journal::Journal;
+use super::pool::signed;
 use super::replica::{Effects, replay_now};
 use super::store::{Unit, added_bytes};
 use super::{Engine, FollowError, Role, Store};
 use crate::command::Time;
 use crate::command::effect::Effect;
+use crate::limits::OVERDRAFT_PART;
 use bytes::Bytes;
 use cluster::control::Position;
 use cluster::group_set::GroupSet;
@@ -50,6 +52,7 @@ pub enum StepError {
 impl Engine {
     /// Makes a shard obey the cluster's role in its pair.
     pub fn set_pairing(&self, shard: usize, pairing: Pairing, now: Time) {
+        self.pool.set_standby(pairing.role == standby::Role::Standby);
         let mut guard = self.lock(shard);
         let store = guard.store();
         store.set_pairing(pairing);
@@ -107,13 +110,13 @@ impl Engine {
         let state = state_of(store, group).filter(|state| is_current(state) && store.serves(group));
         let state = state.ok_or(StepError::Outdated)?;
         let mut upstream =
-            state.upstream.after(link, step, next(&state)).ok_or(StepError::Invalid)?;
+            state.upstream.after(&state.pairing, step, next(&state)).ok_or(StepError::Invalid)?;
         upstream.is_partial |= is_dropped;
         if write(store, group, (payload, &mut effects), upstream, step.time(), now) {
             return Ok(());
         }
         // The system has run out of memory within the record, so the group must be copied again.
-        let restart = state.upstream.after(link, Step::CopyBegin, next(&state));
+        let restart = state.upstream.after(&state.pairing, Step::CopyBegin, next(&state));
         self.write_own(store, group, &flush(), restart.unwrap_or_default(), GroupTime(0));
         Err(StepError::Outdated)
     }
@@ -142,8 +145,12 @@ impl Engine {
             store.is_repayable(wanted)
         };
         if !store.policy().evicts_all() {
+            // The active cluster's transactions and scripts may have used its overdraft.
+            let fits =
+                fits || signed(bytes) <= store.obtainable_bytes() + signed(store.overdraft_max());
             let items = store.unevictable_item_use();
-            return (fits && items.held < items.limit).then_some(None).ok_or(StepError::Full);
+            let has_items = items.held.saturating_sub(items.limit) <= items.limit / OVERDRAFT_PART;
+            return (fits && has_items).then_some(None).ok_or(StepError::Full);
         }
         drop(guard);
         if fits {

@@ -112,7 +112,8 @@ impl<H: Host> Driver<H> {
             self.apply_pairing(pairing);
         }
         if self.pairing.pairing.peer.is_some() && self.engine.is_incomplete(group) {
-            self.shared().standby.records.lock().break_before(group, epoch);
+            let are_evictable = self.engine.database(group.database()).evicts_all();
+            self.shared().standby.records.lock().break_before(group, epoch, are_evictable);
         }
     }
 

@@ -16,7 +16,8 @@ use std::process::ExitCode;
 pub(super) enum StandbyCommand {
     /// Make this cluster the read-only standby of the cluster in its setting standby.peer.
     Follow(Follow),
-    /// Show both roles and the lag; exits with 1 unless all groups are being replicated.
+    /// Show both roles, the lag and differing settings; exits with 1 unless all groups are being
+    /// replicated and the link works in both directions.
     Status(Target),
     /// Make this standby active and its peer the standby, without losing a write.
     Switchover(Switchover),
@@ -40,6 +41,9 @@ pub(super) struct Switchover {
     /// Resume writes on the active cluster if the standby has not caught up by then [default: 10s].
     #[arg(long, value_name = "DURATION", value_parser = millis)]
     timeout: Option<u64>,
+    /// Continue although this standby has evicted keys, which both clusters then lack.
+    #[arg(long)]
+    accept_data_loss: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -76,6 +80,21 @@ pub(super) struct Status {
     history: String,
     unreported_groups: u64,
     peer: Option<Peer>,
+    diverged_keys: Option<BothSides<u64>>,
+}
+
+/// A value in this cluster and in its peer.
+#[derive(Deserialize)]
+struct BothSides<T> {
+    here: T,
+    peer: T,
+}
+
+#[derive(Deserialize)]
+struct DifferingSetting {
+    name: String,
+    #[serde(flatten)]
+    values: BothSides<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -89,6 +108,7 @@ struct Peer {
     backlog_ms: Option<u64>,
     differing_users: Vec<String>,
     differing_libraries: Vec<String>,
+    differing_settings: Vec<DifferingSetting>,
 }
 
 fn millis(text: &str) -> Result<u64, String> {
@@ -106,9 +126,12 @@ pub(super) fn run(command: &StandbyCommand) -> ExitCode {
             let words = ["FOLLOW"].into_iter().chain(flag(*discard, "DISCARD"));
             change(target, &Vec::from_iter(words), 0)
         }
-        StandbyCommand::Switchover(Switchover { timeout, target }) => {
+        StandbyCommand::Switchover(Switchover { timeout, accept_data_loss, target }) => {
             let millis = timeout.unwrap_or(SWITCHOVER_MS);
-            change(target, &["SWITCHOVER", "TIMEOUT", &millis.to_string()], millis)
+            let text = millis.to_string();
+            let mut words = vec!["SWITCHOVER", "TIMEOUT", &text];
+            words.extend(flag(*accept_data_loss, "ACCEPT-DATA-LOSS"));
+            change(target, &words, millis)
         }
         StandbyCommand::Promote(Promote { accept_data_loss, flush, target }) => {
             let databases = Vec::from_iter(flush.iter().map(u8::to_string)).join(",");
@@ -194,6 +217,8 @@ impl Status {
         has_peer
             && facts.role != "superseded"
             && facts.error.is_none()
+            && facts.one_way_error.is_none()
+            && !facts.has_active_peer
             && !facts.is_behind()
             && self.unreported_groups == 0
             && facts.groups.not_following() == 0
@@ -223,8 +248,14 @@ impl Status {
             row("backlog", &format!("reaches back {}", seconds(millis)));
         }
         let is_new = |error: &&String| self.peer.iter().all(|it| it.error.as_ref() != Some(error));
-        facts.error.iter().filter(is_new).for_each(|error| row("problem", error));
+        let one_way = facts.one_way_error.iter().filter(|it| facts.error.as_ref() != Some(it));
+        facts.error.iter().chain(one_way).filter(is_new).for_each(|error| row("problem", error));
+        self.risks().iter().for_each(|(name, value)| row(name, value));
         if let Some(peer) = &self.peer {
+            for DifferingSetting { name, values } in &peer.differing_settings {
+                let (here, peer) = (&values.here, values.peer.escape_debug());
+                row("differs", &format!("{name}: {here} here; {peer} on the peer"));
+            }
             if !peer.differing_users.is_empty() {
                 row("users", &format!("only in one cluster: {}", printable(&peer.differing_users)));
             }
@@ -236,6 +267,30 @@ impl Status {
             }
         }
         text
+    }
+
+    /// The rows about data that is about to be lost.
+    fn risks(&self) -> Vec<(&'static str, String)> {
+        let (facts, mut rows) = (&self.facts, Vec::new());
+        if facts.has_active_peer {
+            rows.push(("problem", "both clusters accept writes".into()));
+            rows.push((
+                "next step",
+                "see \"Two active clusters\" in docs/operate/standby.md".into(),
+            ));
+        }
+        if let Some(BothSides { here, peer }) = self.diverged_keys {
+            let here = plural(here, "key", "keys");
+            rows.push(("diverged", format!("{here} here, {peer} in the same groups of the peer")));
+        }
+        if facts.groups.diverged > 0 {
+            let page = "\"When the active cluster loses data\" in docs/operate/standby.md";
+            rows.push(("next step", format!("decide which data counts; see {page}")));
+        }
+        if facts.groups.partial > 0 {
+            rows.push(("switchover", "would lose the evicted keys in both clusters".into()));
+        }
+        rows
     }
 
     fn groups(&self) -> String {

@@ -29,6 +29,7 @@ const CLEAN_DEBT: i64 = 256;
 /// Percentage of dead bytes in the segments above which cleaning comes before eviction, …
 const DEAD_SHARE_MAX: u64 = 8;
 /// … and that percentage after roles have changed: moving groups must not cost other groups keys.
+/// It also applies in a standby, which must keep all keys that the active cluster keeps.
 const DEAD_SHARE_MAX_MOVING: u64 = 2;
 /// Least number of items in the reserve beside replicas.
 const RESERVE_ITEMS_MIN: u64 = 2;
@@ -298,7 +299,8 @@ impl Store {
     /// Dead bytes beyond the share at which cleaning comes before eviction.
     pub(super) fn excess_dead_bytes(&self) -> u64 {
         let is_moving = self.roles.has_changed_recently(self.cleaning.last_step());
-        let share = if is_moving { DEAD_SHARE_MAX_MOVING } else { DEAD_SHARE_MAX };
+        let keeps_keys = is_moving || self.account.pool.is_standby();
+        let share = if keeps_keys { DEAD_SHARE_MAX_MOVING } else { DEAD_SHARE_MAX };
         self.dead_bytes().saturating_sub(self.segments.len_sum() * share / 100)
     }
 

@@ -30,7 +30,10 @@ pub(super) const ROWS: &[Spec] = &[
         -2,
         StandbyOp::Switchover,
         &Docs::new("Swaps the roles of this standby and its peer without loss.", SINCE, "server")
-            .arguments(&[Argument::integer("milliseconds").token("TIMEOUT").optional()]),
+            .arguments(&[
+                Argument::integer("milliseconds").token("TIMEOUT").optional(),
+                Argument::flag("accept-data-loss", "ACCEPT-DATA-LOSS").optional(),
+            ]),
     ),
     row(
         "standby|promote",
@@ -51,8 +54,11 @@ pub(super) const ROWS: &[Spec] = &[
         "standby|state",
         -3,
         StandbyOp::State,
-        &Docs::new("Internal: describes this cluster to its peer.", SINCE, "server")
-            .arguments(&[VERSION, Argument::string("known-state").optional()]),
+        &Docs::new("Internal: describes this cluster to its peer.", SINCE, "server").arguments(&[
+            VERSION,
+            Argument::string("known-state").optional(),
+            Argument::flag("summary", "SUMMARY").optional(),
+        ]),
     ),
     row(
         "standby|change",

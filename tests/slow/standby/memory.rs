@@ -1,0 +1,117 @@
+//! Standbys with as much memory as the active cluster, or less.
+
+use super::DISCARD_WEST;
+use super::pair::{EAST, Pair, Region, STATUS_WEST, WEST, single};
+use crate::rollback::assert_equal;
+use testkit::eventually;
+use testkit::nodes::answered;
+
+const SWITCHOVER: &str = "crabcache standby switchover -a west:7001";
+const ACCEPT_LOSS: &str = "crabcache standby switchover --accept-data-loss -a west:7001";
+
+fn queue(max_memory: &str) -> Region {
+    single(&[&format!("memory.max_memory={max_memory}"), "databases.policy=16=noeviction"])
+}
+
+/// Repeats a command, with a new key each time, until the node replies OOM.
+fn fill(region: &Region, before_key: &[&str], value: &str) {
+    let mut client = region.nodes.plain(1);
+    client.check(&["SELECT", "16"], "+OK\r\n");
+    let refusal = (0..50_000).find_map(|i| {
+        let key = format!("{}:{i}", before_key[0]);
+        let reply = answered(&mut client, &[before_key, &[&key, value]].concat());
+        reply.starts_with('-').then_some(reply)
+    });
+    assert!(refusal.as_ref().is_some_and(|reply| reply.contains("OOM")), "{refusal:?}");
+}
+
+#[test]
+fn what_a_full_queue_has_accepted_fits_into_an_equal_standby() {
+    let pair = Pair::following(queue("32MiB"), queue("32MiB"));
+    let value = "v".repeat(2000);
+    fill(&pair.regions[EAST], &["SET"], &value);
+    pair.assert_equal(WEST);
+    if cfg!(feature = "scripts") {
+        // A script that begins with a deletion may use the overdraft.
+        let script = "redis.call('DEL', KEYS[1]) return redis.call('RPUSH', KEYS[1], ARGV[1])";
+        fill(&pair.regions[EAST], &["EVAL", script, "1"], &value);
+        pair.assert_equal(WEST);
+    }
+}
+
+#[test]
+fn an_equal_standby_of_a_full_cache_evicts_nothing_itself() {
+    let cache = || single(&["memory.max_memory=32MiB"]);
+    let (pair, value) = (Pair::following(cache(), cache()), "v".repeat(2000));
+    for round in 0..10 {
+        let keys = round * 3000..(round + 1) * 3000;
+        pair.regions[EAST].connect().run(keys.map(|i| format!("SET key:{i} {value}")));
+        pair.until_following(WEST);
+    }
+    assert!(pair.regions[EAST].connect().info("evicted_keys") > 0);
+    let keys = |region: usize| pair.regions[region].connect().get::<u64>("DBSIZE");
+    eventually("the same keys", || keys(EAST) == keys(WEST));
+    assert_eq!(pair.regions[WEST].status()["groups"]["partial"], 0);
+}
+
+#[test]
+fn a_smaller_standby_catches_up_once_the_queue_has_drained() {
+    let pair = Pair::following(single(&["standby.backlog=128MiB"]), queue("16MiB"));
+    let (mut east, value) = (pair.regions[EAST].connect(), "v".repeat(2000));
+    east.run(["SELECT 16"]);
+    east.run((0..15_000).map(|_| format!("RPUSH jobs {value}")));
+    pair.regions[WEST].until_finding("standby_full");
+    let mut west = pair.regions[WEST].connect();
+    west.run(["SELECT 16"]);
+    assert!(west.get::<u64>("LLEN jobs") > 1000);
+    east.run(["LTRIM jobs -3 -1"]);
+    pair.assert_equal(WEST);
+}
+
+#[test]
+fn a_full_standby_waits_for_memory_or_evicts() {
+    let small = single(&["memory.max_memory=16MiB", "memory.policy=noeviction"]);
+    let pair = Pair::following(single(&[]), small);
+    let (mut east, mut west) = (pair.regions[EAST].connect(), pair.regions[WEST].connect());
+    let value = |i: usize| format!("{i:04000}");
+    east.run((0..6000).map(|i| format!("SET key:{i} {}", value(i))));
+    pair.regions[WEST].until_finding("standby_full");
+    pair.refuses(SWITCHOVER, "not following yet");
+    west.run(["CONFIG SET maxmemory 64mb"]);
+    pair.assert_equal(WEST);
+
+    west.run(["CONFIG SET maxmemory-policy allkeys-lru maxmemory 16mb"]);
+    east.run((0..6000).map(|i| format!("APPEND key:{i} !")));
+    eventually("evictions", || pair.regions[WEST].status()["groups"]["partial"].as_u64() > Some(0));
+    assert!(pair.until(ACCEPT_LOSS, "now active").contains("evicted"));
+    let values = west.get_all::<Option<String>>((0..6000).map(|i| format!("GET key:{i}")));
+    let kept: Vec<_> = values.iter().enumerate().filter(|(_, it)| it.is_some()).collect();
+    assert!((1..6000).contains(&kept.len()), "{}", kept.len());
+    assert!(kept.iter().all(|(i, found)| **found == Some(value(*i) + "!")));
+    // The former active cluster must not keep keys that the new one will never delete.
+    west.run(["CONFIG SET maxmemory 64mb"]);
+    pair.assert_equal(EAST);
+}
+
+#[test]
+fn a_switchover_to_a_standby_that_has_evicted_keys_is_refused() {
+    let pair = Pair::following(queue("256MiB"), single(&["memory.max_memory=16MiB"]));
+    let status = pair.until(STATUS_WEST, "memory.max_memory: 16MiB here; 256MiB on the peer");
+    assert!(status.contains("noeviction in database 16 on the peer"), "{status}");
+    let (mut east, value) = (pair.regions[EAST].connect(), "v".repeat(10_000));
+    east.run(["SELECT 16"]);
+    east.run((0..2000).map(|i| format!("SET job:{i} {value} EX 9000")));
+    let kept = pair.regions[EAST].contents();
+    eventually("the refusal", || {
+        let is_following = pair.run(STATUS_WEST).1.contains("would lose the evicted keys");
+        is_following && pair.run(SWITCHOVER).1.contains("use --accept-data-loss")
+    });
+    assert!(pair.regions[EAST].is_ready_as("active"));
+
+    pair.regions[WEST].connect().run(["CONFIG SET maxmemory 256mb"]);
+    pair.until("crabcache standby detach -a west:7001", "no longer");
+    pair.until(DISCARD_WEST, "standby");
+    pair.switch_to(WEST);
+    pair.assert_equal(EAST);
+    assert_equal(&kept, &pair.regions[WEST].contents());
+}
