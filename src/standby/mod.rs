@@ -132,7 +132,7 @@ impl Standby {
         let mut readers = self.readers.lock();
         update(&mut readers);
         self.shared.engine.allow_short_effects(readers.protocol() >= SHORT_EFFECTS_PROTOCOL);
-        self.shared.engine.allow_producers(readers.protocol() >= PRODUCERS_PROTOCOL);
+        self.shared.engine.allow_producers(readers.reported_protocol() >= PRODUCERS_PROTOCOL);
     }
 
     /// Notes the cluster's role after each published state. Never blocks.

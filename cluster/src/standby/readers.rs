@@ -13,7 +13,7 @@ pub struct RecordReaders {
     /// The message version of the node's own cluster.
     own: u16,
     /// The link to the other cluster of a pair, and the newest version reported under that link.
-    standby: Option<(u64, u16)>,
+    standby: Option<(u64, Option<u16>)>,
 }
 
 impl RecordReaders {
@@ -21,19 +21,26 @@ impl RecordReaders {
     pub fn observe(&mut self, protocol: u16, pairing: &Pairing) {
         let known = self.standby.filter(|(link, _)| *link == pairing.link);
         self.own = protocol;
-        self.standby = pairing.peer.map(|_| known.unwrap_or((pairing.link, STANDBY_PROTOCOL)));
+        self.standby = pairing.peer.map(|_| known.unwrap_or((pairing.link, None)));
     }
 
     /// Notes the message version that a standby has reported under `link`.
     pub fn note_reported(&mut self, link: u64, protocol: u16) {
         if let Some((_, known)) = self.standby.as_mut().filter(|(current, _)| *current == link) {
-            *known = protocol.max(*known);
+            *known = Some(protocol.max(STANDBY_PROTOCOL)).max(*known);
         }
     }
 
     /// The newest message version that all of them support.
     pub fn protocol(&self) -> u16 {
-        self.standby.map_or(self.own, |(_, standby)| standby.min(self.own))
+        self.own.min(self.standby.map_or(u16::MAX, |(_, it)| it.unwrap_or(STANDBY_PROTOCOL)))
+    }
+
+    /// Like [`RecordReaders::protocol`], but without a standby that has not reported. This is for
+    /// commands that must keep working while the other cluster is down. If they were used, a
+    /// standby that turns out to be older has to be refused.
+    pub fn reported_protocol(&self) -> u16 {
+        self.own.min(self.standby.and_then(|(_, it)| it).unwrap_or(u16::MAX))
     }
 }
 
@@ -50,8 +57,9 @@ mod tests {
         readers.observe(16, &Pairing::default());
         assert_eq!(readers.protocol(), 16);
         readers.observe(16, &paired(1));
+        assert_eq!((readers.protocol(), readers.reported_protocol()), (15, 16));
         readers.note_reported(1, 0);
-        assert_eq!(readers.protocol(), 15);
+        assert_eq!((readers.protocol(), readers.reported_protocol()), (15, 15));
         readers.note_reported(1, 17);
         readers.note_reported(1, 15);
         readers.observe(16, &paired(1));

@@ -153,6 +153,7 @@ fn a_production_pair_needs_no_recovery_after_a_power_cut_on_either_side() {
     pair.refuses(PREVIEW, "a promotion would lose");
     pair.until(PROMOTE, "now active");
     write(&pair.regions[WEST], 2);
+    pair.regions[WEST].connect().run(["XADD orders IDMP shop 1 * item book"]);
     restore_power(&mut pair, EAST);
     pair.regions[EAST].until_finding("standby_promoted");
     pair.until("crabcache backup --cluster --to east-backup -a east:7001", "");
