@@ -64,12 +64,15 @@ pub struct NodeReport {
     pub sealed: Vec<u16>,
     /// The keys in the groups that it leads.
     pub keys: u64,
-    /// The keys in each group of `led`. Release 0.1.1 sends neither this nor the next field.
+    /// The keys in each group of `led`. Release 0.1.1 sends none of the following.
     #[serde(default)]
     pub group_keys: Vec<u64>,
     /// The groups that keep writes which the active cluster has lost.
     #[serde(default)]
     pub diverged: Vec<u16>,
+    /// Whether some groups count as copying only because a switchover has just ended.
+    #[serde(default)]
+    pub is_resuming: bool,
 }
 
 fn now() -> Millis {
@@ -213,6 +216,7 @@ impl Standby {
                     && log.is_none_or(|log| log.is_durable(state.group, seal.at.seq))
             })
         };
+        let is_resuming = self.progress.lock().is_resuming(pairing.link);
         let mut facts = self.facts().unwrap_or_default();
         if pairing.role == Role::Standby {
             // A switchover relies on this, so it must be as recent as the seals.
@@ -222,6 +226,7 @@ impl Standby {
             states.iter().filter(|it| pairing.role == Role::Standby && it.upstream.is_diverged());
         NodeReport {
             facts,
+            is_resuming,
             group_keys: states.iter().map(|state| state.keys).collect(),
             diverged: diverged.map(|state| state.group.number()).collect(),
             is_configured: self.is_configured(),

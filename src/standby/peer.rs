@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -26,7 +26,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const NOT_FOLLOWING: &str = "the other cluster does not follow since the promotion; see Failback \
     in docs/operate/standby.md";
-
+const DETACHED: &str = "the other cluster was detached; run `crabcache standby follow` there, or \
+    `crabcache standby detach` here";
 const NOT_CONFIGURED: &str = "standby.peer is not set";
 
 /// A cluster's description of itself: the reply to STANDBY STATE.
@@ -58,6 +59,8 @@ pub struct PeerState {
 pub struct Summary {
     /// The number of keys in each group whose primary has reported.
     pub keys: BTreeMap<u16, u64>,
+    /// The groups that keep writes which the other cluster has lost.
+    pub diverged: BTreeSet<u16>,
     /// The settings that decide what a cluster can keep, by name.
     pub settings: BTreeMap<String, String>,
 }
@@ -141,8 +144,7 @@ pub fn explain(refusal: Refusal) -> &'static str {
         Refusal::Draining => "a switchover is in progress",
         Refusal::Cancelled => "the switchover has timed out or was cancelled",
         Refusal::PeerIsActive => {
-            "the other cluster responds and is active; use `crabcache standby switchover`, which \
-             loses nothing"
+            "the other cluster responds and is active; use `crabcache standby switchover` instead"
         }
         Refusal::PeerIsAttached => {
             "the other cluster responds and is active, and a promotion would make it read-only; to \
@@ -398,8 +400,11 @@ impl Standby {
         if facts.has_lost_source {
             facts.groups.diverged += std::mem::take(&mut facts.groups.following);
         }
-        let is_superseded = |peer: Arc<PeerState>| peer.side.pairing.role == Role::Superseded;
-        let unused = self.peer.state().is_some_and(is_superseded).then_some(NOT_FOLLOWING);
+        let unused = self.peer.state().and_then(|peer| match peer.side.pairing {
+            Pairing { role: Role::Superseded, .. } => Some(NOT_FOLLOWING),
+            Pairing { role: Role::Standby, peer: None, .. } => Some(DETACHED),
+            _ => None,
+        });
         let refusal = refusal.map(explain).or(unused).map(str::to_owned);
         facts.error = refusal.or_else(|| self.peer_error()).or(facts.error.take());
         facts.one_way_error = self.one_way_error();

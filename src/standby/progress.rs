@@ -4,7 +4,7 @@
 use crate::metrics::{StandbyFacts, StandbyGroups};
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
-use cluster::standby::{Pairing, Role, Upstream};
+use cluster::standby::{Cursor, Pairing, Role, Upstream};
 use cluster::time::Millis;
 use std::collections::BTreeMap;
 
@@ -62,6 +62,12 @@ impl Progress {
         self.groups.entry(group).and_modify(|own| own.is_full = is_full);
     }
 
+    /// Whether any group has not yet learned how it continues after the switchover with this ID.
+    pub(super) fn is_resuming(&self, link: u64) -> bool {
+        let mut upstreams = self.groups.values().filter_map(|own| own.upstream);
+        upstreams.any(|upstream| matches!(upstream.cursor(link), Cursor::AfterSeal(_)))
+    }
+
     /// The node's report, without what concerns the backlog or the peer.
     pub(super) fn facts(&mut self, led: &GroupSet, pairing: &Pairing, now: Millis) -> StandbyFacts {
         if pairing.role.is_source() {
@@ -77,8 +83,11 @@ impl Progress {
                     &mut groups.diverged
                 }
                 Some(own) if own.is_full => &mut groups.full,
-                _ if upstream.is_none_or(|upstream| upstream.is_copying) => &mut groups.copying,
-                _ => &mut groups.following,
+                _ => match upstream.map(|upstream| upstream.cursor(pairing.link)) {
+                    Some(Cursor::After(_)) => &mut groups.following,
+                    // After a switchover, a group may still be waiting for its turn to be copied.
+                    Some(Cursor::Start | Cursor::AfterSeal(_)) | None => &mut groups.copying,
+                },
             } += 1;
         }
         StandbyFacts {

@@ -109,6 +109,18 @@ impl Pair {
         Reports(reports)
     }
 
+    /// The reports, after a limited wait for groups to continue from the last switchover.
+    pub(super) async fn settled_reports(&self) -> Reports {
+        let until = clock::boot_millis() + ROLE_WAIT_MS_MAX;
+        loop {
+            let reports = self.reports(None).await;
+            if !reports.0.iter().any(|(_, it)| it.is_resuming) || clock::boot_millis() >= until {
+                return reports;
+            }
+            sleep(Duration::from_millis(STEP_POLL_MS)).await;
+        }
+    }
+
     pub(super) async fn contact(&self) -> Result<(Connection, PeerState), String> {
         self.standby.contact().await.map_err(|error| error.to_string())
     }
@@ -147,10 +159,16 @@ impl Pair {
             return Err("upgrade all nodes of both clusters first".into());
         }
         if own.follows(&peer.side) {
-            let has_losses = own.pairing.accepted_losses < peer.side.losses
-                || !self.reports(None).await.diverged().is_empty();
+            let reports = self.reports(None).await;
+            let (has_diverged, groups) = (!reports.diverged().is_empty(), reports.facts().groups);
+            let has_losses = own.pairing.accepted_losses < peer.side.losses || has_diverged;
             if !discards || !has_losses {
-                return Ok(unchanged("this cluster already follows its peer"));
+                let hint = match (has_diverged, groups.partial) {
+                    (true, _) => "; some groups have diverged, and DISCARD replaces them",
+                    (false, 1..) => "; to copy evicted keys again, detach it first",
+                    (false, 0) => "",
+                };
+                return Ok(unchanged(&format!("this cluster already follows its peer{hint}")));
             }
             self.commit(own.follow(&peer.side)).await?;
             return Ok(changed("the groups that the active cluster has lost are being replaced"));
@@ -182,7 +200,9 @@ impl Pair {
     pub(super) async fn promote(&self, accepts_loss: bool, flush: DatabaseSet) -> Outcome {
         let own = self.side()?;
         if own.pairing.role.is_source() {
-            return Ok(unchanged("this cluster is active already"));
+            let hint =
+                if flush.is_empty() { "" } else { "; to empty a database now, send FLUSHDB" };
+            return Ok(unchanged(&format!("this cluster is active already{hint}")));
         }
         if own.pairing.role == Role::Superseded && !flush.is_empty() {
             return Err("only a standby empties databases; send FLUSHDB after the promotion".into());
@@ -200,6 +220,7 @@ impl Pair {
             self.commit(pairing).await?;
         }
         let mut reply = match accepts_loss {
+            true if own.pairing.peer.is_none() => changed("this cluster is now active"),
             true => changed("this cluster is now active; send all clients here"),
             false => unchanged("nothing was changed; use ACCEPT-DATA-LOSS to promote this cluster"),
         };

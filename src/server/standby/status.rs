@@ -17,7 +17,7 @@ impl Pair {
             let wanted = own.pairing.peer.is_some() || self.standby.is_configured();
             if wanted { Some(self.peer_with_summary().await) } else { None }
         };
-        let (peer, reports) = tokio::join!(contact, self.reports(None));
+        let (peer, reports) = tokio::join!(contact, self.settled_reports());
         let mut status = json!(reports.facts());
         status["role"] = own.pairing.role.name().into();
         status["term"] = own.pairing.term.into();
@@ -31,7 +31,7 @@ impl Pair {
                 if let Some(theirs) = &peer.summary {
                     let own = self.summary(&view, &reports);
                     described["differing_settings"] = differing_settings(&own, theirs);
-                    status["diverged_keys"] = diverged_keys(&reports.diverged(), &own, theirs);
+                    status["diverged_keys"] = diverged_keys(&own, theirs);
                 }
                 described
             }
@@ -62,7 +62,7 @@ impl Pair {
             ("replication_factor", Some(state.settings.factor.to_string())),
         ];
         let settings = settings.into_iter().filter_map(|(name, value)| Some((name.into(), value?)));
-        Summary { keys: reports.keys(), settings: settings.collect() }
+        Summary { keys: reports.keys(), diverged: reports.diverged(), settings: settings.collect() }
     }
 
     /// The eviction policies of all databases; `None` while a long command holds one of them.
@@ -91,7 +91,8 @@ fn differing_settings(own: &Summary, theirs: &Summary) -> Value {
 }
 
 /// How many keys each cluster has in the diverged groups; null without any, or if that is unknown.
-fn diverged_keys(groups: &BTreeSet<u16>, own: &Summary, theirs: &Summary) -> Value {
+fn diverged_keys(own: &Summary, theirs: &Summary) -> Value {
+    let groups = &own.diverged | &theirs.diverged;
     let count = |of: &Summary| groups.iter().map(|it| of.keys.get(it)).sum::<Option<u64>>();
     let counts = count(own).zip(count(theirs)).filter(|_| !groups.is_empty());
     counts.map_or(Value::Null, |(here, peer)| json!({ "here": here, "peer": peer }))

@@ -19,7 +19,7 @@ impl Pair {
             ));
         }
         let (mut connection, peer) = self.contact().await?;
-        let (reports, own) = (self.reports(None).await, self.side()?);
+        let (reports, own) = (self.settled_reports().await, self.side()?);
         let (counts, began) = (reports.facts().groups, clock::boot_millis());
         let mut groups = Groups { waiting: counts.not_following(), partial: counts.partial };
         let options = Options { id: clock::random_u64().max(1), timeout_ms, accepts_loss };

@@ -90,7 +90,8 @@ fn a_full_standby_waits_for_memory_or_evicts() {
     assert!(kept.iter().all(|(i, found)| **found == Some(value(*i) + "!")));
     // The former active cluster must not keep keys that the new one will never delete.
     west.run(["CONFIG SET maxmemory 64mb"]);
-    pair.assert_equal(EAST);
+    pair.switch_to(EAST);
+    pair.assert_equal(WEST);
 }
 
 #[test]

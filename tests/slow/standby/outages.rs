@@ -75,6 +75,7 @@ fn finished_jobs_do_not_return_to_the_standby_from_a_snapshot() {
     pair.regions[EAST].nodes.kill(1);
     pair.start_node(EAST, 1, &[]);
     eventually("the preview", || pair.run(STATUS_WEST).1.contains("0 keys here, 1 in the same"));
+    pair.refuses(STATUS_EAST, "1 key here, 0 in the same");
     assert!(pair.regions[WEST].contents().is_empty());
 }
 
@@ -210,6 +211,7 @@ fn a_cluster_that_was_formed_again_beside_an_active_one_is_reported_on_both() {
 fn a_detached_standby_is_promoted_only_once_that_leaves_its_peer_active() {
     let pair = Pair::following(single(&[]), single(&[]));
     pair.until(DETACH_WEST, "no longer");
+    eventually("the problem", || pair.run(STATUS_EAST).1.contains("was detached"));
     for line in [PREVIEW, PROMOTE] {
         pair.refuses(line, "run `crabcache standby detach` on it too");
     }

@@ -219,6 +219,7 @@ impl Status {
             && facts.error.is_none()
             && facts.one_way_error.is_none()
             && !facts.has_active_peer
+            && self.diverged_keys.is_none()
             && !facts.is_behind()
             && self.unreported_groups == 0
             && facts.groups.not_following() == 0
@@ -283,7 +284,7 @@ impl Status {
             let here = plural(here, "key", "keys");
             rows.push(("diverged", format!("{here} here, {peer} in the same groups of the peer")));
         }
-        if facts.groups.diverged > 0 {
+        if facts.groups.diverged > 0 || self.diverged_keys.is_some() {
             let page = "\"When the active cluster loses data\" in docs/operate/standby.md";
             rows.push(("next step", format!("decide which data counts; see {page}")));
         }
