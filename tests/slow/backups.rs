@@ -69,10 +69,10 @@ fn piped_backup_continues_after_its_node_freezes_within_a_group() {
     import("--allow-partial").expect(0, &["only part of a cluster's data"]);
     import("--db=16").expect(0, &[]).expect_no("only part");
 
-    for (option, code) in [("--quiet", 1), ("--allow-partial", 0)] {
+    for (option, code, text) in [("--quiet", 1, "a node can start"), ("--allow-partial", 0, "")] {
         let data = nodes.folder(1).join(format!("restored-{code}")).display().to_string();
         Run::of(&["restore", "--from", &partial, "--data-dir", &data, option])
-            .expect(code, &["only part of a cluster's data"]);
+            .expect(code, &["only part of a cluster's data", text]);
     }
     Run::of(&["restore", "--from", &partial, "--verify-only"]).expect(0, &["intact", "only part"]);
 

@@ -92,11 +92,17 @@ fn from_backup(options: &RestoreOptions, name: &Path, from: &Path) -> Result<boo
         report.note(format!("`{import} --settings` restores the cluster settings"));
     }
     let evidence = Evidence::File { absent: &facts.absent, database: None };
-    if options.data_dir.is_some() {
-        report.check_source(evidence, options.allow_partial);
-    } else if let Ok(Some(warning)) = completeness::check_source(evidence, Policy::Accept) {
-        // --verify-only asks whether the file is intact, which one node's backup can be.
-        eprintln!("crabcache: {warning}");
+    if let Ok(Some(gap)) = completeness::check_source(evidence, Policy::Accept) {
+        match &options.data_dir {
+            // --verify-only asks whether the file is intact, which one node's backup can be.
+            None => eprintln!("crabcache: {gap}"),
+            Some(_) if options.allow_partial => report.note(gap),
+            Some(directory) => report.problem(format!(
+                "{gap}. That part is restored, and a node can start from {}. For exit code 0, add \
+                 --allow-partial the next time you restore such a backup to an empty directory",
+                directory.display()
+            )),
+        }
     }
     Ok(report.conclude(&format!("{outcome}: {}", describe(&facts)), options.quiet))
 }
