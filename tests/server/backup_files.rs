@@ -204,6 +204,40 @@ fn retry_outlasts_temporary_errors_but_not_its_limit() {
 }
 
 #[test]
+fn backup_of_a_node_depends_on_what_its_status_shows() {
+    let (dir, nodes) = (tempfile::tempdir().expect("a directory"), Nodes::start(1, &[]));
+    nodes.until_well();
+    let (file, address) = (dir.path().join("file"), format!("127.0.0.1:{}", nodes.port(1)));
+    // The last reply is repeated.
+    let with_replies = |mut replies: Vec<String>| {
+        let from = proxy(&address, move |line| match line {
+            "CRABCACHE STATUS" if replies.len() > 1 => Action::Reply(replies.remove(0)),
+            "CRABCACHE STATUS" => Action::Reply(replies[0].clone()),
+            _ => Action::Forward,
+        });
+        backup(&from, &file, "--replace")
+    };
+    let with_errors =
+        |texts: &[&str]| with_replies(texts.iter().map(|text| format!("-{text}\r\n")).collect());
+    with_errors(&["ERR no cluster", "LOADING"]).expect(0, &[]).expect_no("not checked");
+    with_errors(&["NOPERM"]).expect(0, &["not checked", "+crabcache|status"]);
+    with_errors(&["LOADING"]).expect(1, &["LOADING"]);
+
+    let standby = |copying: u16, copies: u16| {
+        let mut status = nodes.status(1).expect("a status");
+        let groups = serde_json::json!({"following": 1040 - copying, "copying": copying});
+        status["standby"] = serde_json::json!({
+            "role": "standby", "is_paired": true, "groups": groups, "copies": copies
+        });
+        format!("${}\r\n{status}\r\n", status.to_string().len())
+    };
+    with_replies(vec![standby(9, 0), standby(0, 0), standby(9, 0), standby(0, 0)])
+        .expect(0, &[])
+        .expect_no("standby");
+    with_replies(vec![standby(0, 0), standby(9, 9), standby(0, 9)]).expect(1, &["copied groups"]);
+}
+
+#[test]
 fn time_of_the_last_complete_backup_survives_a_restart() {
     let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
     let settings = [format!("data.dir={}/data", dir.path().display()), format!("http.port={port}")];

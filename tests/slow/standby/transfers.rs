@@ -70,4 +70,27 @@ fn a_standby_is_a_complete_source_only_while_it_has_all_data() {
         pair.regions[WEST].status()["lag_ms"].as_u64().is_some_and(|lag| lag < passed)
     });
     assert_refused("with evicted keys");
+    Run::of(&[&keep[..], &["--retry-for=1m"]].concat()).expect(1, &[]).expect_no("retrying");
+}
+
+#[test]
+fn only_a_plain_backup_accepts_a_superseded_cluster() {
+    let pair = Pair::following(single(&[]), single(&[]));
+    pair.link.set_up(false);
+    pair.until("crabcache standby promote --accept-data-loss --flush 0 -a west:7001", "");
+    pair.link.set_up(true);
+    pair.regions[EAST].until_finding("standby_promoted");
+    let (dir, (_node, to, _)) = (tempfile::tempdir().expect("a directory"), start_node(&[]));
+    let from = pair.regions[EAST].nodes.port(1).to_string();
+    let file = dir.path().join("file").display().to_string();
+    let kept = dir.path().join("kept").display().to_string();
+    for (words, code) in [
+        (["backup", "--replace", "--to", &file], 0),
+        (["backup", "--keep=1", "--to", &kept], 1),
+        (["export", "--replace", "--rdb", &file], 1),
+    ] {
+        Run::of(&[&words[..], &["-a", &from]].concat()).expect(code, &["superseded cluster"]);
+    }
+    pair.until("crabcache backup --cluster --to east-backup -a east:7001", "superseded cluster");
+    migrate(&from, &to, &[]).expect(1, &["superseded cluster", "--allow-partial"]);
 }

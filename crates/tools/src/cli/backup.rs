@@ -73,13 +73,13 @@ pub(super) enum BackupFailure {
     Transfer(#[from] ClientError),
     #[error("{0}")]
     Incomplete(String),
-    /// The source is a standby that may lack data.
+    /// The source is a standby that may lack data, and can catch up without an operator.
     #[error("{0}")]
-    Standby(String),
+    Behind(String),
 }
 
 impl BackupFailure {
-    /// Whether another attempt may succeed. A standby may catch up meanwhile.
+    /// Whether another attempt may succeed.
     fn is_temporary(&self) -> bool {
         match self {
             BackupFailure::Transfer(ClientError::Refused(text)) => {
@@ -87,7 +87,7 @@ impl BackupFailure {
                     || text.starts_with("ERR another backup")
                     || text.starts_with("ERR no such backup")
             }
-            BackupFailure::Transfer(ClientError::Io(..)) | BackupFailure::Standby(_) => true,
+            BackupFailure::Transfer(ClientError::Io(..)) | BackupFailure::Behind(_) => true,
             BackupFailure::Connect(error) => error.is_temporary(),
             _ => false,
         }
@@ -154,7 +154,11 @@ fn make(options: &BackupOptions) -> Result<(), BackupFailure> {
     let (appendix, mut unsaved) = source.sections(&options.without)?;
     check_complete(options, &unsaved)?;
     let download = Download::new(&mut output.file, &output.name, appendix.clone(), *rate, *quiet);
-    let policy = keep.map_or(Policy::of(options.allow_partial), |_| Policy::ProtectBackups);
+    let policy = match keep {
+        Some(_) => Policy::ProtectBackups,
+        None if options.allow_partial => Policy::Accept,
+        None => Policy::RejectUnlessSuperseded,
+    };
     let (facts, standby_warning) = source.copy(download, policy)?;
     unsaved.extend(sections::dropped(&appendix, &facts.appendix));
     check_complete(options, &unsaved)?;

@@ -30,6 +30,8 @@ pub(super) enum Evidence<'a> {
 pub(super) enum Policy {
     /// It is an error, which `--allow-partial` would avoid.
     Reject,
+    /// The same, except for a superseded cluster, whose backup saves its writes before a failback.
+    RejectUnlessSuperseded,
     /// The user accepts it.
     Accept,
     /// It cannot be accepted, because the result would replace a complete backup.
@@ -39,6 +41,32 @@ pub(super) enum Policy {
 impl Policy {
     pub(super) fn of(allow_partial: bool) -> Policy {
         if allow_partial { Policy::Accept } else { Policy::Reject }
+    }
+}
+
+/// When a cluster that may lack data of its peer can be complete again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Recovery {
+    /// Within seconds, if the cause is a failover among its own nodes.
+    Soon,
+    /// Once its link works and it has caught up.
+    Later,
+    /// Only after an operator has acted.
+    Manual,
+}
+
+impl Recovery {
+    /// `None` if the cluster is complete.
+    pub(super) fn of(facts: &StandbyFacts) -> Option<Recovery> {
+        standby_gap(facts)?;
+        let groups = facts.groups;
+        Some(if is_superseded(facts) || !facts.is_paired || groups.partial + groups.diverged > 0 {
+            Recovery::Manual
+        } else if groups.copying + unreported_groups(facts) > 0 {
+            Recovery::Soon
+        } else {
+            Recovery::Later
+        })
     }
 }
 
@@ -73,8 +101,12 @@ pub(super) fn check_source(
             plural(count, "write", "writes")
         )),
     };
+    let is_superseded = matches!(evidence, Evidence::Pair(Some(facts)) if is_superseded(facts));
     match (gap, policy) {
-        (Some(gap), Policy::Reject) => Err(format!("{gap}. To accept that, add --allow-partial")),
+        (gap, Policy::RejectUnlessSuperseded) if is_superseded => Ok(gap),
+        (Some(gap), Policy::Reject | Policy::RejectUnlessSuperseded) => {
+            Err(format!("{gap}. To accept that, add --allow-partial"))
+        }
         (Some(gap), Policy::ProtectBackups) => Err(format!(
             "{gap}. No backup was added or deleted. To save what there is, name a file and \
              replace --keep with --cluster --allow-partial"
@@ -104,13 +136,26 @@ fn absent_groups(absent: &GroupSet, chosen: Option<u64>) -> Option<String> {
     })
 }
 
-/// In any other role, a cluster has the writes that it has accepted itself.
+fn is_superseded(facts: &StandbyFacts) -> bool {
+    facts.role == "superseded"
+}
+
+fn unreported_groups(facts: &StandbyFacts) -> u32 {
+    let reported = facts.groups.following + facts.groups.not_following();
+    u32::from(GROUPS_WITH_PINNED).saturating_sub(reported)
+}
+
+/// An active or draining cluster has all writes of its pair.
 fn standby_gap(facts: &StandbyFacts) -> Option<String> {
+    const SUPERSEDED: &str = "the source is a superseded cluster, which lacks the writes since \
+        its standby was promoted; the current data is in the active cluster";
+    if is_superseded(facts) {
+        return Some(SUPERSEDED.to_owned());
+    }
     if facts.role != "standby" {
         return None;
     }
     let groups = facts.groups;
-    let reported = groups.following + groups.not_following();
     let mut reasons = Vec::new();
     if let Some(error) = &facts.error {
         reasons.push(format!("its link is down ({})", error.replace(char::is_control, " ")));
@@ -123,7 +168,7 @@ fn standby_gap(facts: &StandbyFacts) -> Option<String> {
         (groups.copying, "still being copied"),
         (groups.full, "out of memory"),
         (groups.diverged, "diverged"),
-        (u32::from(GROUPS_WITH_PINNED).saturating_sub(reported), "not reported"),
+        (unreported_groups(facts), "not reported"),
     ] {
         if count > 0 {
             reasons.push(format!("{} {state}", plural(count.into(), "group", "groups")));
@@ -163,7 +208,7 @@ pub(super) fn check_library(
 
 #[cfg(test)]
 mod tests {
-    use super::{Evidence, GROUPS_WITH_PINNED, Policy, StandbyFacts, check_source};
+    use super::{Evidence, GROUPS_WITH_PINNED, Policy, Recovery, StandbyFacts, check_source};
 
     #[test]
     fn standby_is_complete_only_while_all_its_groups_follow() {
@@ -174,24 +219,29 @@ mod tests {
         let check =
             |facts: &StandbyFacts, policy| check_source(Evidence::Pair(Some(facts)), policy);
         assert_eq!(check(&healthy, Policy::ProtectBackups), Ok(None));
-        let changes: [(Change, &str); 8] = [
-            (|it| it.groups.partial = 2, "2 groups with evicted keys"),
-            (|it| it.groups.copying = 1, "1 group still being copied"),
-            (|it| it.groups.full = 1, "out of memory"),
-            (|it| it.groups.diverged = 1, "diverged"),
-            (|it| it.groups.following -= 3, "3 groups not reported"),
-            (|it| it.error = Some("refused".into()), "link is down (refused)"),
-            (|it| it.lag_ms = 60_000, "60 s behind"),
-            (|it| it.is_paired = false, "detached"),
+        assert_eq!(Recovery::of(&healthy), None);
+        let changes: [(Change, &str, Recovery); 9] = [
+            (|it| it.groups.partial = 2, "2 groups with evicted keys", Recovery::Manual),
+            (|it| it.groups.copying = 1, "1 group still being copied", Recovery::Soon),
+            (|it| it.groups.full = 1, "out of memory", Recovery::Later),
+            (|it| it.groups.diverged = 1, "diverged", Recovery::Manual),
+            (|it| it.groups.following -= 3, "3 groups not reported", Recovery::Soon),
+            (|it| it.error = Some("refused".into()), "link is down (refused)", Recovery::Later),
+            (|it| it.lag_ms = 60_000, "60 s behind", Recovery::Later),
+            (|it| it.is_paired = false, "detached", Recovery::Manual),
+            (|it| it.role = "superseded".into(), "superseded", Recovery::Manual),
         ];
-        for (change, reason) in changes {
+        for (change, reason, recovery) in changes {
             let mut facts = healthy.clone();
             change(&mut facts);
+            assert_eq!(Recovery::of(&facts), Some(recovery), "{reason}");
+            let backup = check(&facts, Policy::RejectUnlessSuperseded);
+            assert_eq!(backup.is_ok(), reason == "superseded");
             for policy in [Policy::Reject, Policy::ProtectBackups] {
                 assert!(check(&facts, policy).unwrap_err().contains(reason), "{reason}");
             }
             assert!(check(&facts, Policy::Accept).unwrap().unwrap().contains(reason));
-            for role in ["active", "draining", "superseded"] {
+            for role in ["active", "draining"] {
                 facts.role = role.into();
                 assert_eq!(check(&facts, Policy::Reject), Ok(None));
             }

@@ -93,7 +93,8 @@ pub const RETRY_PAUSE_MS: u64 = 1000;
 pub const BACKUP_SILENCE_MS_MIN: u64 = 3000;
 /// Its pause before it requests a group again.
 pub const BACKUP_PAUSE_MS: u64 = 500;
-/// How long it tries to read one group. A node drops an abandoned backup sooner than that.
+/// How long it tries to read one group, and how long tools wait for a failover within a standby. A
+/// node drops an abandoned backup sooner than that.
 pub const BACKUP_RETRY_MS_MAX: u64 = 45_000;
 
 /// Most commands in a pipeline of `import` and `migrate --follow`.

@@ -1,12 +1,15 @@
 //! Reads a backup from a node or a whole cluster, and tells the nodes once it is safe.
 
 use super::sections::{self, Section, Unsaved};
-use super::whole_cluster::{Nodes, status_of};
+use super::whole_cluster::Nodes;
 use super::{BackupFailure, Progress, is_single_node, pace};
-use crate::cli::client::{CallError, Client, ClientLimits, Target, call_within_rate};
+use crate::cli::client::{Client, ClientError, ClientLimits, Target, call_within_rate};
 use crate::cli::cluster::document;
-use crate::cli::completeness::{Evidence, Policy, check_source};
+use crate::cli::cluster::wait::pause;
+use crate::cli::completeness::{Evidence, Policy, Recovery, check_source};
 use crate::clock;
+use crate::limits::operators::{BACKUP_PAUSE_MS, BACKUP_RETRY_MS_MAX};
+use crate::vitals::StandbyFacts;
 use crate::wal::backup::{Appendix, BackupFacts, BackupWriter};
 use std::io::Write;
 use std::path::Path;
@@ -54,26 +57,43 @@ impl<'a> Source<'a> {
         mut download: Download<'_>,
         policy: Policy,
     ) -> Result<(BackupFacts, Option<String>), BackupFailure> {
-        let earlier_warning = self.check_standby(policy)?;
+        let (before, _) = settled_standby(policy, || self.standby())?;
+        let mut warning = check_standby(before.as_ref(), policy)?;
         match self {
             Source::Node(client) => download.read(client, &[], &mut None)?,
             Source::Cluster(nodes) => nodes.copy(&mut download)?,
         }
         // Before the end marker, so that a piped backup cannot pass for a complete one.
-        let warning = self.check_standby(policy)?.or(earlier_warning);
+        if let Some(before) = before {
+            let (after, has_waited) = settled_standby(policy, || self.standby())?;
+            warning = check_standby(after.as_ref(), policy)?.or(warning);
+            // Unlike a failover, a new copy of a group may have been read while it was incomplete.
+            if has_waited && after.is_some_and(|after| after.copies > before.copies) {
+                let reason = "the source is a standby that copied groups from the active cluster \
+                    while it was read: run the command again";
+                return Err(BackupFailure::Behind(reason.into()));
+            }
+        }
         Ok((download.writer.finish()?, warning))
     }
 
-    fn check_standby(&mut self, policy: Policy) -> Result<Option<String>, BackupFailure> {
-        let standby = match self {
-            Source::Cluster(nodes) => nodes.status()?.standby,
-            Source::Node(client) => match status_of(client) {
-                // The node has no cluster or has not joined it, or the user may only back it up.
-                Err(CallError::Refused(_)) => None,
-                status => status?.standby,
-            },
+    /// What the source reports about its pair, if it is known to be part of one.
+    fn standby(&mut self) -> Result<Option<StandbyFacts>, BackupFailure> {
+        const UNCHECKED: &str =
+            "not checked: whether the source is a standby; the user needs +crabcache|status";
+        let client = match self {
+            Source::Cluster(nodes) => return Ok(nodes.status()?.standby),
+            Source::Node(client) => client,
         };
-        check_source(Evidence::Pair(standby.as_ref()), policy).map_err(BackupFailure::Standby)
+        match call_within_rate(client, &[b"CRABCACHE", b"STATUS"])?.into_text() {
+            // The node has no cluster, or has not joined it.
+            Err(ClientError::Refused(text)) if text.starts_with("ERR") => Ok(None),
+            Err(ClientError::Refused(text)) if text.starts_with("NOPERM") => {
+                eprintln!("crabcache: {UNCHECKED}");
+                Ok(None)
+            }
+            text => Ok(document::read::<document::Status>(&text?)?.standby),
+        }
     }
 
     /// Updates the metric for the last backup. Older nodes lack the command, and any other failure
@@ -85,6 +105,34 @@ impl<'a> Source<'a> {
             Source::Cluster(nodes) => nodes.for_each_live(record),
         }
     }
+}
+
+/// Reads a cluster's facts until they show no failover within a standby, for a limited time. Also
+/// returns whether it has waited.
+pub(in crate::cli) fn settled_standby<E>(
+    policy: Policy,
+    mut read: impl FnMut() -> Result<Option<StandbyFacts>, E>,
+) -> Result<(Option<StandbyFacts>, bool), E> {
+    let (end_ms, mut has_waited) = (clock::boot_millis() + BACKUP_RETRY_MS_MAX, false);
+    loop {
+        let facts = read()?;
+        let is_settled = facts.as_ref().and_then(Recovery::of) != Some(Recovery::Soon);
+        if is_settled || policy == Policy::Accept || clock::boot_millis() >= end_ms {
+            return Ok((facts, has_waited));
+        }
+        has_waited = true;
+        pause(BACKUP_PAUSE_MS);
+    }
+}
+
+fn check_standby(
+    facts: Option<&StandbyFacts>,
+    policy: Policy,
+) -> Result<Option<String>, BackupFailure> {
+    check_source(Evidence::Pair(facts), policy).map_err(|text| match facts.and_then(Recovery::of) {
+        Some(Recovery::Soon | Recovery::Later) => BackupFailure::Behind(text),
+        Some(Recovery::Manual) | None => BackupFailure::Incomplete(text),
+    })
 }
 
 /// A backup that is written at a limited rate.

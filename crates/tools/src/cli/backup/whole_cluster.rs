@@ -24,7 +24,7 @@ pub(in crate::cli) struct Nodes<'a> {
     /// How long a node may be silent. It starts short, so that a frozen node is given up soon, and
     /// grows with each timeout, so that a slow one is not.
     timeout_ms: u64,
-    /// The group that has failed last, and when it first did.
+    /// The group whose last attempt has failed, and when its failures began.
     failing: Option<(Group, u64)>,
 }
 
@@ -108,7 +108,10 @@ impl<'a> Nodes<'a> {
                 let reason = "a node is too old for --cluster: upgrade it, or back up each node";
                 return Err(CallError::Other(reason.into()).into());
             }
-            result => return result.map(Some),
+            result => {
+                self.failing = None;
+                return result.map(Some);
+            }
         };
         let now_ms = clock::boot_millis();
         self.failing.take_if(|(failing, _)| *failing != group);
@@ -162,7 +165,7 @@ impl<'a> Nodes<'a> {
     }
 }
 
-pub(super) fn status_of(client: &mut Client) -> Result<Status, CallError> {
+fn status_of(client: &mut Client) -> Result<Status, CallError> {
     document::read(&client.call(&[b"CRABCACHE", b"STATUS"])?.into_text()?)
 }
 

@@ -194,6 +194,7 @@ fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateE
     overlap::check(&mut source, &mut target, false)?;
     source.for_each_node(report, |node, _| node.prepare())?;
     let plan = Plan::new(options, map, &mut source, &mut target, report)?;
+    source.await_standby(options.allow_partial, report)?;
     let status = source.check_standby(options.allow_partial, report)?;
     // Within one cluster, the counters would show this command's own writes.
     let writes = match overlap::is_same_cluster(status.as_ref(), &mut target)? {

@@ -5,6 +5,7 @@ use super::evictions::Evictions;
 use super::inventory::Route;
 use super::report::Report;
 use super::server::{Info, Server, Side};
+use crate::cli::backup::download::settled_standby;
 use crate::cli::client::{ClientError, Endpoint, Reply};
 use crate::cli::cluster::document::{self, Status};
 use crate::cli::completeness::{Evidence, Policy, check_source};
@@ -77,34 +78,49 @@ impl Source {
         self.nodes.iter().map(|node| node.server.endpoint.address.clone())
     }
 
-    /// Refuses a standby that may lack data, unless the user allows that. Returns the status of a
-    /// CrabCache cluster, if the user may see it.
+    /// Waits for the end of a failover within a standby, for a limited time.
+    pub(super) fn await_standby(
+        &mut self,
+        allow_partial: bool,
+        report: &mut Report,
+    ) -> Result<(), MigrateError> {
+        let read = || Ok(self.status(report)?.and_then(|status| status.standby));
+        settled_standby(Policy::of(allow_partial), read).map(drop)
+    }
+
+    /// Refuses a cluster that may lack data of its peer, unless the user allows that.
     pub(super) fn check_standby(
         &mut self,
         allow_partial: bool,
         report: &mut Report,
     ) -> Result<Option<Status>, MigrateError> {
+        let status = self.status(report)?;
+        let facts = status.as_ref().and_then(|status| status.standby.as_ref());
+        let verdict = check_source(Evidence::Pair(facts), Policy::of(allow_partial));
+        verdict.map_err(MigrateError::Fatal)?.into_iter().for_each(|line| report.note(line));
+        Ok(status)
+    }
+
+    /// The status of a CrabCache cluster, if the user may see it.
+    fn status(&mut self, report: &mut Report) -> Result<Option<Status>, MigrateError> {
         const UNCHECKED: &str = "not checked: whether the source is a standby, and writes to its \
             other nodes; the user needs +crabcache|status";
         if !self.is_crabcache() {
             return Ok(None);
         }
         let reply = self.seed.read(&[[b"CRABCACHE".as_slice(), b"STATUS"]])?.pop();
-        let status: Status = match reply.unwrap_or(Reply::Null).into_text() {
+        match reply.unwrap_or(Reply::Null).into_text() {
             Ok(text) => document::read(&text)
-                .map_err(|error| MigrateError::Fatal(format!("{}: {error}", self.seed)))?,
+                .map(Some)
+                .map_err(|error| MigrateError::Fatal(format!("{}: {error}", self.seed))),
             Err(ClientError::Refused(text)) if text.starts_with("NOPERM") => {
                 report.note(UNCHECKED.to_owned());
-                return Ok(None);
+                Ok(None)
             }
             // The node does not belong to a cluster.
-            Err(ClientError::Refused(text)) if text.starts_with("ERR") => return Ok(None),
-            Err(error) => return Err(self.seed.refused("CRABCACHE STATUS", error)),
-        };
-        let verdict =
-            check_source(Evidence::Pair(status.standby.as_ref()), Policy::of(allow_partial));
-        verdict.map_err(MigrateError::Fatal)?.into_iter().for_each(|line| report.note(line));
-        Ok(Some(status))
+            Err(ClientError::Refused(text)) if text.starts_with("ERR") => Ok(None),
+            Err(error) => Err(self.seed.refused("CRABCACHE STATUS", error)),
+        }
     }
 
     /// Visits the nodes in turn, each on a new connection. A node that fails is reported and not
