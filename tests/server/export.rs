@@ -234,3 +234,22 @@ fn exactly_the_libraries_whose_top_level_a_server_cannot_run_are_left_out() {
     export("any").expect(0, &["function libraries: 15"]);
     [&redis, &valkey].into_iter().for_each(|program| assert_starts_with(program, &by_both));
 }
+
+#[cfg(feature = "scripts")]
+#[test]
+fn library_that_would_crash_a_running_valkey_is_not_sent() {
+    let Some(program) = Redis::valkey() else { return };
+    let (valkey, (_node, from, mut source)) = (Redis::start_program(&program, ""), start_node(&[]));
+    for (name, line) in [("logs", "redis.log(redis.LOG_DEBUG, 'loading')"), ("plain", "")] {
+        let register = format!("redis.register_function('{name}', function() end)");
+        let code = format!("#!lua name={name}\n{line}\n{register}");
+        source.get_with::<()>("FUNCTION LOAD", &[code.as_bytes()]);
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let (file, to) = (dir.path().join("file").display().to_string(), &valkey.address);
+    run(&format!("backup --to {file} -a {from}")).expect(0, &[]);
+    for command in [format!("migrate --from {from}"), format!("import {file}")] {
+        run(&format!("{command} -a {to} --replace")).expect(1, &["'logs'", "crashes Valkey"]);
+        assert_eq!(valkey.connect().info("number_of_libraries"), 1);
+    }
+}

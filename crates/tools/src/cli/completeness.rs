@@ -3,7 +3,7 @@
 
 mod lua_syntax;
 
-use super::{LibraryCheck, Product};
+use super::{Product, SharedCheck};
 use crate::config::plural;
 use crate::vitals::StandbyFacts;
 use cluster::database::{Database, name_databases};
@@ -186,29 +186,49 @@ fn standby_gap(facts: &StandbyFacts) -> Option<String> {
     })
 }
 
-/// Checks a library for a file or a data directory, from which these servers will start. None of
-/// them starts if it cannot load a library. A running target decides for itself.
+/// Checks a library for these servers. None of them starts from a file with a library that it
+/// cannot load, and a running Valkey may crash. Returns a warning if this build skips a check.
 pub(super) fn check_library(
     code: &[u8],
     targets: &[Product],
-    load: &mut LibraryCheck,
-) -> Result<(), String> {
-    if targets.iter().any(|target| *target != Product::CrabCache) {
+    load: SharedCheck<'_>,
+) -> Result<Option<String>, String> {
+    const MINIMAL: &[u8] = b"#!lua name=minimal\nredis.register_function('f', function() end)";
+    const UNCHECKED: &str = "not checked: whether the target can run the top level of the function \
+        libraries, since this build has no scripts";
+    let mut warning = None;
+    for target in targets {
+        if *target == Product::CrabCache {
+            load(code, *target)?;
+            continue;
+        }
         lua_syntax::check(code).map_err(|reason| format!("{reason}; rewrite it in Lua 5.1"))?;
+        let Err(reason) = load(code, *target) else { continue };
+        // A build without a Lua runtime refuses every library, which says nothing about this one.
+        if load(MINIMAL, *target).is_ok() {
+            let advice = "move that code into its functions";
+            return Err(format!("{target:?} cannot run its top level: {reason}; {advice}"));
+        }
+        warning = Some(UNCHECKED.to_owned());
     }
-    targets.iter().try_for_each(|target| {
-        load(code, *target).map_err(|reason| match target {
-            Product::CrabCache => reason,
-            Product::Redis | Product::Valkey => format!(
-                "{target:?} cannot run its top level: {reason}; move that code into its functions"
-            ),
-        })
-    })
+    Ok(warning)
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Evidence, GROUPS_WITH_PINNED, Policy, Recovery, StandbyFacts, check_source};
+    use super::{Product, check_library};
+
+    #[test]
+    fn build_without_scripts_checks_only_the_syntax_for_other_servers() {
+        let check = |code: &str, target| {
+            let code = format!("#!lua name=a\n{code}");
+            check_library(code.as_bytes(), &[target], &|_, _| Err("no scripts".into()))
+        };
+        assert!(check("local a = 1", Product::Redis).unwrap().unwrap().contains("not checked"));
+        assert!(check("local a = 1 a += 1", Product::Valkey).unwrap_err().contains("Lua 5.1"));
+        assert_eq!(check("local a = 1", Product::CrabCache), Err("no scripts".into()));
+    }
 
     #[test]
     fn standby_is_complete_only_while_all_its_groups_follow() {

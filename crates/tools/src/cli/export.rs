@@ -3,7 +3,7 @@
 
 mod rdb_file;
 
-use super::LibraryCheck;
+use super::SharedCheck;
 use super::backup::download::{Download, Source};
 use super::backup::sections::Section;
 use super::backup::{BackupFailure, Progress};
@@ -58,11 +58,11 @@ pub(super) struct ExportOptions {
 }
 
 /// Exports. The exit code is 0 if the file has all selected keys and libraries, unchanged.
-pub(super) fn run(options: &ExportOptions, load: &mut LibraryCheck) -> ExitCode {
+pub(super) fn run(options: &ExportOptions, load: SharedCheck<'_>) -> ExitCode {
     exit_code(export(options, load))
 }
 
-fn export(options: &ExportOptions, load: &mut LibraryCheck) -> Result<bool, MigrateError> {
+fn export(options: &ExportOptions, load: SharedCheck<'_>) -> Result<bool, MigrateError> {
     let mut map = DatabaseMap::new(None, &options.map)?;
     map.keep_standalone();
     let source = options.from.as_ref().and_then(|path| path.canonicalize().ok());
@@ -119,7 +119,7 @@ fn convert(
     file: &KeyFile,
     output: &Output,
     report: &mut Report,
-    load: &mut LibraryCheck,
+    load: SharedCheck<'_>,
 ) -> Result<(), MigrateError> {
     let routes = routes(options.db, map, file, report)?;
     let evidence = Evidence::File { absent: &file.contents.absent, database: options.db };

@@ -21,6 +21,7 @@ pub use backup::{fail, say};
 use crate::config::redis::Directive;
 use crate::config::{Config, ConfigError};
 use clap::{Args, Subcommand};
+use parking_lot::Mutex;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -63,7 +64,7 @@ pub enum Tool {
     Standby(standby::StandbyCommand),
 }
 
-/// A kind of server that starts from a file or a data directory which a tool has written.
+/// A kind of server that receives data from a tool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Product {
     /// A node of this release.
@@ -75,11 +76,16 @@ pub enum Product {
 }
 
 /// Checks that a server can load a function library. The tools have no Lua runtime of their own.
-pub type LibraryCheck = dyn FnMut(&[u8], Product) -> Result<(), String>;
+pub type LibraryCheck = dyn FnMut(&[u8], Product) -> Result<(), String> + Send;
+
+/// A [`LibraryCheck`] that several threads can call.
+type SharedCheck<'a> = &'a (dyn Fn(&[u8], Product) -> Result<(), String> + Sync);
 
 impl Tool {
     /// Runs the subcommand to its end.
     pub fn run(self, check_library: &mut LibraryCheck) -> ExitCode {
+        let check_library = Mutex::new(check_library);
+        let load: SharedCheck<'_> = &|code, product| check_library.lock()(code, product);
         match self {
             Tool::Healthcheck(options) => {
                 with_config(&options.settings, &[], |config| healthcheck::run(&config, &options))
@@ -89,10 +95,10 @@ impl Tool {
             Tool::Bench(options) => bench::run(*options),
             Tool::Insight(options) => insight::run(&options),
             Tool::Backup(options) => backup::backup(&options),
-            Tool::Restore(options) => restore::run(&options, check_library),
-            Tool::Migrate(options) => migrate::run(&options),
-            Tool::Import(options) => migrate::import::run(&options),
-            Tool::Export(options) => export::run(&options, check_library),
+            Tool::Restore(options) => restore::run(&options, load),
+            Tool::Migrate(options) => migrate::run(&options, load),
+            Tool::Import(options) => migrate::import::run(&options, load),
+            Tool::Export(options) => export::run(&options, load),
             Tool::Wal(options) => wal::run(options),
             Tool::Cluster(options) => cluster::run(&options),
             Tool::Standby(options) => standby::run(&options),

@@ -5,7 +5,7 @@ use super::backup::{Progress, describe};
 use super::completeness::{self, Evidence, Policy};
 use super::files::{Output, is_standard, with_input};
 use super::migrate::{FileSource, MigrateError, Outcome, Report, Sink, exit_code};
-use super::{LibraryCheck, Product};
+use super::{Product, SharedCheck};
 use crate::clock;
 use crate::wal::backup::{
     self, BackupError, DatabaseMap, DirectoryWriter, KeyFile, Renumbering, StoredKey,
@@ -55,7 +55,7 @@ pub(super) struct RestoreOptions {
 }
 
 /// Restores or verifies. The exit code is 0 if nothing in the file is left behind.
-pub(super) fn run(options: &RestoreOptions, check_library: &mut LibraryCheck) -> ExitCode {
+pub(super) fn run(options: &RestoreOptions, check_library: SharedCheck<'_>) -> ExitCode {
     exit_code(match (&options.from, &options.rdb, &options.data_dir) {
         (Some(from), ..) => with_input(from, |path| from_backup(options, from, path)),
         (None, Some(rdb), Some(directory)) => {
@@ -126,7 +126,7 @@ fn from_redis(
     options: &RestoreOptions,
     from: &Path,
     path: &Path,
-    check_library: &mut LibraryCheck,
+    check_library: SharedCheck<'_>,
 ) -> Result<bool, MigrateError> {
     let map = DatabaseMap::new(options.db, &options.map)?;
     DirectoryWriter::check(path)?;
@@ -165,7 +165,7 @@ fn from_redis(
 struct Directory<'a> {
     writer: DirectoryWriter,
     report: Report,
-    check_library: &'a mut LibraryCheck,
+    check_library: SharedCheck<'a>,
 }
 
 impl Sink for Directory<'_> {
@@ -187,7 +187,7 @@ impl Sink for Directory<'_> {
 
     fn add_library(&mut self, code: &[u8]) -> Result<(), MigrateError> {
         match completeness::check_library(code, &[Product::CrabCache], self.check_library) {
-            Ok(()) => {
+            Ok(_) => {
                 self.writer.add_library(code);
                 self.report.libraries += 1;
             }

@@ -3,7 +3,7 @@
 use crate::cli::completeness::check_library;
 use crate::cli::files::Output;
 use crate::cli::migrate::{MigrateError, Outcome, Report, Sink};
-use crate::cli::{LibraryCheck, Product};
+use crate::cli::{Product, SharedCheck};
 use crate::clock;
 use crate::wal::backup::{BackupError, StoredKey, library_name};
 use clap::ValueEnum;
@@ -37,7 +37,7 @@ pub(super) struct RdbFile<'a> {
     output: &'a Output,
     report: &'a mut Report,
     flavor: Flavor,
-    load: &'a mut LibraryCheck,
+    load: SharedCheck<'a>,
 }
 
 impl<'a> RdbFile<'a> {
@@ -45,7 +45,7 @@ impl<'a> RdbFile<'a> {
         output: &'a Output,
         flavor: Flavor,
         report: &'a mut Report,
-        load: &'a mut LibraryCheck,
+        load: SharedCheck<'a>,
     ) -> Result<RdbFile<'a>, MigrateError> {
         let version = match flavor {
             Flavor::Any => rdb::VERSION_STREAM,
@@ -122,9 +122,12 @@ impl Sink for RdbFile<'_> {
             Flavor::Redis | Flavor::Redis86 => &[Product::Redis],
             Flavor::Valkey => &[Product::Valkey],
         };
-        if let Err(reason) = check_library(code, targets, self.load) {
-            self.report.omit(&format!("function library {}: {reason}", library_name(code)));
-            return Ok(());
+        match check_library(code, targets, self.load) {
+            Ok(warning) => warning.into_iter().for_each(|line| self.report.note(line)),
+            Err(reason) => {
+                self.report.omit(&format!("function library {}: {reason}", library_name(code)));
+                return Ok(());
+            }
         }
         self.report.libraries += 1;
         self.writer.library(code).map_err(failed(self.output))

@@ -5,12 +5,13 @@ use super::appendix::{AppendixOptions, Changes};
 use super::evictions::Evictions;
 use super::loader::{Loader, WriteOptions};
 use super::target::Target;
-use super::{FileSource, MigrateError, endpoint, exit_code, verify};
+use super::{FileSource, MigrateError, Report, Sink, endpoint, exit_code, verify};
+use crate::cli::SharedCheck;
 use crate::cli::backup::Progress;
 use crate::cli::client::ConnectOptions;
 use crate::cli::completeness::Evidence;
 use crate::cli::files::with_input;
-use crate::wal::backup::{DatabaseMap, KeyFile, Renumbering, describe_sources};
+use crate::wal::backup::{DatabaseMap, KeyFile, Renumbering, StoredKey, describe_sources};
 use clap::Args;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -60,11 +61,15 @@ pub(in crate::cli) struct ImportOptions {
 }
 
 /// Imports. The exit code is 0 if the target then has every selected key that has not expired.
-pub(in crate::cli) fn run(options: &ImportOptions) -> ExitCode {
-    exit_code(with_input(&options.file, |path| import(options, path)))
+pub(in crate::cli) fn run(options: &ImportOptions, load: SharedCheck<'_>) -> ExitCode {
+    exit_code(with_input(&options.file, |path| import(options, path, load)))
 }
 
-fn import(options: &ImportOptions, path: &Path) -> Result<bool, MigrateError> {
+fn import(
+    options: &ImportOptions,
+    path: &Path,
+    load: SharedCheck<'_>,
+) -> Result<bool, MigrateError> {
     let to = endpoint::of_address("--address", options.address.as_deref(), &options.connect)?;
     if let Some(number) = to.database.filter(|number| *number != 0) {
         let reason = format!("--address: the URL names a database: use --map FROM={number}");
@@ -85,7 +90,8 @@ fn import(options: &ImportOptions, path: &Path) -> Result<bool, MigrateError> {
         if !is_dry_run {
             changes.apply_storage_settings(&mut loader.writer.target, &mut loader.report)?;
         }
-        written = send(&FileSource { file: &file, routes, pattern, rate, quiet }, &mut loader);
+        written =
+            send(&FileSource { file: &file, routes, pattern, rate, quiet }, &mut loader, load);
     }
     let report = &mut loader.report;
     if is_dry_run {
@@ -127,10 +133,35 @@ fn routes(
     chosen().map(|number| Ok((number, offer.route(&map, number)?))).collect()
 }
 
+/// A running server as the target of a file.
+struct ServerSink<'a> {
+    loader: &'a mut Loader,
+    load: SharedCheck<'a>,
+}
+
+impl Sink for ServerSink<'_> {
+    fn add(&mut self, database: u64, key: StoredKey) -> Result<(), MigrateError> {
+        self.loader.add(database, key)
+    }
+
+    fn add_library(&mut self, code: &[u8]) -> Result<(), MigrateError> {
+        let Loader { writer, report, .. } = self.loader;
+        writer.load_library(code, writer.options.replace, self.load, report).map(drop)
+    }
+
+    fn report(&mut self) -> &mut Report {
+        &mut self.loader.report
+    }
+}
+
 /// Writes the keys, and checks that the target has kept them.
-fn send(source: &FileSource<'_>, loader: &mut Loader) -> Result<(), MigrateError> {
+fn send(
+    source: &FileSource<'_>,
+    loader: &mut Loader,
+    load: SharedCheck<'_>,
+) -> Result<(), MigrateError> {
     let evictions = Evictions::of(&mut loader.writer.target.server);
-    source.send(loader)?;
+    source.send(&mut ServerSink { loader, load })?;
     loader.flush()?;
     let Loader { writer, report, .. } = loader;
     report.note_pattern(source.pattern);

@@ -7,6 +7,7 @@ use super::server::Server;
 use super::source::Source;
 use super::target::{RENUMBER, Target};
 use super::{MigrateError, MigrateOptions, overlap};
+use crate::cli::SharedCheck;
 use crate::cli::client::Reply;
 use crate::cli::completeness::Evidence;
 use crate::limits::IMPORT_DATABASES_MAX;
@@ -109,6 +110,7 @@ pub(super) fn copy_libraries(
     options: &MigrateOptions,
     source: &mut Source,
     writer: &mut Writer,
+    load: SharedCheck<'_>,
     report: &mut Report,
 ) -> Result<(), MigrateError> {
     const UNLISTED: &str = "the function libraries of the source: the user needs +function|list. \
@@ -133,7 +135,7 @@ pub(super) fn copy_libraries(
     }
     libraries
         .iter()
-        .try_for_each(|code| writer.load_library(code, options.replace, report).map(drop))
+        .try_for_each(|code| writer.load_library(code, options.replace, load, report).map(drop))
 }
 
 /// What a server reveals about its function libraries.

@@ -1,6 +1,5 @@
 //! A running server as a target: writes whole keys and function libraries, for every source.
 
-use super::file::Sink;
 use super::inventory::Libraries;
 use super::large::{Kind, UNSUPPORTED_TYPE, write_in_pieces};
 use super::outcome::{KeyError, Outcome};
@@ -8,8 +7,10 @@ use super::report::Report;
 use super::server::Side;
 use super::target::Target;
 use super::{MigrateError, key_hash, metadata};
+use crate::cli::SharedCheck;
 use crate::cli::client::{Reply, throttled_ms};
 use crate::cli::cluster::wait::pause;
+use crate::cli::completeness::check_library;
 use crate::command::Metadata;
 use crate::command::memcached::Status;
 use crate::limits::operators::{
@@ -74,8 +75,9 @@ impl WrittenKeys {
     }
 }
 
-impl Sink for Loader {
-    fn add(&mut self, database: u64, key: StoredKey) -> Result<(), MigrateError> {
+impl Loader {
+    /// Adds a key for this database of the target to the batch.
+    pub(super) fn add(&mut self, database: u64, key: StoredKey) -> Result<(), MigrateError> {
         self.select(database)?;
         self.batch_bytes += key.name.len() + key.payload.as_ref().map_or(0, Vec::len);
         self.batch.push(key);
@@ -85,16 +87,6 @@ impl Sink for Loader {
         Ok(())
     }
 
-    fn add_library(&mut self, code: &[u8]) -> Result<(), MigrateError> {
-        self.writer.load_library(code, self.writer.options.replace, &mut self.report).map(drop)
-    }
-
-    fn report(&mut self) -> &mut Report {
-        &mut self.report
-    }
-}
-
-impl Loader {
     pub(super) fn new(target: Target, options: WriteOptions) -> Loader {
         let (report, batch) = Default::default();
         Loader { writer: Writer { target, options }, report, written: None, batch, batch_bytes: 0 }
@@ -317,8 +309,16 @@ impl Writer {
         &mut self,
         code: &[u8],
         replace: bool,
+        load: SharedCheck<'_>,
         report: &mut Report,
     ) -> Result<bool, MigrateError> {
+        match check_library(code, self.target.library_rules.as_slice(), load) {
+            Ok(warning) => warning.into_iter().for_each(|line| report.note(line)),
+            Err(reason) => {
+                report.omit(&format!("function library {}: {reason}", library_name(code)));
+                return Ok(false);
+            }
+        }
         let mut words = vec![b"FUNCTION".as_slice(), b"LOAD"];
         words.extend(replace.then_some(b"REPLACE".as_slice()));
         words.push(code);

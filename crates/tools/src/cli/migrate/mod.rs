@@ -32,6 +32,7 @@ pub(super) use file::{FileSource, Sink};
 pub(super) use outcome::Outcome;
 pub(super) use report::{Report, exit_code};
 
+use super::SharedCheck;
 use super::client::ConnectOptions;
 use crate::wal::backup::{BackupError, DatabaseMap, MapError, Renumbering};
 use clap::Args;
@@ -163,12 +164,12 @@ fn key_hash(database: u64, name: &[u8]) -> u64 {
 }
 
 /// Migrates. The exit code is 0 if the target then has everything and the source lost nothing.
-pub(super) fn run(options: &MigrateOptions) -> ExitCode {
+pub(super) fn run(options: &MigrateOptions, load: SharedCheck<'_>) -> ExitCode {
     if options.follow {
-        return exit_code(follow::run(options));
+        return exit_code(follow::run(options, load));
     }
     let mut report = Report::default();
-    let result = migrate(options, &mut report);
+    let result = migrate(options, load, &mut report);
     let is_complete = result.is_ok() && report.is_complete();
     if result.is_ok() || report.keys() > 0 {
         if !options.quiet {
@@ -186,7 +187,11 @@ pub(super) fn run(options: &MigrateOptions) -> ExitCode {
     code
 }
 
-fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateError> {
+fn migrate(
+    options: &MigrateOptions,
+    load: SharedCheck<'_>,
+    report: &mut Report,
+) -> Result<(), MigrateError> {
     let (from, mut to) = (endpoint::of_source(options)?, endpoint::of_target(options)?);
     let map = options.database_map(from.database, to.database.take())?;
     let mut source = Source::connect(from)?;
@@ -222,7 +227,7 @@ fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateE
     })?;
     report.note_pattern(options.pattern.as_deref());
     plan.check_databases(&mut source, report)?;
-    inventory::copy_libraries(options, &mut source, &mut writer, report)?;
+    inventory::copy_libraries(options, &mut source, &mut writer, load, report)?;
     source.check_slots_unchanged(report)?;
     match writes {
         Some(writes) => writes.check(options.allow_partial, report),

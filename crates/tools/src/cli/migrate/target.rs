@@ -6,6 +6,7 @@ use super::report::Report;
 use super::router::Router;
 use super::server::{Info, Server, Side};
 use super::source::{describe, slot_map};
+use crate::cli::Product;
 use crate::cli::client::{Endpoint, Reply};
 use crate::clock;
 use crate::limits::operators::{MIGRATE_CLOCK_TOLERANCE_MS, MIGRATE_REPLICA_WAIT_MS};
@@ -29,6 +30,8 @@ pub(super) struct Target {
     clock_offset_ms: i64,
     /// The latest RDB version that it reads; `None` for CrabCache, which reads all.
     rdb_version: Option<u16>,
+    /// Set for the releases of Redis and Valkey whose rules for loading libraries are known.
+    pub(super) library_rules: Option<Product>,
 }
 
 /// The databases that the target's port offers.
@@ -69,6 +72,7 @@ impl Target {
             value_bytes_max: limit.unwrap_or(VALUE_BYTES_MAX),
             clock_offset_ms: server.clock_offset_ms()?.unwrap_or(0),
             rdb_version: (!server.is_crabcache).then(|| rdb_version(&info)),
+            library_rules: library_rules(&info).filter(|_| !server.is_crabcache),
             server,
         })
     }
@@ -180,10 +184,7 @@ fn run_ids(server: &mut Server) -> Result<Vec<Option<String>>, MigrateError> {
 
 /// The RDB version to write for a Redis or Valkey.
 fn rdb_version(info: &Info) -> u16 {
-    let release = info.text("valkey_version").or(info.text("redis_version")).unwrap_or_default();
-    let mut numbers = release.split('.').map_while(|number| number.parse::<u32>().ok());
-    let [major, minor] = [(); 2].map(|()| numbers.next().unwrap_or(0));
-    match (info.text("server_name") == Some("valkey"), major, minor) {
+    match release(info) {
         (true, 9.., _) => rdb::VERSION_VALKEY,
         (false, 9.., _) | (false, 8, 6..) => rdb::VERSION_PRODUCERS,
         (false, 8, _) | (false, 7, 4..) => FIELD_TTLS_VERSION,
@@ -191,4 +192,20 @@ fn rdb_version(info: &Info) -> u16 {
         (false, 7, _) => 10,
         (false, ..) => 9,
     }
+}
+
+/// Earlier releases accept other libraries, and refuse the rest without harm.
+fn library_rules(info: &Info) -> Option<Product> {
+    match release(info) {
+        (true, major, minor) => ((major, minor) >= (9, 1)).then_some(Product::Valkey),
+        (false, major, minor) => ((major, minor) >= (8, 8)).then_some(Product::Redis),
+    }
+}
+
+/// Whether the server is a Valkey, and its major and minor version.
+fn release(info: &Info) -> (bool, u32, u32) {
+    let release = info.text("valkey_version").or(info.text("redis_version")).unwrap_or_default();
+    let mut numbers = release.split('.').map_while(|number| number.parse::<u32>().ok());
+    let [major, minor] = [(); 2].map(|()| numbers.next().unwrap_or(0));
+    (info.text("server_name") == Some("valkey"), major, minor)
 }

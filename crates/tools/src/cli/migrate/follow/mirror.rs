@@ -7,11 +7,11 @@ use super::ledger::{Key, Ledger};
 use super::scope::{Scope, delete};
 use super::{repair, replay};
 use crate::cli::client::Reply;
+use crate::cli::migrate::MigrateError;
 use crate::cli::migrate::evictions::Evictions;
 use crate::cli::migrate::loader::Loader;
 use crate::cli::migrate::outcome::Outcome;
 use crate::cli::migrate::server::Side;
-use crate::cli::migrate::{MigrateError, Sink};
 use crate::command::types::streams::PRODUCERS_NEED_UPGRADE;
 use crate::limits::IMPORT_REASONS_MAX;
 use crate::limits::operators::{
@@ -125,7 +125,7 @@ impl<'a> Mirror<'a> {
     /// Loads a library, and remembers if the target then has the source's code.
     fn load_library(&mut self, code: &[u8], replace: bool) -> Result<(), MigrateError> {
         let Loader { writer, report, .. } = &mut self.loader;
-        if writer.load_library(code, replace, report)? {
+        if writer.load_library(code, replace, self.scope.selection.load, report)? {
             self.scope.selection.libraries.lock().insert(library_name(code));
         }
         Ok(())

@@ -24,6 +24,7 @@ use super::server::{Server, Side};
 use super::source::{Source, is_resharding};
 use super::target::Target;
 use super::{MigrateError, MigrateOptions, Report, endpoint, overlap};
+use crate::cli::SharedCheck;
 use crate::cli::backup::say;
 use crate::cli::client::Endpoint;
 use crate::clock;
@@ -70,8 +71,8 @@ struct Control {
 }
 
 /// Follows until a signal arrives. Returns whether the target then equals the source.
-pub(super) fn run(options: &MigrateOptions) -> Result<bool, MigrateError> {
-    let (run, mut shards) = prepare(options)?;
+pub(super) fn run(options: &MigrateOptions, load: SharedCheck<'_>) -> Result<bool, MigrateError> {
+    let (run, mut shards) = prepare(options, load)?;
     let mut signals = Signals::new().map_err(|error| MigrateError::Fatal(error.to_string()))?;
     let informant = &mut Server::probe(Side::Source, run.from.clone());
     let mut have_slots_moved = false;
@@ -136,7 +137,10 @@ fn is_unchanged(shards: &[Shard], informant: &Server) -> bool {
 }
 
 /// Checks both sides, before anything is written.
-fn prepare(options: &MigrateOptions) -> Result<(Run<'_>, Vec<Shard>), MigrateError> {
+fn prepare<'a>(
+    options: &'a MigrateOptions,
+    load: SharedCheck<'a>,
+) -> Result<(Run<'a>, Vec<Shard>), MigrateError> {
     let (mut from, mut to) = (endpoint::of_source(options)?, endpoint::of_target(options)?);
     let map = options.database_map(from.database.take(), to.database.take())?;
     let (mut source, mut target) = (Source::connect(from.clone())?, Target::connect(to.clone())?);
@@ -176,7 +180,8 @@ fn prepare(options: &MigrateOptions) -> Result<(Run<'_>, Vec<Shard>), MigrateErr
         databases.remove(0);
     }
     let (claimed, libraries, histories) = Default::default();
-    let selection = Selection { options, map, offer: target.databases()?, claimed, libraries };
+    let selection =
+        Selection { options, map, offer: target.databases()?, claimed, libraries, load };
     let mut loader = Loader::new(target, options.write_options());
     databases.into_iter().try_for_each(|number| selection.claim(number, &mut loader).map(drop))?;
     Ok((Run { from, to, selection, console, losses, histories }, shards))

@@ -1,6 +1,7 @@
 //! The part of the target that mirrors one primary of the source. Nothing outside it is changed.
 
 use super::topology::Shard;
+use crate::cli::SharedCheck;
 use crate::cli::client::{ClientError, Reply};
 use crate::cli::migrate::large::is_staging_name;
 use crate::cli::migrate::loader::{Loader, WrittenKeys};
@@ -23,6 +24,7 @@ pub(super) struct Selection<'a> {
     pub(super) claimed: Mutex<BTreeSet<u64>>,
     /// The quoted names of the target's function libraries that are copies of the source's.
     pub(super) libraries: Mutex<BTreeSet<String>>,
+    pub(super) load: SharedCheck<'a>,
 }
 
 pub(super) struct Scope<'a> {
