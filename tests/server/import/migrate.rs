@@ -98,6 +98,64 @@ fn writes_to_copied_keys_are_reported() {
     }
 }
 
+/// Migrates, and calls `act` after the keys were compared.
+fn migrate_and_then(
+    from: &str,
+    options: &[&str],
+    mut act: impl FnMut() + Send + 'static,
+) -> testkit::import::Run {
+    let from = proxy(from, move |command| {
+        if command.starts_with("FUNCTION LIST") {
+            act();
+        }
+        Action::Forward
+    });
+    let (_target, to, _) = start_node(&[]);
+    migrate(&from, &to, options)
+}
+
+#[test]
+fn writes_that_may_concern_other_keys_are_only_noted() {
+    let Some(redis) = Redis::start("") else { return };
+    let copy = |option, commands: &'static [&str]| {
+        let mut source = redis.connect();
+        source.run(["SELECT 1", "SET other 1", "SELECT 0", "SET key0 1", "SET key1 1"]);
+        migrate_and_then(&redis.address, &[option], move || source.run(commands))
+    };
+    copy("--db=0", &["SELECT 1", "DEL other"]).expect(0, &["not checked", "1 possible change"]);
+    copy("--match=key*", &["SET foreign 1"]).expect(0, &["1 possible change"]);
+    copy("--db=0", &["DEL key0"]).expect(1, &["1 write during the copy"]);
+    copy("--match=*", &["SET key0 2"]).expect(1, &["1 write during the copy"]);
+}
+
+#[test]
+fn expiries_on_a_replica_are_not_writes() {
+    let Some(primary) = Redis::start("--repl-diskless-sync-delay 0") else { return };
+    let upstream = primary.address.replace(':', " ");
+    let Some(replica) = Redis::start(&format!("--replicaof {upstream}")) else { return };
+    // A replica receives an expiry as this DEL.
+    for (write, code, text) in [("DEL brief", 0, "1 possible change"), ("DEL key", 1, "1 write")] {
+        let (mut source, mut copy) = (primary.connect(), replica.connect());
+        source.run(["SET brief 1 EX 9000", "SET key 1"]);
+        eventually("both keys", || copy.get::<u64>("DBSIZE") == 2);
+        let act = move || {
+            source.run([write]);
+            eventually("the deletion", || copy.get::<u64>("DBSIZE") == 1);
+        };
+        migrate_and_then(&replica.address, &[], act).expect(code, &[text]);
+    }
+}
+
+#[test]
+fn source_that_loses_its_counters_may_have_had_writes() {
+    for (option, code) in [("--rate=0", 1), ("--allow-partial", 0)] {
+        let (_source, from, mut source) = start_node(&[]);
+        source.run(keys("key", 2));
+        migrate_and_then(&from, &[option], move || source.run(["CONFIG RESETSTAT"]))
+            .expect(code, &["reset its statistics during the copy"]);
+    }
+}
+
 #[test]
 fn read_only_user_copies_a_server_but_not_one_node_of_a_cluster() {
     let user = "--user reader on >secret ~* +@read +@connection";

@@ -74,6 +74,34 @@ fn a_standby_is_a_complete_source_only_while_it_has_all_data() {
 }
 
 #[test]
+fn writes_to_pinned_databases_are_noticed_on_both_sides() {
+    let pair = Pair::following(single(&[]), single(&[]));
+    let (mut east, (_node, to, _)) = (pair.regions[EAST].connect(), start_node(&[]));
+    let large = format!("SET large {}", "v".repeat(1 << 20));
+    east.run(["SELECT 16", &large, "SELECT 3", &large, "SET key 1"]);
+    pair.assert_equal(WEST);
+    for nodes in pair.regions.each_ref().map(|region| &region.nodes) {
+        for (port, option, code) in [
+            (nodes.port(1), "--match=*", 1),
+            (nodes.standalone_port(1), "--match=*", 1),
+            (nodes.port(1), "--db=3", 1),
+            (nodes.port(1), "--db=16", 0),
+        ] {
+            let options = ["--replace", "--rate=1", option];
+            std::thread::scope(|scope| {
+                let copy = scope.spawn(|| migrate(&port.to_string(), &to, &options));
+                eventually("the end of the copy", || {
+                    east.run(["SET key 1"]);
+                    copy.is_finished()
+                });
+                let text = if code == 0 { "copied" } else { "which the target may lack" };
+                copy.join().expect("no panic").expect(code, &[text]);
+            });
+        }
+    }
+}
+
+#[test]
 fn only_a_plain_backup_accepts_a_superseded_cluster() {
     let pair = Pair::following(single(&[]), single(&[]));
     pair.link.set_up(false);

@@ -21,8 +21,10 @@ pub(super) enum Evidence<'a> {
     Replica { address: &'a str, link: Option<&'a str> },
     /// The port serves this database as 0, and the real database 0 may have keys.
     StandalonePort(u64),
-    /// The number of writes that the source has counted while its keys were copied.
+    /// The number of writes to the selected keys that the source has counted during their copy.
     Writes(u64),
+    /// The node at this address reported its writes before the copy, but not after it.
+    LostCounter { address: &'a str },
 }
 
 /// What the options say about a source that is not complete.
@@ -94,6 +96,10 @@ pub(super) fn check_source(
         Evidence::StandalonePort(zero) => Some(format!(
             "not copied: any keys in the source's real database 0, since this port serves \
              database {zero} as 0; name the main port to copy both"
+        )),
+        Evidence::LostCounter { address } => Some(format!(
+            "the source {address} restarted, stopped responding or reset its statistics during the \
+             copy, so the target may lack writes: run the command again with --replace"
         )),
         Evidence::Writes(count) => Some(format!(
             "the source had {} during the copy, which the target may lack: stop the writers and \

@@ -46,7 +46,7 @@ use source::Source;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use target::Target;
-use writes::Writes;
+use writes::{Selected, Writes};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Options of `migrate`.
@@ -194,6 +194,7 @@ fn migrate(
 ) -> Result<(), MigrateError> {
     let (from, mut to) = (endpoint::of_source(options)?, endpoint::of_target(options)?);
     let map = options.database_map(from.database, to.database.take())?;
+    let selected = Selected::of(options.pattern.as_deref(), map.chosen());
     let mut source = Source::connect(from)?;
     let mut target = Target::connect(to)?;
     overlap::check(&mut source, &mut target, false)?;
@@ -204,7 +205,7 @@ fn migrate(
     // Within one cluster, the counters would show this command's own writes.
     let writes = match overlap::is_same_cluster(status.as_ref(), &mut target)? {
         true => None,
-        false => Some(Writes::of(&source, status.as_ref())),
+        false => Some(Writes::of(&source, status.as_ref(), selected)),
     };
     let mut total = 0;
     source.for_each_node(report, |node, _| {
