@@ -99,8 +99,9 @@ fn producers_reach_a_redis_that_can_load_them_and_their_loss_is_named() {
     assert_remembered(&mut current.connect(), &ids);
     for target in [&older, &current] {
         target.connect().run(["FLUSHALL"]);
-        migrate(&address, &target.address, &[]).expect(0, &["1 keys"]);
     }
+    migrate(&address, &older.address, &[]).expect(0, &["1 keys", "without their IDMP IDs"]);
+    migrate(&address, &current.address, &[]).expect(0, &["1 keys"]);
     assert_remembered(&mut current.connect(), &ids);
 }
 
@@ -118,9 +119,41 @@ fn retry_after_a_cutover_is_recognised_and_older_targets_get_the_entries() {
     follows.iter().for_each(|follow| follow.until(&["in sync"]));
     let ids = produce(&mut writer);
     eventually("a note", || follows[1].output().contains("does not keep IDMP IDs"));
+    assert!(follows[1].output().contains("without their IDMP IDs"));
+    assert!(!follows[0].output().contains("IDMP"));
     follows.into_iter().for_each(Follow::finish);
     assert_remembered(&mut server, &ids);
     assert_eq!(server.get_with::<String>(large, &[b"again"]), first);
     assert_eq!(older.connect().get::<u64>("XLEN s"), 1);
     assert!(!writer.get::<String>("INFO commandstats").contains("cmdstat_dump"));
+}
+
+#[test]
+fn follow_sends_producers_again_after_a_refusal() {
+    let Some(redis) = Redis::reference() else { return };
+    let source = Redis::start_program(&redis, "--repl-diskless-sync-delay 0");
+    let (_node, address, mut server) = start_node(&[]);
+    let follow = Follow::start(&source.address, &address, &[]);
+    follow.until(&["in sync"]);
+    let mut writer = source.connect();
+    writer.get::<String>(&format!("XADD other IDMP {} 1 * a 1", "p".repeat(257)));
+    eventually("a note", || follow.output().contains("at most 256 bytes"));
+    let ids = produce(&mut writer);
+    follow.finish();
+    assert_remembered(&mut server, &ids);
+    assert_eq!(server.get::<u64>("XLEN other"), 1);
+}
+
+#[test]
+fn server_wide_settings_of_redis_do_not_keep_a_plain_stream_from_valkey() {
+    let (Some(redis), Some(valkey)) = (Redis::reference(), Redis::valkey()) else { return };
+    let source = Redis::start_program(&redis, "--stream-idmp-duration 500");
+    source.connect().run(["XADD s * a 1"]);
+    let directory = tempfile::tempdir().expect("a directory");
+    let (path, (_node, address, mut server)) = (directory.path().display(), start_node(&[]));
+    migrate(&source.address, &address, &[]).expect(0, &["1 keys"]);
+    run(&format!("export --rdb {path}/dump.rdb -a {address}")).expect(0, &["1 keys"]);
+    let older = Redis::start_program(&valkey, "");
+    let payload: Vec<u8> = server.get("DUMP s");
+    assert_eq!(older.connect().get_with::<String>("RESTORE s 0", &[&payload]), "OK");
 }

@@ -257,3 +257,9 @@ pub const LOAN_ROUNDS_MAX: u32 = 20;
 
 /// Most expired messages of a stream's idempotent producers that one new message frees.
 pub const PRODUCER_MESSAGES_FORGOTTEN_MAX: u64 = 32;
+/// Expired messages that a write to a stream frees at a time after it has found no memory.
+pub const PRODUCER_MESSAGES_RECLAIMED_MAX: u64 = 256;
+/// How often that write frees messages and tries again. Then it fails, and the next one continues.
+pub const PRODUCER_RECLAIM_ROUNDS_MAX: usize = 4;
+/// Most producers whose expired messages XINFO STREAM subtracts from its counts.
+pub const PRODUCERS_EXAMINED_MAX: usize = 500;

@@ -55,6 +55,12 @@ pub const OUTPUT_SLICES_MAX: usize = 64;
 const _: () = assert!(INLINE_BYTES_MAX_UNAUTHENTICATED <= INLINE_BYTES_MAX);
 const _: () = assert!(OUTPUT_SLICES_MAX <= 1024, "IOV_MAX of Linux");
 
+// Streams.
+
+/// Longest ID of an idempotent producer. Memory holds it once, but snapshots and the log repeat it
+/// for each of the producer's messages.
+pub const PRODUCER_ID_BYTES_MAX: usize = 256;
+
 // Recording of the log in the engine.
 
 // Every record fits into a frame of its own.

@@ -63,6 +63,11 @@ pub fn has_field_deadlines(payload: &[u8]) -> bool {
     matches!(payload, [22..=25, ..])
 }
 
+/// Whether a payload holds a stream that may have idempotent producers, by its first byte alone.
+pub fn may_have_producers(payload: &[u8]) -> bool {
+    matches!(payload, [26 | 27, ..])
+}
+
 /// The name of a type, or its number if it is unknown.
 pub(crate) fn type_name(number: u8) -> String {
     let name = match number {

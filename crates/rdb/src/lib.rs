@@ -23,7 +23,9 @@ mod write;
 
 pub use aof::{parse_manifest, read_command};
 pub use crc64::Crc64;
-pub use dump::{dump, dump_for, has_field_deadlines, kind_of, load, load_parts, load_within};
+pub use dump::{
+    dump, dump_for, has_field_deadlines, kind_of, load, load_parts, load_within, may_have_producers,
+};
 pub use error::Error;
 pub use file::{Item, Reader, Writer};
 pub use functions::{dump_functions, load_functions};

@@ -15,12 +15,17 @@ pub(super) struct ProducerFormat {
 }
 
 impl ProducerFormat {
-    /// Returns whether a command may make such a change, and notes that it does.
+    /// Returns whether a command may make such a change.
     ///
     /// A node that has such changes always may. No older node can follow it anyway, and its
     /// producers must keep working while the version of a lost standby is unknown.
+    pub(super) fn is_allowed(&self) -> bool {
+        self.is_used() || !self.is_refused.load(Ordering::Acquire)
+    }
+
+    /// Like [`ProducerFormat::is_allowed`], and notes that the command makes the change.
     pub(super) fn admit(&self) -> bool {
-        if !self.is_used() && !self.is_refused.load(Ordering::Acquire) {
+        if !self.is_used() && self.is_allowed() {
             self.is_used.store(true, Ordering::Release);
         }
         self.is_used()

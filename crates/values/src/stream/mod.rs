@@ -105,6 +105,14 @@ impl Stream {
         self.producers.as_deref()
     }
 
+    /// Whether a change has other settings for its producers, and so frees all their messages.
+    pub fn forgets_all(&self, change: &[u8]) -> bool {
+        self.producers().is_some_and(|all| {
+            matches!(Change::decode(change), Some(Change::Idempotence(new))
+                if new.retention != all.idempotence().retention)
+        })
+    }
+
     /// Its settings for idempotent producers, and its counts of their messages.
     pub fn idempotence(&self) -> Idempotence {
         self.producers().map(Producers::idempotence).unwrap_or_default()

@@ -57,6 +57,8 @@ pub struct Producers {
     by_age: Tree<(u64, Name), ()>,
     /// Number of messages of all producers.
     messages: u64,
+    /// No message has a later time.
+    newest_time: u64,
     /// Memory of the producers and their names.
     bytes: usize,
 }
@@ -72,6 +74,20 @@ struct Producer {
 impl Producer {
     fn oldest_time(&self) -> Option<u64> {
         self.queue.iter().next().map(|(_, (_, id))| id.ms)
+    }
+
+    /// The number of messages with a time up to `horizon`, by a binary search. It is an estimate if
+    /// XIDMPRECORD has recorded messages out of order.
+    fn count_expired(&self, horizon: u64) -> usize {
+        let (mut low, mut high) = (0, self.queue.len());
+        while low < high {
+            let middle = usize::midpoint(low, high);
+            match self.queue.at(middle).next().is_some_and(|(_, (_, id))| id.ms <= horizon) {
+                true => low = middle + 1,
+                false => high = middle,
+            }
+        }
+        low
     }
 
     fn bytes(&self) -> usize {
@@ -113,14 +129,25 @@ impl Producers {
         (id.ms > self.idempotence.retention.horizon(now)).then_some(*id)
     }
 
-    /// The numbers of producers and of messages that have not expired at `now`. This takes time in
-    /// proportion to the expired messages that are still stored.
-    pub fn count(&self, now: u64) -> (u64, u64) {
+    /// Whether a producer's oldest message has expired at `now`, so that it can be forgotten.
+    pub fn has_expired(&self, now: u64) -> bool {
         let horizon = self.idempotence.retention.horizon(now);
+        self.by_age.iter().next().is_some_and(|((time, _), ())| *time <= horizon)
+    }
+
+    /// The numbers of producers and of messages that have not expired at `now`. If more than
+    /// `examined_max` producers still store expired messages, the numbers can be too high.
+    pub fn count(&self, now: u64, examined_max: usize) -> (u64, u64) {
+        let horizon = self.idempotence.retention.horizon(now);
+        if self.newest_time <= horizon {
+            return (0, 0);
+        }
         let (mut producers, mut messages) = (self.by_name.len() as u64, self.messages);
         let stale = self.by_age.iter().take_while(|((time, _), ())| *time <= horizon);
-        for producer in stale.filter_map(|((_, name), ())| self.by_name.get(&**name)) {
-            let expired = producer.queue.iter().take_while(|(_, (_, id))| id.ms <= horizon).count();
+        for producer in
+            stale.take(examined_max).filter_map(|((_, name), ())| self.by_name.get(&**name))
+        {
+            let expired = producer.count_expired(horizon);
             messages -= expired as u64;
             producers -= u64::from(expired == producer.queue.len());
         }
@@ -148,6 +175,7 @@ impl Producers {
     }
 
     pub(super) fn remember(&mut self, producer: &[u8], message: &[u8], id: Id) {
+        self.newest_time = self.newest_time.max(id.ms);
         let messages_max = self.idempotence.retention.messages;
         let known = self.by_name.from(producer).next().map(|(name, _)| name);
         let name = known.filter(|name| ***name == *producer).cloned();
@@ -295,7 +323,7 @@ mod tests {
                 let live = model.values().map(|all| all.iter().filter(|it| it.1.ms > now - 9));
                 let live = live.map(|all| all.count() as u64);
                 let expected = live.fold((0, 0), |(a, b), count| (a + count.min(1), b + count));
-                assert_eq!(stream.producers().map(|it| it.count(now + 991)), Some(expected));
+                assert_eq!(stream.producers().map(|it| it.count(now + 991, 12)), Some(expected));
             }
             let (mut copy, mut cursor) = (Stream::new(), Some(0));
             while let Some(at) = cursor {

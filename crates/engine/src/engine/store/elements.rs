@@ -111,10 +111,12 @@ impl Store {
                 return Ok(());
             }
         }
+        let old = if kind == Kind::Stream { self.lend_before_reset(id, edits) } else { None };
         let shrunk = self.larges.change(id, |large| {
             large.apply_all(edits, *hint);
             (large.is_empty(), large.shrunk())
         });
+        drop(old);
         if shrunk.0 {
             self.remove(key, now);
             return Ok(());
@@ -133,6 +135,15 @@ impl Store {
                 Ok(())
             }
         }
+    }
+
+    /// A clone of a stream whose first edit frees all messages of its producers, as that of XCFGSET
+    /// does. The clone is then their last owner, so the shard frees them in steps.
+    fn lend_before_reset(&self, id: u32, mut edits: &[u8]) -> Option<LentLarge> {
+        let large = self.larges.get(id);
+        let stream = large.as_stream().filter(|stream| stream.producers().is_some())?;
+        let Ok(Some(Edit::Stream(change))) = decode(Kind::Stream, &mut edits) else { return None };
+        stream.forgets_all(change).then(|| self.lend_large(large.clone()))
     }
 
     fn change_small(
@@ -305,7 +316,7 @@ impl Store {
 
     /// Frees removed collections at once, while a log is loaded and no maintenance runs.
     pub(in crate::engine) fn free_removed(&mut self) {
-        while self.larges.free_step() {}
+        while self.larges.free_step() || self.larges.free_returned_step() {}
     }
 
     fn found(&mut self, key: &Key<'_>, now: Time) -> Option<Found> {

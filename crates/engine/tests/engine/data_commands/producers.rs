@@ -57,6 +57,10 @@ fn producers_count_against_the_memory_limit_until_they_expire_and_are_freed() {
     assert!(usage() < 100_000);
     assert!((100..40_000).any(|producer| add(producer, later).starts_with("OOM")));
     assert_eq!(add(0, later), format!("{}-0", later.0));
+    // The messages that fill the node must not block the writes that would free them.
+    let last = Time(later.0 + 100_000);
+    (0..1000)
+        .for_each(|producer| assert_eq!(add(producer, last), format!("{}-{producer}", last.0)));
 }
 
 #[test]
@@ -93,10 +97,8 @@ fn records_reproduce_the_producers_and_reveal_the_newer_format() {
 fn producers_are_not_stored_while_other_nodes_cannot_read_them() {
     let [source, engine] = [(); 2].map(|()| Engine::new(&EngineOptions::default()));
     command(&source, "xadd s idmp p 1 * a b");
-    let Reply::Bulk(payload) = command(&source, "dump s") else { panic!("a payload") };
     engine.allow_producers(false);
-    let restore = [words("restore s 0"), vec![payload.to_vec()]].concat();
-    assert_eq!(text(&run(&engine, &restore, NOW)), "OK");
+    assert_eq!(restore(&engine, "s 0", dump(&source, "s")), "OK");
     let record = format!("xidmprecord s p 2 {}", NOW.0);
     for line in ["xadd s idmp p 1 * a b", "xcfgset s idmp-maxsize 2", &record] {
         assert!(text(&command(&engine, line)).contains("finish the upgrade"), "{line}");
@@ -106,4 +108,88 @@ fn producers_are_not_stored_while_other_nodes_cannot_read_them() {
     // The version of a standby is unknown while it is unreachable.
     source.allow_producers(false);
     assert_eq!(text(&command(&source, "xadd s idmp p 1 * a b")), format!("{}-0", NOW.0));
+}
+
+fn dump(engine: &Engine, key: &str) -> Vec<u8> {
+    let Reply::Bulk(payload) = command(engine, &format!("dump {key}")) else { panic!("a payload") };
+    payload.to_vec()
+}
+
+/// Runs RESTORE with these arguments, and the payload after the second.
+fn restore(engine: &Engine, arguments: &str, payload: Vec<u8>) -> String {
+    let mut words = words(&format!("restore {arguments}"));
+    words.insert(3, payload);
+    text(&run(engine, &words, NOW))
+}
+
+/// The payload of an empty stream whose producers have IDs of these lengths.
+fn payload_with_producers(lengths: &[usize], messages: u64) -> Vec<u8> {
+    let message = |seq: u64| (seq.to_string().into_bytes(), rdb::StreamId { ms: NOW.0, seq });
+    let producer = |length: &usize| rdb::Producer {
+        name: vec![b'p'; *length],
+        messages: (0..messages).map(message).collect(),
+    };
+    let producers = lengths.iter().map(producer).collect();
+    let idempotence = rdb::Idempotence { messages_max: 10_000, producers, ..Default::default() };
+    rdb::dump(&rdb::Value::Stream(rdb::Stream { idempotence, ..Default::default() }))
+}
+
+#[test]
+fn long_producer_ids_are_refused_and_left_out_of_payloads() {
+    let engine = Engine::new(&EngineOptions::default());
+    assert_eq!(restore(&engine, "s 0", payload_with_producers(&[256, 257], 1000)), "OK");
+    let info = text(&command(&engine, "xinfo stream s"));
+    assert!(info.contains("pids-tracked 1 iids-tracked 1000"), "{info}");
+    for line in ["xadd s idmp ID 7 * a b", "xadd s idmpauto ID * a b", "xidmprecord s ID 7 1-1"] {
+        let reply = |length| text(&command(&engine, &line.replace("ID", &"p".repeat(length))));
+        assert_eq!(reply(257), "ERR producer ID must be at most 256 bytes");
+        assert!(!reply(256).contains("producer ID"), "{line}");
+    }
+}
+
+#[test]
+fn many_messages_are_restored_copied_and_renamed_in_small_records() {
+    let options = EngineOptions::default();
+    let (engine, loaded) = (logging(&options), Engine::new(&options));
+    assert_eq!(restore(&engine, "{a}s 0", payload_with_producers(&[256], 10_000)), "OK");
+    for line in ["copy {a}s {b}s", "rename {b}s {c}s"] {
+        assert!(!text(&command(&engine, line)).starts_with("ERR"), "{line}");
+    }
+    for (header, payload) in records(&engine) {
+        assert!(payload.len() < 1 << 20, "{} bytes", payload.len());
+        apply(&loaded, header.group, &payload);
+    }
+    assert!(dump(&loaded, "{c}s") == dump(&engine, "{a}s"));
+}
+
+#[test]
+fn xinfo_examines_a_limited_number_of_producers() {
+    let (engine, later) = (Engine::new(&EngineOptions::default()), Time(NOW.0 + 100_000));
+    (0..600).for_each(|producer| _ = command(&engine, &format!("xadd s idmp {producer} 1 * a b")));
+    run(&engine, &words("xadd s idmp new 1 * a b"), Time(NOW.0 + 1));
+    let info = text(&run(&engine, &words("xinfo stream s"), later));
+    assert!(info.contains("pids-tracked 101 iids-tracked 101"), "{info}");
+}
+
+#[test]
+fn new_settings_forget_many_messages_and_keep_the_entries() {
+    let engine = Engine::new(&EngineOptions::default());
+    assert_eq!(restore(&engine, "s 0", payload_with_producers(&[1, 2], 10_000)), "OK");
+    command(&engine, "xadd s 1-1 a b");
+    assert_eq!(text(&command(&engine, "xcfgset s idmp-maxsize 5")), "OK");
+    let info = text(&command(&engine, "xinfo stream s"));
+    assert!(
+        info.contains("[1-1 [a b]]") && info.contains("pids-tracked 0 iids-tracked 0"),
+        "{info}"
+    );
+}
+
+#[test]
+fn commands_that_store_nothing_do_not_need_the_newer_format() {
+    let engine = Engine::new(&EngineOptions::default());
+    command(&engine, "xadd missing nomkstream idmp p 1 * a b");
+    command(&engine, &format!("xadd full {0}-{0} a b", u64::MAX));
+    assert!(text(&command(&engine, "xadd full idmp p 1 * a b")).contains("exhausted"));
+    assert_eq!(restore(&engine, "expired 1 absttl", payload_with_producers(&[1], 1)), "OK");
+    assert!(!engine.has_producers());
 }

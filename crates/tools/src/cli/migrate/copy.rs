@@ -11,7 +11,7 @@ use super::report::Report;
 use super::server::Side;
 use super::source::{Node, Source};
 use super::verify::Sample;
-use super::{MigrateError, MigrateOptions, metadata};
+use super::{MigrateError, MigrateOptions, metadata, producers};
 use crate::cli::client::Reply;
 use crate::cli::cluster::wait::pause;
 use crate::clock;
@@ -63,6 +63,7 @@ impl<'a> Copier<'a> {
             node.server.select(route.from)?;
             node.scan(pattern, |node, keys| self.copy_page(node, keys, report))
         });
+        producers::report_loss(self.writer, report);
         let full = match copied {
             Err(MigrateError::Full(text)) => Some(text),
             other => other.map(|()| None)?,

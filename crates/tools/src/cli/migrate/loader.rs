@@ -6,7 +6,7 @@ use super::outcome::{KeyError, Outcome};
 use super::report::Report;
 use super::server::Side;
 use super::target::Target;
-use super::{MigrateError, key_hash, metadata};
+use super::{MigrateError, key_hash, metadata, producers};
 use crate::cli::SharedCheck;
 use crate::cli::client::{Reply, throttled_ms};
 use crate::cli::cluster::wait::pause;
@@ -123,6 +123,7 @@ impl Loader {
             }
             stopped = stopped.and(self.report.record_key(key, outcome));
         }
+        producers::report_loss(&self.writer, &mut self.report);
         stopped.map(|()| unwritten)
     }
 }
@@ -147,6 +148,7 @@ impl Writer {
             pause(MIGRATE_PAUSE_MS);
             places.into_iter().zip(self.write_once(&keys)?).for_each(|(old, new)| *old = new);
         }
+        producers::check(self, keys, &outcomes)?;
         Ok(outcomes)
     }
 

@@ -19,6 +19,7 @@ mod loader;
 mod metadata;
 mod outcome;
 mod overlap;
+mod producers;
 mod progress;
 mod report;
 mod router;

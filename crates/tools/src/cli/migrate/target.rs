@@ -32,6 +32,8 @@ pub(super) struct Target {
     rdb_version: Option<u16>,
     /// Set for the releases of Redis and Valkey whose rules for loading libraries are known.
     pub(super) library_rules: Option<Product>,
+    /// Whether a stream has arrived without its idempotent producers or their settings.
+    pub(super) has_lost_producers: bool,
 }
 
 /// The databases that the target's port offers.
@@ -73,6 +75,7 @@ impl Target {
             clock_offset_ms: server.clock_offset_ms()?.unwrap_or(0),
             rdb_version: (!server.is_crabcache).then(|| rdb_version(&info)),
             library_rules: library_rules(&info).filter(|_| !server.is_crabcache),
+            has_lost_producers: false,
             server,
         })
     }

@@ -15,13 +15,13 @@ pub(super) enum Built {
 }
 
 /// Reads a payload whose value may take `memory_max` bytes. Expired hash fields are left out.
-/// `keeps_producers` is called only for a stream with idempotent producers.
+/// A stream gets its idempotent producers only with `keeps_producers`.
 pub(super) fn build(
     payload: &[u8],
     memory_max: u64,
     seed: u64,
     now: Time,
-    keeps_producers: &dyn Fn() -> bool,
+    keeps_producers: bool,
 ) -> Result<Built, Error> {
     let (built, edits) = (None, Edits::new());
     let mut builder = Builder { built, edits, elements: 0, applied_bytes: 0, memory_max, seed };
@@ -43,12 +43,7 @@ struct Builder {
 }
 
 impl Builder {
-    fn add(
-        &mut self,
-        part: Part<'_>,
-        now: Time,
-        keeps_producers: &dyn Fn() -> bool,
-    ) -> Result<(), Error> {
+    fn add(&mut self, part: Part<'_>, now: Time, keeps_producers: bool) -> Result<(), Error> {
         let (edits, mut added) = (&mut self.edits, 1);
         let kind = match part {
             Part::String(string) => {
@@ -80,13 +75,23 @@ impl Builder {
             }
             Part::StreamEnd(stream) => {
                 streams::put_counters_and_groups(&stream, edits);
-                if stream.idempotence != rdb::Idempotence::default() && keeps_producers() {
-                    streams::put_idempotence(&stream.idempotence, now, edits);
+                if stream.idempotence != rdb::Idempotence::default() && keeps_producers {
+                    for (producer, message, id) in
+                        streams::put_idempotence(&stream.idempotence, now, edits)
+                    {
+                        self.edits.remember(producer, message, id);
+                        self.apply_if_due(Kind::Stream)?;
+                    }
                 }
                 Kind::Stream
             }
         };
         self.elements += added;
+        self.apply_if_due(kind)
+    }
+
+    /// Creates the collection if it is missing, and applies the changes once they fill a step.
+    fn apply_if_due(&mut self, kind: Kind) -> Result<(), Error> {
         self.built.get_or_insert_with(|| Built::Collection(Collection::new(kind, self.seed)));
         if self.edits.bytes().len() >= RESTORE_STEP_BYTES { self.apply() } else { Ok(()) }
     }
@@ -122,20 +127,20 @@ mod tests {
     #[test]
     fn limit_applies_to_the_stored_size() {
         let payload = dump(&Value::Set(numbers(50_000)));
-        let Ok(Built::Collection(set)) = build(&payload, 1 << 20, 1, Time(1), &|| true) else {
+        let Ok(Built::Collection(set)) = build(&payload, 1 << 20, 1, Time(1), true) else {
             panic!("50,000 numbers take less than 1 MiB")
         };
         assert_eq!(set.view().len(), 50_000);
-        assert!(matches!(build(&payload, 1 << 17, 1, Time(1), &|| true), Err(Error::TooLarge)));
+        assert!(matches!(build(&payload, 1 << 17, 1, Time(1), true), Err(Error::TooLarge)));
     }
 
     #[test]
     fn duplicates_are_refused_except_in_lists() {
         for count in [2, 20_000] {
             let members = [numbers(count), numbers(1)].concat();
-            let set = build(&dump(&Value::Set(members.clone())), 1 << 20, 1, Time(1), &|| true);
+            let set = build(&dump(&Value::Set(members.clone())), 1 << 20, 1, Time(1), true);
             assert!(matches!(set, Err(Error::Data(_))));
-            let list = build(&dump(&Value::List(members.clone())), 1 << 20, 1, Time(1), &|| true);
+            let list = build(&dump(&Value::List(members.clone())), 1 << 20, 1, Time(1), true);
             let Ok(Built::Collection(list)) = list else { panic!("a list may repeat elements") };
             assert!(list.view().iter().eq(members.iter().map(Vec::as_slice)));
         }

@@ -5,6 +5,7 @@ mod streams;
 
 use super::{Done, Refusal};
 use crate::command::reply::ReplyWriter;
+use crate::command::types::streams::PRODUCERS_NEED_UPGRADE;
 use crate::command::types::{RestoreOp, SerialisedOp};
 use crate::command::{Time, Value};
 use crate::engine::Store;
@@ -83,7 +84,7 @@ fn is_live(deadline: Option<u64>, now: Time) -> bool {
 /// it.
 pub(in crate::engine) fn restored_bytes(store: &mut Store, payload: &[u8], now: Time) -> u64 {
     let memory_max = store.memory_max().clamp(RESTORE_MEMORY_MIN, RESTORE_MEMORY_MAX);
-    match build(payload, memory_max, store.elements_seed(), now, &|| true) {
+    match build(payload, memory_max, store.elements_seed(), now, true) {
         Ok(Built::String(string)) => string.len() as u64,
         Ok(Built::Collection(new)) => {
             let packed = || new.view().iter().map(<[u8]>::len).sum();
@@ -100,8 +101,8 @@ fn restore(at: &mut Target<'_>, op: &RestoreOp<'_>, out: &mut dyn ReplyWriter) -
     }
     // While the payload is read, its value is not counted among the data.
     let memory_max = at.store.memory_max().clamp(RESTORE_MEMORY_MIN, RESTORE_MEMORY_MAX);
-    let keeps_producers = || at.store.producer_format.admit();
-    let built = build(op.payload, memory_max, at.store.elements_seed(), at.now, &keeps_producers);
+    let keeps_producers = at.store.producer_format.is_allowed();
+    let built = build(op.payload, memory_max, at.store.elements_seed(), at.now, keeps_producers);
     let built = built.map_err(|error| match error {
         Error::Version(_) | Error::Checksum => Refusal::Other(BAD_CHECKSUM),
         Error::TooLarge if memory_max < RESTORE_MEMORY_MAX => Refusal::Other(NO_MEMORY),
@@ -119,7 +120,15 @@ fn restore(at: &mut Target<'_>, op: &RestoreOp<'_>, out: &mut dyn ReplyWriter) -
         Built::Collection(new) if new.is_empty() || has_expired => {
             at.remove();
         }
-        Built::Collection(new) => at.store.put_collection(at.key, new, op.deadline, at.now)?,
+        Built::Collection(new) => {
+            let stream = new.view().as_large().and_then(Large::as_stream);
+            if stream.is_some_and(|it| it.producers().is_some())
+                && !at.store.producer_format.admit()
+            {
+                return Err(Refusal::Other(PRODUCERS_NEED_UPGRADE));
+            }
+            at.store.put_collection(at.key, new, op.deadline, at.now)?;
+        }
     }
     out.simple("OK");
     Ok(())

@@ -1,6 +1,7 @@
 //! Between streams in memory and those of `rdb`.
 
 use crate::command::Time;
+use crate::limits::PRODUCER_ID_BYTES_MAX;
 use rdb::{Consumer, Entry, Group, Pending, Producer, StreamId};
 use values::Edits;
 use values::stream::{
@@ -33,9 +34,14 @@ pub(super) fn value_of(stream: &Stream, now: Time) -> rdb::Stream {
     }
 }
 
-/// Leaves out the messages that have expired.
+/// Leaves out the messages that have expired, and the settings of a stream that has never had a
+/// producer. Redis writes its server-wide settings into every stream, and those alone must not make
+/// a payload unreadable for Valkey and older Redis.
 fn idempotence_of(all: &Producers, now: Time) -> rdb::Idempotence {
     let Idempotence { retention, added, duplicates } = all.idempotence();
+    if added == 0 && all.iter().next().is_none() {
+        return rdb::Idempotence::default();
+    }
     let producers = all.iter().map(|(name, messages)| {
         let live = messages.filter(|(_, id)| id.ms > retention.horizon(now.0));
         let messages = live.map(|(message, id)| (message.to_vec(), to_id(id))).collect();
@@ -46,16 +52,24 @@ fn idempotence_of(all: &Producers, now: Time) -> rdb::Idempotence {
     rdb::Idempotence { seconds, messages_max, producers, added, duplicates }
 }
 
-/// Sets what a stream remembers of its producers, without the messages that have expired.
-pub(super) fn put_idempotence(idempotence: &rdb::Idempotence, now: Time, edits: &mut Edits) {
+/// Sets a stream's settings and counts for producers, and returns the messages to remember: the
+/// producer ID, the idempotent ID and the entry of each. Leaves out expired messages, and producers
+/// whose ID is too long.
+pub(super) fn put_idempotence<'a>(
+    idempotence: &'a rdb::Idempotence,
+    now: Time,
+    edits: &mut Edits,
+) -> impl Iterator<Item = (&'a [u8], &'a [u8], Id)> + use<'a> {
     let rdb::Idempotence { seconds, messages_max, added, duplicates, .. } = *idempotence;
     let retention = Retention { seconds, messages: messages_max };
     edits.idempotence(&Idempotence { retention, added, duplicates });
-    for Producer { name, messages } in &idempotence.producers {
-        for (message, id) in messages.iter().filter(|(_, id)| id.ms > retention.horizon(now.0)) {
-            edits.remember(name, message, of_id(*id));
-        }
-    }
+    let horizon = retention.horizon(now.0);
+    let producers = idempotence.producers.iter();
+    let producers = producers.filter(|producer| producer.name.len() <= PRODUCER_ID_BYTES_MAX);
+    producers.flat_map(move |Producer { name, messages }| {
+        let live = messages.iter().filter(move |(_, id)| id.ms > horizon);
+        live.map(move |(message, id)| (name.as_slice(), message.as_slice(), of_id(*id)))
+    })
 }
 
 fn group_of(name: &[u8], group: &stream::Group) -> Group {

@@ -8,6 +8,7 @@ use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::streams::full_count;
 use crate::engine::execute::Target;
 use crate::engine::repeats::{Repeats, TooManyRepeats};
+use crate::limits::PRODUCERS_EXAMINED_MAX;
 use values::stream::{Entry, Group, Id, Stream};
 
 pub(super) fn stream(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
@@ -47,7 +48,8 @@ pub(super) fn stream(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWri
 /// These fields come last, so that the others keep the positions that they have in release 0.1.1.
 fn write_idempotence(stream: &Stream, now: u64, out: &mut dyn ReplyWriter) {
     let idempotence = stream.idempotence();
-    let (producers, messages) = stream.producers().map_or((0, 0), |all| all.count(now));
+    let (producers, messages) =
+        stream.producers().map_or((0, 0), |all| all.count(now, PRODUCERS_EXAMINED_MAX));
     number("idmp-duration", idempotence.retention.seconds, out);
     number("idmp-maxsize", idempotence.retention.messages, out);
     number("pids-tracked", producers, out);

@@ -122,16 +122,17 @@ fn get<'t>(at: &'t mut Target<'_>) -> Result<Option<&'t Stream>, Refusal> {
 
 fn add(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
     match AddOp::parse_with_options(args)? {
-        (op, references, None) => append(at, (&op, references), |_, _| (), out),
+        (op, references, None) => append(at, (&op, references), |_, _, _| Ok(()), out),
         (op, references, Some(option)) => producers::add(at, (&op, references), option, out),
     }
 }
 
-/// Adds the entry of an XADD. `note` may add changes for its ID to the same record.
+/// Adds the entry of an XADD. Once the command is known to be valid, `note` may add changes for
+/// its ID to the same record, or refuse it.
 fn append(
     at: &mut Target<'_>,
     (op, references): (&AddOp<'_>, References),
-    note: impl FnOnce(Id, &mut Edits),
+    note: impl FnOnce(&Target<'_>, Id, &mut Edits) -> Outcome,
     out: &mut dyn ReplyWriter,
 ) -> Outcome {
     let (last, block_len, len) = match look(at)? {
@@ -151,7 +152,7 @@ fn append(
         fields.push(op.fields.get(i), op.fields.get(i + 1));
     }
     edits.entry(id, &fields.as_fields(), block_len >= at.store.stream_block_entries);
-    note(id, &mut edits);
+    note(at, id, &mut edits)?;
     let (mut names, mut trim): (Names, _) = (&["xadd"], op.trim);
     // The common case needs no second change.
     if let (
@@ -165,7 +166,7 @@ fn append(
             names = &["xadd", "xtrim"];
         }
     }
-    at.change_as(names, Kind::Stream, &edits)?;
+    producers::reclaiming(at, |at| at.change_as(names, Kind::Stream, &edits))?;
     if let Some(op) = trim {
         trim::trim_to(at, &op, references)?;
     }

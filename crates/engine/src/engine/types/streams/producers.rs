@@ -5,10 +5,14 @@ use super::{Outcome, append, look};
 use crate::command::Args;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::streams::{
-    self, AddOp, PRODUCERS_NEED_UPGRADE, ProducerOption, References,
+    self, AddOp, PRODUCER_ID_TOO_LONG, PRODUCERS_NEED_UPGRADE, ProducerOption, References,
 };
 use crate::engine::execute::Target;
-use crate::limits::PRODUCER_MESSAGES_FORGOTTEN_MAX;
+use crate::engine::types::{Done, Refusal};
+use crate::limits::{
+    PRODUCER_ID_BYTES_MAX, PRODUCER_MESSAGES_FORGOTTEN_MAX, PRODUCER_MESSAGES_RECLAIMED_MAX,
+    PRODUCER_RECLAIM_ROUNDS_MAX,
+};
 use values::stream::{Id, Idempotence, Stream};
 use values::{Edits, Kind};
 
@@ -21,15 +25,17 @@ pub(super) fn add(
     out: &mut dyn ReplyWriter,
 ) -> Outcome {
     let (stream, now) = (look(at)?, at.now.0);
-    admit(at)?;
     let old = stream.map(Stream::idempotence).unwrap_or_default();
     let message = option.message_id(op.fields);
     let producers = stream.and_then(Stream::producers);
     let Some(id) = producers.and_then(|all| all.find(option.producer, &message, now)) else {
-        let note =
-            |id, edits: &mut Edits| remember(old, (option.producer, &message), id, now, edits);
+        let note = |at: &Target<'_>, id, edits: &mut Edits| {
+            remember(old, (option.producer, &message), id, now, edits);
+            admit(at)
+        };
         return append(at, (op, references), note, out);
     };
+    admit(at)?;
     // The count makes a duplicate a write. Its reply therefore waits for the disk and the replicas,
     // which may not have the original entry yet.
     let mut edits = Edits::new();
@@ -59,6 +65,9 @@ pub(super) fn record(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWri
     if producer.is_empty() {
         return Err("ERR producer ID must be non-empty".into());
     }
+    if producer.len() > PRODUCER_ID_BYTES_MAX {
+        return Err(PRODUCER_ID_TOO_LONG.into());
+    }
     if message.is_empty() {
         return Err("ERR idempotent ID must be non-empty".into());
     }
@@ -77,11 +86,35 @@ pub(super) fn record(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWri
             admit(at)?;
             let mut edits = Edits::new();
             remember(stream.idempotence(), (producer, message), id, now, &mut edits);
-            at.change(Kind::Stream, &edits)?;
+            reclaiming(at, |at| at.change(Kind::Stream, &edits))?;
         }
     }
     out.simple("OK");
     Ok(())
+}
+
+/// Makes a change, and repeats it after freeing expired messages if there is no memory. Otherwise
+/// only a change that succeeds would free them, and they could fill a node for ever.
+#[inline]
+pub(super) fn reclaiming(at: &mut Target<'_>, change: impl Fn(&mut Target<'_>) -> Done) -> Done {
+    let mut rounds = 0..PRODUCER_RECLAIM_ROUNDS_MAX;
+    loop {
+        match change(at) {
+            Err(Refusal::Full) if rounds.next().is_some() && forget_expired(at)? => {}
+            done => return done,
+        }
+    }
+}
+
+/// Frees some expired messages, and returns whether there were any.
+#[cold]
+fn forget_expired(at: &mut Target<'_>) -> Result<bool, Refusal> {
+    let (producers, now) = (look(at)?.and_then(Stream::producers), at.now.0);
+    let Some(producers) = producers.filter(|all| all.has_expired(now)) else { return Ok(false) };
+    let mut edits = Edits::new();
+    edits.forget(producers.idempotence().retention.horizon(now), PRODUCER_MESSAGES_RECLAIMED_MAX);
+    at.change_anyway(Kind::Stream, &edits)?;
+    Ok(true)
 }
 
 fn admit(at: &Target<'_>) -> Outcome {

@@ -3,6 +3,7 @@
 use super::{Refused, integer, is};
 use crate::command::Args;
 use crate::command::reply::errors;
+use crate::limits::PRODUCER_ID_BYTES_MAX;
 use std::borrow::Cow;
 use values::stream::Retention;
 use xxhash_rust::xxh3::Xxh3Default;
@@ -11,6 +12,11 @@ use xxhash_rust::xxh3::Xxh3Default;
 #[doc(hidden)]
 pub const PRODUCERS_NEED_UPGRADE: &str = "ERR IDMP needs release 0.1.2 on all nodes and on the \
     standby cluster; finish the upgrade, or reconnect or detach the standby";
+
+/// The reply to a producer ID above [`PRODUCER_ID_BYTES_MAX`].
+#[doc(hidden)]
+pub const PRODUCER_ID_TOO_LONG: &str = "ERR producer ID must be at most 256 bytes";
+const _: () = assert!(PRODUCER_ID_BYTES_MAX == 256, "the reply names the limit");
 
 /// IDMP or IDMPAUTO.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +48,8 @@ impl<'a> ProducerOption<'a> {
             Err("ERR syntax error, IDMP/IDMPAUTO specified multiple times".into())
         } else if producer.is_empty() {
             Err(format!("ERR syntax error, {name} requires a non-empty producer ID").into())
+        } else if producer.len() > PRODUCER_ID_BYTES_MAX {
+            Err(PRODUCER_ID_TOO_LONG.into())
         } else if message.is_some_and(<[u8]>::is_empty) {
             Err("ERR syntax error, IDMP requires a non-empty idempotent ID".into())
         } else {

@@ -11,8 +11,8 @@ use crate::cli::migrate::MigrateError;
 use crate::cli::migrate::evictions::Evictions;
 use crate::cli::migrate::loader::Loader;
 use crate::cli::migrate::outcome::Outcome;
+use crate::cli::migrate::producers;
 use crate::cli::migrate::server::Side;
-use crate::command::types::streams::PRODUCERS_NEED_UPGRADE;
 use crate::limits::IMPORT_REASONS_MAX;
 use crate::limits::operators::{
     FOLLOW_COMMAND_BYTES_MAX, FOLLOW_STALE_KEYS_MAX, MIGRATE_CLOCK_TOLERANCE_MS,
@@ -46,8 +46,6 @@ pub(super) struct Mirror<'a> {
     batch: Batch,
     /// Whether the target runs commands across slots, for the databases where that is known.
     spans_slots: BTreeMap<u64, bool>,
-    /// Whether the target has refused to remember idempotent producers.
-    skips_producers: bool,
 }
 
 /// An error after which the target needs a full copy.
@@ -71,7 +69,6 @@ impl<'a> Mirror<'a> {
             selected: 0,
             batch: Batch::default(),
             spans_slots: BTreeMap::new(),
-            skips_producers: false,
         }
     }
 
@@ -193,10 +190,8 @@ impl<'a> Mirror<'a> {
             }
             Replicated::Write(write) => {
                 for write in write.split() {
-                    if !(self.skips_producers && write.is_about_producers()) {
-                        self.count(&write, offset);
-                        self.queue(write, offset)?;
-                    }
+                    self.count(&write, offset);
+                    self.queue(write, offset)?;
                 }
             }
         }
@@ -367,13 +362,10 @@ impl<'a> Mirror<'a> {
     pub(super) fn judge(&mut self, write: &Write, offset: u64, reply: &Reply, now_ms: u64) -> bool {
         if let Reply::Error(text) = reply
             && write.is_about_producers()
-            && ["ERR unknown", "NOPERM", PRODUCERS_NEED_UPGRADE]
-                .iter()
-                .any(|it| text.starts_with(it))
+            && let Some(reason) = producers::refusal(text)
         {
-            if !std::mem::replace(&mut self.skips_producers, true) {
-                self.loader.report.note(format!("the target does not keep IDMP IDs: {text}"));
-            }
+            // Later commands are still sent, since an upgrade or a new permission ends the refusal.
+            self.loader.report.note(format!("the target does not keep IDMP IDs: {reason}"));
             return true;
         }
         let keys = self.keys(write, &write.keys);

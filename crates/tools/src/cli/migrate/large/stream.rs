@@ -26,7 +26,9 @@ pub(super) fn copy(
         groups.push(group);
     }
     let name = staging.name.clone();
-    let idempotence = read_idempotence(&copy.source.require(&[b"XINFO", b"STREAM", copy.key])?);
+    let info = copy.source.require(&[b"XINFO", b"STREAM", copy.key])?;
+    let idempotence = read_idempotence(&info);
+    copy.writer.target.has_lost_producers |= info.field("iids-tracked").and_then(number) > Some(0);
     let payload = copy.writer.target.dump(&without_entries(groups, idempotence))?;
     staging.write(&mut copy.writer.target, &[vec![b"RESTORE", &name, b"0", &payload]])?;
     copy_entries(copy, length, staging)?;

@@ -1,0 +1,93 @@
+//! Finds out whether the target has kept the idempotent producers of streams. RESTORE succeeds
+//! without them on older servers, and on a CrabCache whose upgrade is not finished.
+
+use super::MigrateError;
+use super::loader::Writer;
+use super::outcome::Outcome;
+use super::report::Report;
+use crate::cli::client::Reply;
+use crate::command::types::streams::{PRODUCER_ID_TOO_LONG, PRODUCERS_NEED_UPGRADE};
+use crate::limits::{PRODUCER_ID_BYTES_MAX, RESTORE_MEMORY_MAX};
+use crate::wal::backup::StoredKey;
+use rdb::{Idempotence, Part};
+
+const LOST: &str = "some streams were copied without their IDMP IDs or settings, so a producer's \
+    retry can add a duplicate";
+
+/// Why the target does not keep producers, if that is what its reply to XCFGSET or XIDMPRECORD
+/// means. The result has no names from the command, so that the report has each reason once.
+pub(super) fn refusal(error: &str) -> Option<&'static str> {
+    let reasons = [
+        ("ERR unknown", "it lacks XCFGSET or XIDMPRECORD"),
+        ("NOPERM", "the user may not run XCFGSET or XIDMPRECORD"),
+        (PRODUCERS_NEED_UPGRADE, PRODUCERS_NEED_UPGRADE),
+        (PRODUCER_ID_TOO_LONG, PRODUCER_ID_TOO_LONG),
+    ];
+    reasons.into_iter().find(|(start, _)| error.starts_with(start)).map(|(_, reason)| reason)
+}
+
+/// Compares the copied streams among these keys with what the target reports about them.
+pub(super) fn check(
+    writer: &mut Writer,
+    keys: &[StoredKey],
+    outcomes: &[Outcome],
+) -> Result<(), MigrateError> {
+    if writer.options.is_dry_run || writer.target.has_lost_producers {
+        return Ok(());
+    }
+    let copied = keys.iter().zip(outcomes).filter(|(_, outcome)| **outcome == Outcome::Copied);
+    let streams: Vec<_> = copied
+        .filter_map(|(key, _)| {
+            let idempotence = idempotence_of(key.payload.as_ref().ok()?)?;
+            Some((writer.name(&key.name), idempotence))
+        })
+        .collect();
+    if streams.is_empty() {
+        return Ok(());
+    }
+    let commands: Vec<[&[u8]; 3]> =
+        streams.iter().map(|(name, _)| [b"XINFO".as_slice(), b"STREAM", name]).collect();
+    let target = &mut writer.target;
+    for ((_, sent), info) in streams.iter().zip(target.server.read(&commands)?) {
+        let has_long_id = sent.producers.iter().any(|it| it.name.len() > PRODUCER_ID_BYTES_MAX);
+        target.has_lost_producers |=
+            lacks(&info, sent) || has_long_id && target.server.is_crabcache;
+    }
+    Ok(())
+}
+
+/// Tells the user if any stream has lost its producers so far.
+pub(super) fn report_loss(writer: &Writer, report: &mut Report) {
+    if writer.target.has_lost_producers {
+        report.note(LOST.to_owned());
+    }
+}
+
+/// The producers and settings in the payload of a stream, unless there are none to lose.
+fn idempotence_of(payload: &[u8]) -> Option<Idempotence> {
+    if !rdb::may_have_producers(payload) {
+        return None;
+    }
+    let (mut found, default) = (None, Idempotence::default());
+    rdb::load_parts(payload, RESTORE_MEMORY_MAX, &mut |part| {
+        if let Part::StreamEnd(stream) = part {
+            found = Some(stream.idempotence);
+        }
+        Ok(())
+    })
+    .ok()?;
+    found.filter(|it| {
+        !it.producers.is_empty()
+            || (it.seconds, it.messages_max) != (default.seconds, default.messages_max)
+    })
+}
+
+/// Whether a reply to XINFO STREAM shows that the stream did not get `sent`. Messages can expire
+/// meanwhile, so their total is compared. An error, as for a key that has expired, shows nothing.
+fn lacks(info: &Reply, sent: &Idempotence) -> bool {
+    let number = |name| u64::try_from(info.field(name)?.into_integer().ok()?).ok();
+    !matches!(info, Reply::Error(_))
+        && (number("idmp-duration") != Some(sent.seconds)
+            || number("idmp-maxsize") != Some(sent.messages_max)
+            || number("iids-added") < Some(sent.added))
+}
