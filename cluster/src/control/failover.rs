@@ -227,9 +227,12 @@ impl ControlState {
             self.is_current(*member)
                 && (is_dead || !health.reachability.sidelined.contains(&member.node))
         });
-        let has_learners = self.promotes_learners(group) || self.recovers_by_itself(group);
-        let learners = config.learners.iter().filter(move |_| is_dead && has_learners);
-        let learners = learners.filter_map(|node| self.member(*node));
+        let recovers = self.recovers_by_itself(group);
+        // The last member to restart is no learner, but its log may be the longest.
+        let markers = config.in_sync.iter().filter(move |it| recovers && !self.is_current(**it));
+        let learners = config.learners.iter().chain(markers.map(|marker| &marker.node));
+        let has_learners = is_dead && (recovers || self.promotes_learners(group));
+        let learners = learners.filter(move |_| has_learners).filter_map(|node| self.member(*node));
         in_sync.chain(learners).filter(|member| health.is_up(member.node))
     }
 

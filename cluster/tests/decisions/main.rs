@@ -21,4 +21,5 @@ mod replication;
 mod resigning;
 mod scale;
 mod slot_map;
+mod standby_recovery;
 mod withdrawal;
