@@ -166,7 +166,7 @@ pub(crate) fn check_for_valkey(source: &[u8]) -> Result<(), String> {
 
 fn check_foreign(source: &[u8], server: ForeignServer) -> Result<(), String> {
     let result =
-        runtime(FUNCTION_FOLLOW_MS_MAX)?.check_foreign_library(&mut Nobody, source, server);
+        runtime(FUNCTION_FOLLOW_MS_MAX)?.check_foreign_library(&mut NoCommands, source, server);
     result.map_err(|text| text.replace("ERR Error registering functions: ERR ", ""))
 }
 
@@ -200,7 +200,7 @@ pub(super) fn put(libraries: &mut Shelf, library: Library) -> Result<String, Str
 
 /// Compiles a library in a runtime of its own, to learn its functions, for at most `ms_max`.
 pub(super) fn learn(source: &[u8], ms_max: u64) -> Result<Library, String> {
-    runtime(ms_max)?.load_library(&mut Nobody, source)
+    runtime(ms_max)?.load_library(&mut NoCommands, source)
 }
 
 /// A runtime for loading one library, which stops it after `ms_max`.
@@ -219,9 +219,9 @@ fn runtime(ms_max: u64) -> Result<Runtime, String> {
 }
 
 /// The host of a library that is loaded: it has no commands.
-struct Nobody;
+struct NoCommands;
 
-impl Host for Nobody {
+impl Host for NoCommands {
     fn call(&mut self, _args: &[&[u8]]) -> Reply {
         Reply::Null
     }

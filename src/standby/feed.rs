@@ -15,8 +15,8 @@ use bytes::Bytes;
 use cluster::control::Position;
 use cluster::features::PRODUCERS_PROTOCOL;
 use cluster::group_set::GroupSet;
+use cluster::record::GroupTime;
 use cluster::record::select::Selection;
-use cluster::record::{GroupTime, Seq};
 use cluster::slot::Group;
 use cluster::standby::wire::{Message, Request};
 use cluster::standby::{Cursor, Head, Held, Next, Side, Step, Subscription};
@@ -257,14 +257,11 @@ impl Standby {
 
     fn head(&self, view: &ClusterView, standby: &Side, state: &GroupState) -> Option<Head> {
         let (cluster, config) = (view.state(), view.state().group(state.group));
-        // Without this, a power cut would leave the standby ahead by writes that no client saw.
-        let log = self.shared.log.as_ref().filter(|log| log.is_gating());
-        let durable = log.map_or(Seq(u64::MAX), |log| log.last_durable(state.group));
         (config.epoch == state.position.epoch).then(|| Head {
             group: state.group,
             position: state.position,
             upstream: state.upstream,
-            replicated: self.replicated(view, state.group).min(durable),
+            replicated: self.replicated(view, state.group),
             continuous_since: config.continuous_since(),
             is_empty: state.keys == 0,
             recreated: config.emptied,

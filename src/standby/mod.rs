@@ -208,12 +208,10 @@ impl Standby {
             (self.shared.engine.group_states(view.primary_of()), view.state().pairing);
         let is_sealed = |state: &&GroupState| {
             let seal = switchover.and_then(|id| state.upstream.seal_of(id));
-            let log = self.shared.log.as_ref().filter(|log| log.is_gating());
             seal.is_some_and(|seal| {
                 (pairing.role.is_source() || state.upstream.link == pairing.link)
                     && state.position.epoch == view.topology().holders(state.group).epoch
                     && seal.at.seq <= self.replicated(&view, state.group)
-                    && log.is_none_or(|log| log.is_durable(state.group, seal.at.seq))
             })
         };
         let is_resuming = self.progress.lock().is_resuming(pairing.link);
@@ -243,9 +241,12 @@ impl Standby {
         Some(clock::now().0.saturating_sub(oldest.0))
     }
 
-    /// The last record of a group that this node leads which all its in-sync replicas have.
+    /// The last record of a group that this node leads which all its in-sync replicas have, and
+    /// which is on disk if clients wait for that.
     fn replicated(&self, view: &ClusterView, group: Group) -> Seq {
         let replicas = view.topology().holders(group).replicas.iter();
-        replicas.map(|node| self.followers.acknowledged(*node, group)).fold(Seq(u64::MAX), Seq::min)
+        let log = self.shared.log.as_ref().filter(|log| log.is_gating());
+        let durable = log.map_or(Seq(u64::MAX), |log| log.last_durable(group));
+        replicas.map(|node| self.followers.acknowledged(*node, group)).fold(durable, Seq::min)
     }
 }

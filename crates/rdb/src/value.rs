@@ -103,6 +103,14 @@ pub struct Idempotence {
     pub duplicates: u64,
 }
 
+impl Idempotence {
+    /// Whether the duration and the most messages are those of a new stream.
+    pub fn has_default_settings(&self) -> bool {
+        let default = Idempotence::default();
+        (self.seconds, self.messages_max) == (default.seconds, default.messages_max)
+    }
+}
+
 impl Default for Idempotence {
     fn default() -> Idempotence {
         let producers = Vec::new();

@@ -9,7 +9,7 @@ pub(crate) mod pair;
 mod transfers;
 
 use crate::rollback::assert_equal;
-use pair::{EAST, Pair, Region, WEST, single};
+use pair::{EAST, Pair, Region, STATUS_EAST, STATUS_WEST, WEST, single};
 use serde_json::{Value, json};
 use testkit::import::{Run, noise};
 use testkit::nodes::answered;
@@ -112,11 +112,11 @@ fn a_drill_an_outage_and_failback_work_as_documented() {
     assert_read_only(&pair.regions[EAST]);
     assert_equal(&lost, &pair.regions[EAST].contents());
     pair.refuses("crabcache standby switchover -a east:7001", "has to follow it first");
-    pair.refuses("crabcache standby status -a east:7001", "next step     see Failback");
+    pair.refuses(STATUS_EAST, "next step     see Failback");
     eventually("the problem", || {
         pair.regions[WEST].status()["error"].to_string().contains("Failback")
     });
-    pair.refuses("crabcache standby status -a west:7001", "its standby is not following");
+    pair.refuses(STATUS_WEST, "its standby is not following");
     pair.until(DISCARD_EAST, "standby");
     pair.until_following(EAST);
     pair.switch_to(EAST);
@@ -202,7 +202,7 @@ fn an_active_cluster_that_returns_empty_does_not_empty_its_standby() {
     let kept = pair.regions[WEST].contents();
     lose_east(&mut pair);
     pair.refuses(FOLLOW, "promote it to keep them");
-    pair.refuses("crabcache standby status -a west:7001", "0 following, 1040 diverged");
+    pair.refuses(STATUS_WEST, "0 following, 1040 diverged");
     pair.refuses("crabcache standby switchover -a west:7001", "formed again");
     assert_equal(&kept, &pair.regions[WEST].contents());
 

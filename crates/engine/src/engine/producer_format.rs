@@ -17,8 +17,7 @@ pub(super) struct ProducerFormat {
 impl ProducerFormat {
     /// Returns whether a command may make such a change.
     ///
-    /// A node that has such changes always may. No older node can follow it anyway, and its
-    /// producers must keep working while the version of a lost standby is unknown.
+    /// A node that has such changes always may. No older node can follow it anyway.
     pub(super) fn is_allowed(&self) -> bool {
         self.is_used() || !self.is_refused.load(Ordering::Acquire)
     }

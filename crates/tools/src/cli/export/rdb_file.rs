@@ -93,10 +93,8 @@ impl<'a> RdbFile<'a> {
             }
         }
         if let Value::Stream(rdb::Stream { idempotence: own, .. }) = &value {
-            let default = rdb::Idempotence::default();
             let mut messages = own.producers.iter().flat_map(|producer| &producer.messages);
-            let is_needed = (own.seconds, own.messages_max)
-                != (default.seconds, default.messages_max)
+            let is_needed = !own.has_default_settings()
                 || messages.any(|(_, id)| is_live(id.ms.checked_add(own.seconds * 1000)));
             if is_needed && self.flavor != Flavor::Redis86 {
                 self.report.fail(name, "IDMP settings and IDs", PRODUCERS);

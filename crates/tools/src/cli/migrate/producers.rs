@@ -68,7 +68,7 @@ fn idempotence_of(payload: &[u8]) -> Option<Idempotence> {
     if !rdb::may_have_producers(payload) {
         return None;
     }
-    let (mut found, default) = (None, Idempotence::default());
+    let mut found = None;
     rdb::load_parts(payload, RESTORE_MEMORY_MAX, &mut |part| {
         if let Part::StreamEnd(stream) = part {
             found = Some(stream.idempotence);
@@ -76,10 +76,7 @@ fn idempotence_of(payload: &[u8]) -> Option<Idempotence> {
         Ok(())
     })
     .ok()?;
-    found.filter(|it| {
-        !it.producers.is_empty()
-            || (it.seconds, it.messages_max) != (default.seconds, default.messages_max)
-    })
+    found.filter(|it| !it.producers.is_empty() || !it.has_default_settings())
 }
 
 /// Whether a reply to XINFO STREAM shows that the stream did not get `sent`. Messages can expire
