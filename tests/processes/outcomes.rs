@@ -8,13 +8,6 @@ use testkit::disk::Disk;
 use testkit::nodes::{Nodes, check_answered};
 use testkit::{Client, eventually};
 
-/// The value of a sample in `/metrics`, or 0 if it is missing.
-fn metric(nodes: &Nodes, node: u16, sample: &str) -> f64 {
-    let page = nodes.page(node, "/metrics");
-    let value = page.lines().find_map(|line| line.strip_prefix(sample));
-    value.map_or(0.0, |value| value.trim().parse().expect("a number"))
-}
-
 #[test]
 fn a_forwarding_node_reports_what_its_clients_experience() {
     let disk = Disk::prepare();
@@ -98,14 +91,14 @@ fn unfinished_writes_age_and_then_fail(nodes: &Nodes, front: u16, primary: u16) 
     let failures = |node| -> f64 {
         let sample =
             |code| format!("crabcache_db_failed_commands_total{{db=\"16\",code=\"{code}\"}}");
-        Failure::ALL.iter().map(|failure| metric(nodes, node, &sample(failure.code()))).sum()
+        Failure::ALL.iter().filter_map(|it| nodes.try_metric(node, &sample(it.code()))).sum()
     };
     let before = [front, primary].map(failures);
     let mut clients = [front, primary].map(|node| Client::connect(nodes.standalone_port(node)));
     clients.iter_mut().for_each(|client| client.send_command(&["SET", "key", "value"]));
     for step in ["log", "commit"] {
         let sample = format!("crabcache_oldest_write_age_seconds{{awaiting=\"{step}\"}}");
-        eventually(&sample, || metric(nodes, primary, &sample) >= 1.0);
+        eventually(&sample, || nodes.metric(primary, &sample) >= 1.0);
     }
     // The standalone port closes its connections instead of returning an error.
     clients.iter_mut().for_each(Client::expect_end);

@@ -69,11 +69,8 @@ fn tls_clients_get_tls_addresses() {
 #[test]
 fn renewed_node_certificate_is_accepted_without_a_restart() {
     let mut nodes = Nodes::steady();
-    let expiry = |nodes: &Nodes| {
-        let page = nodes.page(1, "/metrics");
-        let name = "crabcache_certificate_expiry_timestamp_seconds{purpose=\"node\"} ";
-        page.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok()).expect(name)
-    };
+    let series = "crabcache_certificate_expiry_timestamp_seconds{purpose=\"node\"}";
+    let expiry = |nodes: &Nodes| nodes.metric(1, series);
     let before = expiry(&nodes);
     // Validity has a resolution of a second.
     eventually("a certificate that expires later", || {

@@ -239,13 +239,6 @@ fn a_node_that_is_emptied_gives_up_nothing_for_a_group_larger_than_the_others() 
     read(&mut plain, 1500, "small");
 }
 
-/// What the metrics of a node say.
-fn metric(nodes: &Nodes, number: u16, name: &str) -> u64 {
-    let page = nodes.page(number, "/metrics");
-    let line = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    line.expect("a metric").parse().expect("a number")
-}
-
 /// Starts three nodes, of which node 3 has a file system of its own. Its Raft store is there too,
 /// unless another directory is given.
 fn start_with_small_disk(raft_store: Option<&Path>) -> Option<(Mount, Nodes)> {
@@ -298,9 +291,9 @@ fn a_node_whose_wal_is_full_is_failed_over_until_it_has_space() {
     let mut there = nodes.client(3);
     there.check(&["PING"], "+PONG\r\n");
     // Others go on to send it records of 30 MB and more.
-    let waiting = metric(&nodes, 3, "crabcache_wal_waiting_bytes");
+    let waiting = nodes.metric(3, "crabcache_wal_waiting_bytes") as u64;
     assert!(waiting < 4 * MIB, "{waiting}");
-    let errors = metric(&nodes, 3, "crabcache_wal_errors_total");
+    let errors = nodes.metric(3, "crabcache_wal_errors_total") as u64;
     assert!(errors < 1000, "it tries again without a pause: {errors}");
     std::fs::remove_file(&ballast).expect("removed");
     nodes.hurry();

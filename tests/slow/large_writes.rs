@@ -41,9 +41,7 @@ fn write(client: &mut Client, words: &[&str]) {
 }
 
 fn items(nodes: &Nodes, node: u16) -> usize {
-    let page = nodes.page(node, "/metrics");
-    let value = page.lines().find_map(|line| line.strip_prefix("crabcache_items "));
-    value.and_then(|value| value.parse().ok()).expect("a metric")
+    nodes.metric(node, "crabcache_items") as usize
 }
 
 /// How many full syncs of a pinned database a node has begun. Needs `log.level=debug`.

@@ -52,14 +52,8 @@ fn failing_logs(nodes: &Nodes, asked: u16) -> Vec<u64> {
     findings.filter(|it| it["code"] == "log_failing").filter_map(|it| it["node"].as_u64()).collect()
 }
 
-pub(crate) fn metric(nodes: &Nodes, node: u16, name: &str) -> f64 {
-    let page = nodes.page(node, "/metrics");
-    let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    value.expect("the metric").parse().expect("a number")
-}
-
 fn waiting_bytes(nodes: &Nodes, node: u16) -> u64 {
-    metric(nodes, node, "crabcache_wal_waiting_bytes") as u64
+    nodes.metric(node, "crabcache_wal_waiting_bytes") as u64
 }
 
 #[test]
@@ -122,7 +116,7 @@ fn replica_with_a_hung_disk_queues_a_bounded_amount_and_catches_up() {
     (0..96).for_each(|_| write_replicated(&mut client, "large", &value));
     eventually("a full queue", || waiting_bytes(&nodes, 3) >= 18 << 20);
     assert!(waiting_bytes(&nodes, 3) < 21 << 20);
-    eventually("a reported lag", || metric(&nodes, 1, "crabcache_cluster_copy_lag_seconds") >= 0.5);
+    eventually("a reported lag", || nodes.metric(1, "crabcache_cluster_copy_lag_seconds") >= 0.5);
     disks[2].heal();
     eventually("both replicas have it", || answered(&mut client, &["WAIT", "2", "100"]) == ":2");
 }

@@ -129,6 +129,8 @@ impl Observed {
             self.add_info(listener, port);
         }
         self.operate(nodes, "cluster status", "", "/nodes/0/lag/ms /database_0/keys /databases/0");
+        // The cluster's other series appear together with this one.
+        nodes.metric(1, "crabcache_sync_groups");
         self.add_metrics("cluster", nodes.http_port(1));
     }
 

@@ -372,6 +372,25 @@ impl Nodes {
         String::from_utf8(client.rest()).expect("text")
     }
 
+    /// The value of a series in a node's `/metrics`, if the node shows it now.
+    pub fn try_metric(&self, number: u16, series: &str) -> Option<f64> {
+        let page = self.page(number, "/metrics");
+        let value = page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+        value.map(|value| value.parse().expect("a number"))
+    }
+
+    /// Waits until a node shows a series, and returns its value. Nodes sample their view of the
+    /// cluster at intervals, so those series appear some time after the cluster is ready.
+    #[track_caller]
+    pub fn metric(&self, number: u16, series: &str) -> f64 {
+        let mut value = None;
+        eventually(series, || {
+            value = self.try_metric(number, series);
+            value.is_some()
+        });
+        value.expect("a value")
+    }
+
     /// Where clients reach a node.
     pub fn port(&self, number: u16) -> u16 {
         self.base + number

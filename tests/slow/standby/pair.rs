@@ -76,7 +76,7 @@ impl Region {
     }
 
     pub(crate) fn metric(&self, name: &str) -> u64 {
-        crate::stalls::metric(&self.nodes, 1, name) as u64
+        self.nodes.metric(1, name) as u64
     }
 
     pub(crate) fn is_ready_as(&self, role: &str) -> bool {
