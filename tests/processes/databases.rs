@@ -204,10 +204,9 @@ fn a_flood_of_database_0_evicts_nothing_from_a_queue_on_primary_or_replica() {
     queue.check(&["WAIT", "1", "60000"], ":1\r\n");
     for number in [1, 2] {
         eventually("all jobs and a part of the cache", || {
-            let metrics = nodes.page(number, "/metrics");
             let keys = |database: u8| {
-                let name = format!("crabcache_db_items{{db=\"{database}\"}} ");
-                metrics.lines().find_map(|line| line.strip_prefix(&name)?.parse::<usize>().ok())
+                let series = format!("crabcache_db_items{{db=\"{database}\"}}");
+                nodes.try_metric(number, &series).map(|keys| keys as usize)
             };
             keys(1) == Some(JOBS) && keys(0).is_some_and(|keys| (1..2 * JOBS).contains(&keys))
         });

@@ -60,6 +60,11 @@ impl Reply {
         }
     }
 
+    /// The value of an integer that is not negative.
+    pub(in crate::cli) fn into_unsigned(self) -> Option<u64> {
+        u64::try_from(self.into_integer().ok()?).ok()
+    }
+
     /// The value for `name` in an array of names and values.
     pub(in crate::cli) fn field(&self, name: &str) -> Option<Reply> {
         let Reply::Array(elements) = self else { return None };

@@ -1,11 +1,10 @@
 //! An RDB file as a target. It reports whatever the format cannot hold.
 
-use crate::cli::completeness::check_library;
 use crate::cli::files::Output;
 use crate::cli::migrate::{MigrateError, Outcome, Report, Sink};
 use crate::cli::{Product, SharedCheck};
 use crate::clock;
-use crate::wal::backup::{BackupError, StoredKey, library_name};
+use crate::wal::backup::{BackupError, StoredKey};
 use clap::ValueEnum;
 use rdb::Value;
 use std::fs::File;
@@ -120,12 +119,8 @@ impl Sink for RdbFile<'_> {
             Flavor::Redis | Flavor::Redis86 => &[Product::Redis],
             Flavor::Valkey => &[Product::Valkey],
         };
-        match check_library(code, targets, self.load) {
-            Ok(warning) => warning.into_iter().for_each(|line| self.report.note(line)),
-            Err(reason) => {
-                self.report.omit(&format!("function library {}: {reason}", library_name(code)));
-                return Ok(());
-            }
+        if !self.report.check_library(code, targets, self.load) {
+            return Ok(());
         }
         self.report.libraries += 1;
         self.writer.library(code).map_err(failed(self.output))

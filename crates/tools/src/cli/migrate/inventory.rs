@@ -177,15 +177,11 @@ fn key_counts(
     let (mut counts, mut zero, is_crabcache) = (BTreeMap::new(), 0, source.is_crabcache());
     source.for_each_node(report, |node, report| {
         let info = node.server.info(&[])?;
-        let count = |(name, value): (&String, &String)| {
-            let keys = value.split(',').find_map(|field| field.strip_prefix("keys="))?;
-            Some((name.strip_prefix("db")?.parse().ok()?, keys.parse().ok()?))
-        };
         // A CrabCache node's INFO lacks the databases that only other nodes store.
         let found;
         (found, zero) = match info.0.is_empty() || is_crabcache {
             true => count_by_selecting(map, &mut node.server, is_crabcache, report)?,
-            false => (info.0.iter().filter_map(count).collect(), 0),
+            false => (info.keyspaces().into_iter().map(|(n, it)| (n, it.keys)).collect(), 0),
         };
         for (number, keys) in found.into_iter().filter(|(_, keys)| *keys > 0) {
             *counts.entry(number).or_default() += keys;

@@ -10,7 +10,6 @@ use super::{MigrateError, key_hash, metadata, producers};
 use crate::cli::SharedCheck;
 use crate::cli::client::{Reply, throttled_ms};
 use crate::cli::cluster::wait::pause;
-use crate::cli::completeness::check_library;
 use crate::command::Metadata;
 use crate::command::memcached::Status;
 use crate::limits::operators::{
@@ -314,12 +313,8 @@ impl Writer {
         load: SharedCheck<'_>,
         report: &mut Report,
     ) -> Result<bool, MigrateError> {
-        match check_library(code, self.target.library_rules.as_slice(), load) {
-            Ok(warning) => warning.into_iter().for_each(|line| report.note(line)),
-            Err(reason) => {
-                report.omit(&format!("function library {}: {reason}", library_name(code)));
-                return Ok(false);
-            }
+        if !report.check_library(code, self.target.library_rules.as_slice(), load) {
+            return Ok(false);
         }
         let mut words = vec![b"FUNCTION".as_slice(), b"LOAD"];
         words.extend(replace.then_some(b"REPLACE".as_slice()));

@@ -82,7 +82,7 @@ fn idempotence_of(payload: &[u8]) -> Option<Idempotence> {
 /// Whether a reply to XINFO STREAM shows that the stream did not get `sent`. Messages can expire
 /// meanwhile, so their total is compared. An error, as for a key that has expired, shows nothing.
 fn lacks(info: &Reply, sent: &Idempotence) -> bool {
-    let number = |name| u64::try_from(info.field(name)?.into_integer().ok()?).ok();
+    let number = |name| info.field(name)?.into_unsigned();
     !matches!(info, Reply::Error(_))
         && (number("idmp-duration") != Some(sent.seconds)
             || number("idmp-maxsize") != Some(sent.messages_max)

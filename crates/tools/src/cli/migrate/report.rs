@@ -3,11 +3,11 @@
 
 use super::outcome::Outcome;
 use super::{MigrateError, key_hash};
-use crate::cli::WRONG_USE;
 use crate::cli::backup::say;
-use crate::cli::completeness::{Evidence, Policy, check_source};
+use crate::cli::completeness::{Evidence, Policy, check_library, check_source};
+use crate::cli::{Product, SharedCheck, WRONG_USE};
 use crate::limits::operators::{MIGRATE_FAILED_KEYS_MAX, MIGRATE_FULL_MAX};
-use crate::wal::backup::{Omissions, StoredKey, quoted};
+use crate::wal::backup::{Omissions, StoredKey, library_name, quoted};
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::process::ExitCode;
@@ -116,6 +116,22 @@ impl Report {
     /// Names something other than a single key that the target lacks.
     pub(in crate::cli) fn omit(&mut self, what: &str) {
         self.problem(self.omission(&what.replace(char::is_control, " ")));
+    }
+
+    /// Returns whether these servers can load a library, and otherwise names it as missing.
+    pub(in crate::cli) fn check_library(
+        &mut self,
+        code: &[u8],
+        targets: &[Product],
+        load: SharedCheck<'_>,
+    ) -> bool {
+        let verdict = check_library(code, targets, load);
+        let is_loadable = verdict.is_ok();
+        match verdict {
+            Ok(warning) => warning.into_iter().for_each(|line| self.note(line)),
+            Err(reason) => self.omit(&format!("function library {}: {reason}", library_name(code))),
+        }
+        is_loadable
     }
 
     /// Names data that the source may lack, which is missing unless the user allows that.

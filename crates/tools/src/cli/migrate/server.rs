@@ -47,6 +47,35 @@ impl Info {
     pub(super) fn number(&self, name: &str) -> Option<u64> {
         self.text(name)?.parse().ok()
     }
+
+    /// The databases that have keys.
+    pub(super) fn keyspaces(&self) -> BTreeMap<u64, Keyspace> {
+        let keyspace = |(name, value): (&String, &String)| {
+            let part = |name| info_part(value, name);
+            let keyspace = Keyspace {
+                keys: part("keys").filter(|keys| *keys > 0)?,
+                with_ttl: part("expires").unwrap_or(0),
+                with_field_ttls: part("subexpiry")
+                    .or(part("keys_with_volatile_items"))
+                    .unwrap_or(0),
+            };
+            Some((name.strip_prefix("db")?.parse().ok()?, keyspace))
+        };
+        self.0.iter().filter_map(keyspace).collect()
+    }
+}
+
+/// The numbers of keys in a database.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Keyspace {
+    pub(super) keys: u64,
+    pub(super) with_ttl: u64,
+    pub(super) with_field_ttls: u64,
+}
+
+/// A number in a value of INFO such as `keys=3,expires=1`.
+pub(super) fn info_part(value: &str, name: &str) -> Option<u64> {
+    value.split(',').find_map(|it| it.strip_prefix(name)?.strip_prefix('=')?.parse().ok())
 }
 
 pub(super) struct Server {

@@ -5,7 +5,7 @@
 //! other keys. Only what must have been a write to a selected key makes the copy incomplete.
 
 use super::report::Report;
-use super::server::{Info, Server, Side};
+use super::server::{Info, Keyspace, Server, Side, info_part};
 use super::source::Source;
 use crate::cli::client::Endpoint;
 use crate::cli::cluster::document::{Node, Status};
@@ -63,14 +63,6 @@ enum Kind {
     Calls,
     /// A standby or a pinned database counts the records of its log, including those of expiries.
     Records,
-}
-
-/// The numbers of keys in a database.
-#[derive(Clone, Copy, Default)]
-struct Keyspace {
-    keys: u64,
-    with_ttl: u64,
-    with_field_ttls: u64,
 }
 
 /// The changes between two readings.
@@ -190,7 +182,7 @@ impl Counters {
             (false, Some("slave" | "replica")) => (Kind::Replica, changes, saved()),
             (false, _) => (Kind::Primary, changes, saved()),
         };
-        let mut databases = keyspaces(&info);
+        let mut databases = info.keyspaces();
         if let Some(selected) = server.endpoint.database {
             databases.retain(|number, _| *number == selected);
         }
@@ -278,28 +270,13 @@ impl Counters {
     }
 }
 
-/// A number in a value of INFO such as `keys=3,expires=1`.
-fn field(value: &str, name: &str) -> Option<u64> {
-    value.split(',').find_map(|it| it.strip_prefix(name)?.strip_prefix('=')?.parse().ok())
-}
-
 fn successful_calls(commands: &Info) -> BTreeMap<String, u64> {
     let calls = |(name, value): (&String, &String)| {
-        let failed = field(value, "failed_calls").unwrap_or(0);
-        Some((name.strip_prefix("cmdstat_")?.into(), field(value, "calls")?.saturating_sub(failed)))
+        let failed = info_part(value, "failed_calls").unwrap_or(0);
+        Some((
+            name.strip_prefix("cmdstat_")?.into(),
+            info_part(value, "calls")?.saturating_sub(failed),
+        ))
     };
     commands.0.iter().filter_map(calls).collect()
-}
-
-fn keyspaces(info: &Info) -> BTreeMap<u64, Keyspace> {
-    let keyspace = |(name, value): (&String, &String)| {
-        let hashes = field(value, "subexpiry").or(field(value, "keys_with_volatile_items"));
-        let keyspace = Keyspace {
-            keys: field(value, "keys").filter(|keys| *keys > 0)?,
-            with_ttl: field(value, "expires").unwrap_or(0),
-            with_field_ttls: hashes.unwrap_or(0),
-        };
-        Some((name.strip_prefix("db")?.parse().ok()?, keyspace))
-    };
-    info.0.iter().filter_map(keyspace).collect()
 }

@@ -28,7 +28,8 @@ pub(super) fn copy(
     let name = staging.name.clone();
     let info = copy.source.require(&[b"XINFO", b"STREAM", copy.key])?;
     let idempotence = read_idempotence(&info);
-    copy.writer.target.has_lost_producers |= info.field("iids-tracked").and_then(number) > Some(0);
+    copy.writer.target.has_lost_producers |=
+        info.field("iids-tracked").and_then(Reply::into_unsigned) > Some(0);
     let payload = copy.writer.target.dump(&without_entries(groups, idempotence))?;
     staging.write(&mut copy.writer.target, &[vec![b"RESTORE", &name, b"0", &payload]])?;
     copy_entries(copy, length, staging)?;
@@ -49,7 +50,7 @@ pub(super) fn copy(
 /// The IDMP settings in a reply to XINFO STREAM. Only DUMP could read the idempotent IDs.
 fn read_idempotence(info: &Reply) -> Idempotence {
     let default = Idempotence::default();
-    let setting = |name| info.field(name).and_then(number);
+    let setting = |name| info.field(name).and_then(Reply::into_unsigned);
     Idempotence {
         seconds: setting("idmp-duration").unwrap_or(default.seconds),
         messages_max: setting("idmp-maxsize").unwrap_or(default.messages_max),
@@ -107,9 +108,9 @@ fn read_group(
         let name = field(&consumer, "name")?.into_bulk()?;
         let idle = field(&consumer, "idle")?;
         // Before Redis 7.2 there is one time for both.
-        let active_ms = number(consumer.field("inactive").unwrap_or(idle.clone()));
+        let active_ms = consumer.field("inactive").unwrap_or(idle.clone()).into_unsigned();
         let active_ms = active_ms.map(|inactive| now_ms.saturating_sub(inactive));
-        let seen_ms = now_ms.saturating_sub(number(idle).unwrap_or(0));
+        let seen_ms = now_ms.saturating_sub(idle.into_unsigned().unwrap_or(0));
         consumers.insert(name.clone(), Consumer { name, seen_ms, active_ms, pending: Vec::new() });
     }
     let (mut pending, mut next) = (Vec::new(), Some(StreamId::default()));
@@ -127,7 +128,7 @@ fn read_group(
         }
     }
     let last_id = parse_id(field(description, "last-delivered-id")?)?;
-    let entries_read = description.field("entries-read").and_then(number);
+    let entries_read = description.field("entries-read").and_then(Reply::into_unsigned);
     let consumers = consumers.into_values().collect();
     Ok((Group { name, last_id, entries_read, pending, consumers }, next))
 }
@@ -143,8 +144,8 @@ fn read_pending(
     let (page, now_ms) = (copy.source.require(&words)?.into_array()?, copy.writer.target.now_ms());
     let entry = |entry: Reply| {
         let [id, consumer, idle, deliveries] = entry.into_tuple()?;
-        let delivered_ms = number(idle).map_or(0, |idle| now_ms.saturating_sub(idle));
-        let deliveries = number(deliveries).unwrap_or(0);
+        let delivered_ms = idle.into_unsigned().map_or(0, |idle| now_ms.saturating_sub(idle));
+        let deliveries = deliveries.into_unsigned().unwrap_or(0);
         Ok((consumer.into_bulk()?, Pending { id: parse_id(id)?, delivered_ms, deliveries }))
     };
     page.into_iter().map(entry).collect()
@@ -180,11 +181,6 @@ fn claim_pending(
 
 fn field(map: &Reply, name: &str) -> Result<Reply, ClientError> {
     map.field(name).ok_or(ClientError::Protocol)
-}
-
-/// An integer reply that is not negative.
-fn number(reply: Reply) -> Option<u64> {
-    u64::try_from(reply.into_integer().ok()?).ok()
 }
 
 fn parse_id(reply: Reply) -> Result<StreamId, ClientError> {
