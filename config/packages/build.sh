@@ -37,6 +37,7 @@ stage() {
     strip --remove-section=.comment usr/bin/crabcache
     install -Dm 644 -t etc/crabcache "$here/crabcache.toml"
     install -Dm 644 -t "$1" "$root"/config/systemd/*
+    install -Dm 644 "$here/sysctl.conf" usr/lib/sysctl.d/30-crabcache.conf
     install -Dm 644 -t usr/share/doc/crabcache "$root/NOTICE"
     install -Dm 644 -t usr/share/doc/crabcache/examples "$root"/config/{crabcache.toml,load-balancers/*}
     mkdir -p usr/share/{bash-completion/completions,fish/vendor_completions.d} "$2"
@@ -60,7 +61,8 @@ deb() {
     install -Dm 644 "$work/overrides" usr/share/lintian/overrides/crabcache
 
     install -Dm 755 -t DEBIAN "$here"/deb/{postinst,prerm,postrm}
-    echo /etc/crabcache/crabcache.toml > DEBIAN/conffiles
+    install -Dm 644 "$here/deb/needrestart.conf" etc/needrestart/conf.d/crabcache.conf
+    find etc -type f -printf '/%p\n' | sort > DEBIAN/conffiles
     find usr lib -type f -exec md5sum {} + > DEBIAN/md5sums
     # dpkg-shlibdeps refuses to run without this file.
     install -D /dev/null "$work/debian/control"

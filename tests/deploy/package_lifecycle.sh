@@ -20,6 +20,7 @@ if [ $# -eq 1 ]; then
 fi
 
 unit=/lib/systemd/system/crabcache.service
+socket=/run/crabcache/crabcache.sock
 # Starts the unit's command as its user, and waits for the notification like systemd.
 start() {
     rm -f /run/notify
@@ -30,9 +31,11 @@ receiver.bind("/run/notify")
 print(receiver.recv(4096).decode())
 END
     local listener=$!
+    install -d -o crabcache "/run/$(sed -n 's/^RuntimeDirectory=//p' $unit)"
     timeout 240 sh -c 'until chmod 777 /run/notify; do sleep 0.1; done'
     # shellcheck disable=SC2046
-    NOTIFY_SOCKET=/run/notify setpriv --reuid "$(sed -n 's/^User=//p' $unit)" --regid crabcache --clear-groups \
+    CRABCACHE_SERVER__UNIX_SOCKET=$socket NOTIFY_SOCKET=/run/notify \
+        setpriv --reuid "$(sed -n 's/^User=//p' $unit)" --regid crabcache --clear-groups \
         $(sed -n 's/^ExecStart=//p' $unit) &
     node=$!
     wait $listener
@@ -56,7 +59,8 @@ use_and_upgrade() {
     "$@"
     stop
     start
-    [ "$(redis-cli -p 7001 get greeting)" = hello ]
+    [ "$(redis-cli -s $socket get greeting)" = hello ]
+    /lib/systemd/systemd-sysctl --cat-config | grep -x 'net.core.rmem_max = 4194304'
     redis-cli -p 7001 config get maxclients | grep -x 77
     back_up
     stop
@@ -69,6 +73,9 @@ systemd-analyze security --offline=true --threshold=20 $unit | tail -n 1
 systemd-analyze security --offline=true --threshold=20 $backup_unit | tail -n 1
 [ ! -L /etc/systemd/system/timers.target.wants/crabcache-backup.timer ]
 systemctl --root=/ enable crabcache-backup.timer
+# needrestart evaluates this file, and matches the names of services against its keys.
+perl -e 'do "/etc/needrestart/conf.d/crabcache.conf"; my ($name, $restarts) = %{$nrconf{override_rc}};
+    exit !("crabcache.service" =~ $name && $restarts eq "0")'
 zgrep -q follow /usr/share/man/man1/crabcache-migrate.1.gz
 bash -ec '. /usr/share/bash-completion/completions/crabcache; complete -p crabcache'
 use_and_upgrade dpkg -i /run/crabcache_*-2_*.deb
