@@ -25,6 +25,8 @@ COPY --from=build /out/crabcache /crabcache
 COPY LICENSE NOTICE /
 COPY --from=build --chown=65532:65532 /data /data
 COPY --from=build --chown=65532:65532 /pki /pki
+# An empty directory for the temporary files of `export`, `import` and `restore`.
+COPY --from=build --chown=65532:65532 /data /tmp
 # Makes the node warn about ports that are left on loopback. The image changes no setting, since a
 # variable would override the user's configuration file.
 ENV CRABCACHE_IN_CONTAINER=1

@@ -158,6 +158,13 @@ class SingleNode(Case):
         dashboard.request("GET", "/dashboard")
         self.assertEqual(dashboard.getresponse().status, 200)
 
+    def test_export_has_a_directory_for_its_temporary_file(self):
+        self.start("docker", "run", "-d", "crabcache")
+        run("docker", "exec", self.node, "/crabcache", "cli", "set", "hello", "world")
+        export = f"docker exec {self.node} /crabcache export --rdb - > {self.dir}/dump.rdb"
+        run("sh", "-c", export)
+        self.assertIn(b"world", (self.dir / "dump.rdb").read_bytes())
+
     def test_unconfigured_node_stays_closed_and_names_the_settings(self):
         log = self.start("docker", "run", "-d", "-p", "127.0.0.1:7001:7001", "crabcache")
         self.assertRegex(log, "WARN.*CRABCACHE_SERVER__BIND=0.0.0.0.*CRABCACHE_SERVER__TOKENS")
