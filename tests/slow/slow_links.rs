@@ -3,7 +3,7 @@
 
 use crabcache::clock::monotonic_nanos;
 use jepsen::relay::{Conditions, LOCALHOST_ALIAS, Relay};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use testkit::eventually;
 use testkit::nodes::{Nodes, check_answered};
 
@@ -13,6 +13,17 @@ pub(crate) fn relay_between(nodes: &mut Nodes) -> (Relay, Vec<u16>) {
     let (relay, ports) = (Relay::start(), nodes.reach_by(LOCALHOST_ALIAS));
     relay.add(Ipv4Addr::LOCALHOST, &ports).expect("free ports");
     (relay, ports)
+}
+
+#[test]
+fn a_cluster_forms_although_no_node_reaches_its_own_address() {
+    let mut nodes = Nodes::prepare(3, &[], (0, ""));
+    let (relay, ports) = relay_between(&mut nodes);
+    let own = ports.into_iter().map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+    relay.conditions().losses.extend(own.map(|address| ((address, address), 100)));
+    (1..=3).for_each(|number| nodes.start_one(number));
+    nodes.until_well();
+    check_answered(&mut nodes.plain(1), &["SET", "key", "value"], "+OK\r\n");
 }
 
 /// Three nodes with a relay between them that holds each packet back for so long, and how long they

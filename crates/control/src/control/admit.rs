@@ -310,7 +310,15 @@ impl Core {
         if self.options.seeds.is_empty() {
             return vec![(self.registration.addresses.control.clone(), Ok(self.iam()))];
         }
-        self.options.seeds.iter().filter_map(of).cloned().collect()
+        // Behind NAT, a node often cannot reach its own public address. It tries that first all
+        // the same, to find another process with its identity.
+        let or_own = |(seed, iam): &Answer| match iam {
+            Err(_) if *seed == self.registration.addresses.control => {
+                (seed.clone(), Ok(self.iam()))
+            }
+            _ => (seed.clone(), iam.clone()),
+        };
+        self.options.seeds.iter().filter_map(of).map(or_own).collect()
     }
 
     /// Asks the nodes at these addresses for their identities, concurrently.
