@@ -69,9 +69,10 @@ const _: () = assert!(WAL_SEGMENT_BYTES_MIN > 2 * WAL_BLOCK_BYTES as u64);
 
 // The log's thread.
 
-/// Interval between two rounds while there is something to write.
+/// Longest time from a record to the round that writes it.
 pub const WAL_TICK_MS: u64 = 5;
-/// Interval between two rounds while there is nothing to write.
+/// A segment is marked as synced when nothing was synced for this long. Also the interval at which
+/// a small disk is checked.
 pub const WAL_IDLE_MS: u64 = 50;
 /// Unsynced bytes under `async` that trigger an early sync.
 pub const WAL_UNSYNCED_BYTES_MAX: u64 = 2 * 1024 * 1024;

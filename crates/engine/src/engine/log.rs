@@ -88,6 +88,8 @@ pub(super) struct LogShared {
     has_short_effects: AtomicBool,
     /// Called when there are records to collect after there were none.
     nudge: OnceLock<Nudge>,
+    /// The same for the thread that writes them to disk.
+    writer: OnceLock<Nudge>,
 }
 
 /// A callback that runs while a shard is locked. It must be fast and must not call the engine.
@@ -130,6 +132,7 @@ impl LogShared {
             allows_short_effects: AtomicBool::new(true),
             has_short_effects: AtomicBool::new(false),
             nudge: OnceLock::new(),
+            writer: OnceLock::new(),
         }
     }
 
@@ -154,7 +157,7 @@ impl LogShared {
     /// The shard has records to collect.
     pub(super) fn mark(&self, shard: usize) {
         self.dirty[shard].store(true, Ordering::Release);
-        if let Some(Nudge(nudge)) = self.nudge.get() {
+        for Nudge(nudge) in self.nudge.get().into_iter().chain(self.writer.get()) {
             nudge();
         }
     }
@@ -443,6 +446,12 @@ impl Engine {
     /// counts.
     pub fn on_log(&self, nudge: impl Fn() + Send + Sync + 'static) {
         let _ = self.log.nudge.set(Nudge(Box::new(nudge)));
+    }
+
+    /// Like [`Engine::on_log`], for the thread that writes the log.
+    #[doc(hidden)]
+    pub fn on_log_for_writer(&self, nudge: impl Fn() + Send + Sync + 'static) {
+        let _ = self.log.writer.set(Nudge(Box::new(nudge)));
     }
 
     /// From now on, a command on several groups is recorded separately for each, because another

@@ -5,7 +5,7 @@ use super::gather::Gather;
 use crate::clock;
 use parking_lot::{Condvar, Mutex};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use std::task::Waker;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -18,6 +18,8 @@ pub(super) struct Bell {
     asked: AtomicU64,
     /// Number of replies at which the thread wakes up.
     wanted: AtomicU64,
+    /// Whether the thread sleeps until there are records.
+    is_asleep: AtomicBool,
     lock: Mutex<()>,
     rung: Condvar,
 }
@@ -71,6 +73,34 @@ impl Bell {
             let Some(gap) = gather.gap(asked) else { return };
             enough = self.wait(asked + 1, gap);
         }
+    }
+
+    /// Waits for a record, a reply or a ring, at most for `longest`. Returns whether it was a
+    /// record.
+    pub(super) fn sleep(&self, has_records: impl FnOnce() -> bool, longest: Duration) -> bool {
+        let mut lock = self.lock.lock();
+        self.wanted.store(1, Ordering::SeqCst);
+        self.is_asleep.store(true, Ordering::SeqCst);
+        // With the fence in `wake`: either this thread sees a record, or its writer sees the flag.
+        fence(Ordering::SeqCst);
+        let has_records = has_records();
+        if !has_records && self.asked.load(Ordering::SeqCst) == 0 {
+            self.rung.wait_for(&mut lock, longest);
+        }
+        !self.is_asleep.swap(false, Ordering::SeqCst) || has_records
+    }
+
+    /// Ends a [`Bell::sleep`] because there are new records. Returns false if there was none.
+    #[inline]
+    pub(super) fn wake(&self) -> bool {
+        fence(Ordering::SeqCst);
+        let is_asleep =
+            self.is_asleep.load(Ordering::Relaxed) && self.is_asleep.swap(false, Ordering::SeqCst);
+        if is_asleep {
+            drop(self.lock.lock());
+            self.rung.notify_one();
+        }
+        is_asleep
     }
 
     /// Returns when `wanted` replies are waiting, after a ring, or after `longest`. The result is
@@ -185,6 +215,22 @@ mod tests {
         rounds.end();
         rounds.end();
         assert_eq!((counted.0.load(Ordering::Relaxed), rounds.done()), (1, 3));
+    }
+
+    #[test]
+    fn a_sleep_ends_with_the_first_record_and_later_ones_wake_nobody() {
+        let (bell, long) = (Bell::default(), Duration::from_secs(600));
+        assert!(!bell.sleep(|| false, Duration::from_millis(1)));
+        assert!(bell.sleep(|| true, long), "a record from before the sleep");
+        std::thread::scope(|scope| {
+            let sleeper = scope.spawn(|| bell.sleep(|| false, long));
+            while !bell.wake() {
+                std::thread::yield_now();
+            }
+            assert!(!bell.wake() && sleeper.join().unwrap());
+        });
+        bell.ring();
+        assert!(!bell.sleep(|| false, long), "a ring starts a round without a tick");
     }
 
     #[test]

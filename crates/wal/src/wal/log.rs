@@ -3,6 +3,7 @@
 //! again to another segment.
 
 mod figures;
+mod pause;
 mod put;
 mod queue;
 mod space;
@@ -92,9 +93,8 @@ pub struct Log {
     /// Notified after each round.
     became_durable: Condvar,
     queue: Queue,
-    /// Whether the thread has nothing to write, and sleeps for longer than a tick.
-    idle: AtomicBool,
-    /// When the last successful round began, by [`clock::boot_millis`]; 0 before the start.
+    /// When the last successful round began or a record ended the thread's sleep, by
+    /// [`clock::boot_millis`]; 0 before the start.
     logged_until_ms: AtomicU64,
     /// Whether the thread has unsynced records in a round that has not succeeded yet.
     writing: AtomicBool,
@@ -135,7 +135,6 @@ impl Log {
             segment: AtomicU64::new(0),
             became_durable: Condvar::new(),
             queue: Queue::default(),
-            idle: AtomicBool::new(false),
             logged_until_ms: AtomicU64::new(0),
             writing: AtomicBool::new(false),
             calls: CallCounter::default(),
@@ -191,14 +190,22 @@ impl Log {
     /// collecting and `mode` does not allow waiting for it.
     pub fn collect(&self, mode: Collect) -> Option<Vec<usize>> {
         let held = self.queue.collect(&self.engine, mode);
-        // Under `sync`, the clients that wait for the disk request a round themselves.
-        let is_due = self.queue.bytes() > 0 && !self.is_gating();
-        if is_due && self.idle.swap(false, Ordering::Relaxed)
-            || self.is_full() && !self.lacks_space()
-        {
+        // The thread may have looked while the records were between their shards and the queue.
+        if self.queue.bytes() > 0 {
+            self.note_records();
+        }
+        if self.is_full() && !self.lacks_space() {
             self.bell.ring();
         }
         held
+    }
+
+    /// Makes sure that a round follows within a tick. It may be called while a shard is locked.
+    #[inline]
+    fn note_records(&self) {
+        if self.bell.wake() {
+            self.logged_until_ms.store(clock::boot_millis(), Ordering::Relaxed);
+        }
     }
 
     /// Reports a snapshot on disk that needs the log from this segment on, so that earlier segments
@@ -324,6 +331,7 @@ impl Log {
 
     /// Waits for a round after this one; for callers that are not workers.
     pub async fn round_behind(&self, round: u64) {
+        self.note_records();
         self.rounds.behind(round).await;
     }
 
@@ -368,6 +376,9 @@ impl Log {
         self.engine.each_log_position(|group, seq| {
             self.durable[usize::from(group.number())].store(seq.0, Ordering::Release);
         });
+        let log = Arc::downgrade(self);
+        let nudge = move || log.upgrade().iter().for_each(|log| log.note_records());
+        self.engine.on_log_for_writer(nudge);
         self.engine.start_log();
         self.logged_until_ms.store(clock::boot_millis(), Ordering::Relaxed);
         collector.begin(last_snapshot_ms);

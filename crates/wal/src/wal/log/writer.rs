@@ -1,5 +1,6 @@
 //! The log's thread, which writes and syncs records in rounds and retires old segments.
 
+use super::pause::{Outlook, Pause, TICK};
 use super::put::put;
 use super::space::Space;
 use super::{Log, LogState, WantSnapshot};
@@ -90,8 +91,7 @@ impl Writer {
             if self.log.failing.load(Ordering::Relaxed) {
                 self.rest();
             } else if !ending {
-                let busy = self.served > 0;
-                self.log.bell.gather(busy.then_some(&self.gather), self.patience());
+                self.wait();
             }
             self.served = self.log.bell.begin();
             self.round(ending);
@@ -114,11 +114,26 @@ impl Writer {
         }
     }
 
-    /// How long to wait unless the thread is woken.
-    fn patience(&self) -> Duration {
-        let idle = self.unsynced.is_empty() && !self.log.has_records();
-        self.log.idle.store(idle, Ordering::Relaxed);
-        Duration::from_millis(if idle { limits::WAL_IDLE_MS } else { limits::WAL_TICK_MS })
+    /// Waits until the next round is due.
+    fn wait(&self) {
+        let (log, now) = (&*self.log, clock::monotonic_nanos());
+        let outlook = Outlook {
+            has_records: log.has_records(),
+            has_unsynced: !self.unsynced.is_empty(),
+            is_gating: log.is_gating(),
+            lacks_space: log.lacks_space(),
+            since_sync: Duration::from_nanos(now.saturating_sub(self.synced_nanos)),
+            interval: log.options.interval,
+            until_check: Duration::from_nanos(self.weigh_at_nanos.saturating_sub(now)),
+        };
+        let longest = match outlook.pause() {
+            Pause::Poll(longest) => longest,
+            // A log that was given up checks nothing, and only collects for the tap.
+            Pause::Sleep(_) if self.failing => Duration::from_millis(limits::WAL_IDLE_MS),
+            Pause::Sleep(longest) if log.bell.sleep(|| log.has_records(), longest) => TICK,
+            Pause::Sleep(_) => return,
+        };
+        log.bell.gather((self.served > 0).then_some(&self.gather), longest);
     }
 
     /// Waits before the next attempt to write, however many ask for one, unless the log ends.
