@@ -193,6 +193,16 @@ impl Views {
         self.changes.notified().await;
     }
 
+    /// Like [`Views::changed`], with a time limit, since the return of a lease is not announced.
+    /// With a lease the limit is the main thread's next tick, which costs no wake-up of its own.
+    pub(crate) async fn changed_or_due(&self, unleased_ms: u64) {
+        let due = match self.leased() {
+            Some(_) => clock::ticks::next(crate::limits::RATE_SAMPLE_MS),
+            None => tokio::time::sleep(std::time::Duration::from_millis(unleased_ms)),
+        };
+        let _ = tokio::time::timeout_at(due.deadline(), self.changed()).await;
+    }
+
     /// The current view, for a short time.
     #[inline]
     pub fn load(&self) -> Option<Guard<Option<Arc<ClusterView>>>> {

@@ -5,10 +5,10 @@ pub const SENTINEL_SUBSCRIPTIONS_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Longest time that SENTINEL waits for a primary to reply or be replaced. A failover takes
 /// less than a second.
 pub const SENTINEL_CONFIRM_MS_MAX: u64 = 1500;
-/// Longest time until the Sentinel port notices a change of the cluster.
+/// Longest time until the Sentinel port notices that its node has a lease again.
 pub const SENTINEL_LOOK_MS: u64 = 100;
 
-/// Longest time until the connections of a `replicated` listener follow a change of its role.
+/// The same for the connections of a `replicated` listener, which follow changes of its role.
 pub const ROLE_CHECK_MS: u64 = 100;
 /// Time for which the connections of a former primary stay open, so that the writes under way get
 /// their replies.

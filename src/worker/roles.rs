@@ -15,8 +15,6 @@ use cluster::slot::Group;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
-use tokio::time::timeout;
 
 /// The role under which a connection is served.
 #[derive(Debug, Default)]
@@ -111,7 +109,7 @@ pub async fn follow_roles(shared: Arc<Shared>) {
             }
             now_ms < *until_ms
         });
-        let _ = timeout(Duration::from_millis(ROLE_CHECK_MS), shared.views.changed()).await;
+        shared.views.changed_or_due(ROLE_CHECK_MS).await;
     }
 }
 

@@ -108,7 +108,7 @@ impl Server {
                     announced.insert((*entrance, name), new);
                 }
             }
-            view_changed(shared).await;
+            shared.views.changed_or_due(SENTINEL_LOOK_MS).await;
         }
     }
 }
