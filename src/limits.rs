@@ -91,12 +91,17 @@ pub const AHEAD_CONNECTIONS_MAX: usize = 16;
 pub const ROUNDS_MAX: usize = 4;
 /// Time after which they run in any case. Events that are closer together count as frequent.
 pub const ROUNDS_NANOS_MAX: u64 = 1_000_000;
-/// Longest wait for the next of such events. It delays the worker's timers.
+/// Longest wait for the next of such events while the runtime has work, whose timers it delays.
+/// Maintenance may be late by as much.
 pub const EPOLL_WAIT_MS_MAX: u64 = 10;
-/// The same while a client may depend on a timer that is due by then.
+/// The runtime is assumed to have work for this long after it has accepted a client.
+pub const ACCEPTING_MS: u64 = 2 * ACCEPT_RETRY_MS;
+/// Replaces [`EPOLL_WAIT_MS_MAX`] while a client may depend on a timer of the runtime.
 pub const EPOLL_WAIT_MS_MIN: u64 = 1;
 /// Rounds of a worker in a cluster that count as load. Keep-alives cause a few even at rest.
 pub const LOAD_REST_ROUNDS: u64 = 32;
+/// The load is not measured while a single worker uses less CPU time between two samples.
+pub const LOAD_LIGHT_NANOS: u64 = 16_000_000;
 /// Tasks that run before the runtime checks its sockets and timers.
 pub const EVENT_INTERVAL: u32 = 2;
 /// Most commands after MULTI that are decoded together.
@@ -128,7 +133,7 @@ pub const UPKEEP_MS_MIN: u64 = 10;
 pub const UPKEEP_MS_MAX: u64 = 128;
 /// The same for the shard of a pinned database that holds no memory.
 pub const UPKEEP_UNUSED_MS: u64 = 1000;
-/// Steps of upkeep in a row before the timer is asked again.
+/// Steps of upkeep in a row before a pause of a millisecond.
 pub const UPKEEP_ROUNDS_MAX: u32 = 64;
 /// Longest wait of upkeep for a shard that another thread uses.
 pub const UPKEEP_LOCK_US_MAX: u64 = 200;

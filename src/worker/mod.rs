@@ -79,7 +79,6 @@ use scheduler::connections::Connections;
 use scheduler::event_loop::EventLoop;
 use scheduler::handover::Newcomer;
 use scheduler::relief::Listeners;
-use scheduler::{sweep, upkeep};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::ops::Deref;
@@ -333,10 +332,8 @@ pub fn run(options: WorkerOptions) -> io::Result<()> {
         });
         worker.metrics().beat(clock::monotonic_nanos());
         let descriptors = listeners.iter().map(|listener| listener.as_fd().as_raw_fd());
-        let event_loop = EventLoop::new(&worker, poll, descriptors)?;
+        let event_loop = EventLoop::new(&worker, poll, descriptors, ending.clone())?;
         tokio::task::spawn_local(event_loop.run(worker.clone()));
-        tokio::task::spawn_local(upkeep::upkeep(worker.clone()));
-        tokio::task::spawn_local(sweep::sweep(worker.clone()));
         tokio::select! {
             () = accept::accept_all(worker.clone(), listeners) => {}
             // An error means that nobody is left who could end the node.

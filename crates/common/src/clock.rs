@@ -96,6 +96,13 @@ pub fn thread_nanos() -> u64 {
     read(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 
+/// CPU time of another thread of this process in nanoseconds, if it exists. Needs a system call.
+#[doc(hidden)]
+pub fn nanos_of_thread(thread: libc::pid_t) -> Option<u64> {
+    // Linux encodes the thread in the number of its clock, as `pthread_getcpuclockid` does.
+    try_read(!thread << 3 | 6)
+}
+
 /// Needs no system call, just like the clock that stops while the machine sleeps.
 #[inline]
 fn boot_nanos() -> u64 {
@@ -104,12 +111,16 @@ fn boot_nanos() -> u64 {
 
 #[inline]
 fn read(clock: libc::clockid_t) -> u64 {
+    try_read(clock).expect("all supported versions of Linux have this clock")
+}
+
+#[inline]
+fn try_read(clock: libc::clockid_t) -> Option<u64> {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the pointer refers to a local value. All supported versions of Linux have these
-    // clocks.
-    let failed = unsafe { libc::clock_gettime(clock, &raw mut time) } != 0;
-    assert!(!failed, "the machine has no clock");
-    (time.tv_sec as u64).wrapping_mul(1_000_000_000).wrapping_add(time.tv_nsec as u64)
+    // SAFETY: the pointer refers to a local value.
+    let exists = unsafe { libc::clock_gettime(clock, &raw mut time) } == 0;
+    let nanos = (time.tv_sec as u64).wrapping_mul(1_000_000_000).wrapping_add(time.tv_nsec as u64);
+    exists.then_some(nanos)
 }
 
 /// Difference between the wall clock and the process's clock at the last comparison, in
@@ -225,6 +236,14 @@ mod tests {
         let between = nanos_at_boot_millis(millis);
         assert!(between <= after && before < between + 1_000_000, "{before} {between} {after}");
         assert_eq!(nanos_at_boot_millis(u64::MAX), u64::MAX - *super::START);
+    }
+
+    #[test]
+    fn the_cpu_time_of_a_thread_is_found_by_its_id() {
+        // SAFETY: this only asks for an ID.
+        let thread = unsafe { libc::gettid() };
+        let (before, by_id) = (super::thread_nanos(), super::nanos_of_thread(thread));
+        assert!((before..=super::thread_nanos()).contains(&by_id.expect("the thread exists")));
     }
 
     #[test]

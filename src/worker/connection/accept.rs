@@ -65,7 +65,9 @@ pub(crate) async fn accept_all(worker: Rc<Worker>, listeners: Vec<Acceptor>) {
 /// Accepts the clients of one listener forever.
 async fn accept(worker: Rc<Worker>, listener: Rc<Acceptor>, entrance: u8) {
     loop {
-        match worker.spare.accept(&*listener).await {
+        let accepted = worker.spare.accept(&*listener).await;
+        worker.listeners.note_use();
+        match accepted {
             Ok(Accepted { stream, peer, is_last }) => {
                 let arrival = listener.arrival(&worker.shared, stream, peer, entrance);
                 if is_last {

@@ -5,6 +5,7 @@
 use super::handover;
 use super::timers::Timers;
 use super::waiting_tasks::WaitingTasks;
+use crate::clock;
 use crate::worker::Worker;
 use crate::worker::clients::Client;
 use crate::worker::connection::Connection;
@@ -203,10 +204,10 @@ impl Connections {
         *self.waker.borrow_mut() = Some(waker);
     }
 
-    /// The earliest monotonic time at which a connection may depend on a timer of the runtime. The
-    /// timers of connections that are away are unknown, so they may be due at any time.
-    pub(crate) fn next_timer(&self) -> Option<u64> {
-        if self.waiting_tasks.is_empty() { self.timers.first() } else { Some(0) }
+    /// Whether connections are away. Their waits may depend on timers of the runtime.
+    #[inline]
+    pub(super) fn has_waits(&self) -> bool {
+        !self.waiting_tasks.is_empty()
     }
 
     pub(crate) fn movable_bell(&self) -> Arc<MovableBell> {
@@ -235,6 +236,15 @@ impl Connections {
     /// Gives a connection a turn in the current round of the event loop, or in the next.
     pub(super) fn call(&self, index: usize) {
         self.table.borrow_mut().called.push(index);
+    }
+
+    /// Calls the connections whose timers are due.
+    #[inline]
+    pub(super) fn call_due(&self) {
+        if self.timers.first().is_some() {
+            let now = clock::monotonic_nanos();
+            std::iter::from_fn(|| self.timers.take_due(now)).for_each(|index| self.call(index));
+        }
     }
 
     /// Gives a connection a turn without an event.

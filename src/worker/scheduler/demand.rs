@@ -2,6 +2,8 @@
 //! Decides nothing.
 
 use super::load::Demand;
+use crate::clock;
+use crate::limits::LOAD_LIGHT_NANOS;
 use std::fs;
 
 /// Reads the kernel's counters and computes the difference between two calls.
@@ -10,6 +12,8 @@ pub struct DemandMeter {
     threads: Vec<libc::pid_t>,
     before: Option<Counters>,
     batches: u64,
+    /// The CPU time of the first worker when it was last read.
+    first_ran: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -26,17 +30,26 @@ struct Counters {
 impl DemandMeter {
     /// Creates a meter for the threads of the workers, in order.
     pub fn new(threads: Vec<libc::pid_t>) -> DemandMeter {
-        DemandMeter { threads, before: None, batches: 0 }
+        DemandMeter { threads, before: None, batches: 0, first_ran: 0 }
     }
 
-    /// Whether the worker has served nothing since the last call, by its number of batches. The
-    /// next look then begins anew.
+    /// Whether the first worker has served nothing since the last call, by its number of batches,
+    /// or has used little CPU time. The next look then begins anew.
     pub fn is_at_rest(&mut self, batches: u64) -> bool {
-        let is_at_rest = std::mem::replace(&mut self.batches, batches) == batches;
+        let is_at_rest =
+            std::mem::replace(&mut self.batches, batches) == batches || self.is_light();
         if is_at_rest {
             self.before = None;
         }
         is_at_rest
+    }
+
+    /// Takes one system call, where a look takes about ten.
+    fn is_light(&mut self) -> bool {
+        let ran = self.threads.first().and_then(|thread| clock::nanos_of_thread(*thread));
+        ran.is_some_and(|ran| {
+            ran.saturating_sub(std::mem::replace(&mut self.first_ran, ran)) < LOAD_LIGHT_NANOS
+        })
     }
 
     /// Load of the first `active` workers and the machine since the last call. `None` if the kernel
@@ -98,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_worker_without_work_rests() {
-        let mut meter = DemandMeter::new(vec![-1]);
+        let mut meter = DemandMeter::new(Vec::new());
         assert!(meter.is_at_rest(0) && !meter.is_at_rest(1) && meter.is_at_rest(1));
     }
 }

@@ -2,14 +2,15 @@
 //! and a single task gives a turn to each one that is ready, without a task per connection.
 //!
 //! That epoll is nested in the runtime's, so waiting through the runtime costs a second system
-//! call. While events are frequent, the loop therefore waits in its own epoll, and returns to the
-//! runtime once a millisecond. The tasks that clients wait for are polled by the loop itself, which
-//! leaves only timers and maintenance to be delayed.
+//! call. The loop therefore waits in its own epoll whenever it can (`wait`). It polls the tasks
+//! that clients wait for itself, and keeps the time for connections, lanes and maintenance.
 
 use super::lanes::{self, WatchedLanes};
 use super::read_ahead::ReadAhead;
 use super::signals::{Activity, Signals};
-use super::{connections, handover, timers};
+use super::upkeep::Upkeep;
+use super::wait::{Outlook, Runtime, Wait};
+use super::{connections, handover};
 use crate::clock;
 use crate::limits;
 use crate::peer::Driver;
@@ -20,14 +21,20 @@ use cluster::bits::set_bits;
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Token};
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
 use std::os::fd::RawFd;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use tokio::io::unix::AsyncFd;
+use tokio::runtime::{Handle, RuntimeMetrics};
+use tokio::sync::watch;
+use tokio::task::coop;
+use tokio::time::Sleep;
 
 const SIGNAL_TOKEN: Token = Token(usize::MAX - 1);
 /// The runtime accepts clients. This event only makes the loop return to it.
@@ -38,7 +45,7 @@ const INBOX: u8 = 1;
 const CALLS: u8 = 2;
 const WAITS: u8 = 4;
 const GATE: u8 = 8;
-const TIMERS: u8 = 16;
+const ENDING: u8 = 16;
 const ROUND: u8 = 32;
 
 /// A future that the loop polls when its signal is raised.
@@ -57,10 +64,17 @@ pub(crate) struct EventLoop {
     woken: Vec<usize>,
     ahead: ReadAhead,
     lanes: WatchedLanes,
+    upkeep: Upkeep,
     /// When the last round with events ended.
     last_event_nanos: u64,
-    /// Whether the runtime may have something to do.
+    /// Whether the runtime may have something to do at once.
     needs_runtime: bool,
+    runtime: RuntimeMetrics,
+    /// The number of tasks that the runtime always has: this loop, and one for each listener. It is
+    /// 0 once the node ends, because the worker's last steps run there.
+    permanent_tasks: Rc<Cell<usize>>,
+    /// Ends a wait in the runtime.
+    alarm: Pin<Box<Sleep>>,
 }
 
 /// Gives a turn to each connection with an event.
@@ -87,8 +101,15 @@ impl EventLoop {
     pub(crate) fn new(
         worker: &Rc<Worker>,
         poll: mio::Poll,
-        listeners: impl Iterator<Item = RawFd>,
+        listeners: impl ExactSizeIterator<Item = RawFd>,
+        mut ending: watch::Receiver<bool>,
     ) -> io::Result<EventLoop> {
+        let permanent_tasks = Rc::new(Cell::new(1 + listeners.len()));
+        let until_end = permanent_tasks.clone();
+        let await_end = async move {
+            let _ = ending.wait_for(|ending| *ending).await;
+            until_end.set(0);
+        };
         for fd in listeners {
             poll.registry().register(&mut SourceFd(&fd), LISTENER_TOKEN, Interest::READABLE)?;
         }
@@ -99,7 +120,7 @@ impl EventLoop {
             (INBOX, handover::receive(worker.clone()).fuse().boxed_local()),
             (CALLS, connections::answer_calls(worker.clone()).boxed_local()),
             (WAITS, connections::run_waits(worker.clone()).boxed_local()),
-            (TIMERS, timers::run(worker.clone()).boxed_local()),
+            (ENDING, await_end.fuse().boxed_local()),
             (GATE, gate::keep(worker.clone()).boxed_local()),
         ];
         let tasks =
@@ -118,6 +139,10 @@ impl EventLoop {
             lanes: WatchedLanes::default(),
             last_event_nanos: 0,
             needs_runtime: false,
+            upkeep: Upkeep::new(worker),
+            runtime: Handle::current().metrics(),
+            permanent_tasks,
+            alarm: Box::pin(tokio::time::sleep(Duration::ZERO)),
         })
     }
 
@@ -137,50 +162,85 @@ impl EventLoop {
         self.signals.register(cx.waker());
         self.signals.end_wait();
         self.needs_runtime = false;
-        let (began, mut is_frequent) = (clock::monotonic_nanos(), false);
+        let began = clock::monotonic_nanos();
+        let (mut now, mut is_frequent) = (began, false);
+        let mut runtime = self.runtime(worker, now);
         for rounds in 1.. {
-            if is_frequent && !self.needs_runtime {
-                self.wait_in_epoll(worker);
-            } else {
-                ready!(self.wait_in_runtime(worker, cx))?;
+            match self.outlook(worker, runtime, is_frequent, now).wait() {
+                Wait::InEpoll(millis) => self.wait_in_epoll(worker, millis),
+                Wait::InRuntime(millis) => ready!(self.wait_in_runtime(worker, millis, cx))?,
             }
             self.run_round(worker);
-            let now = clock::monotonic_nanos();
+            now = clock::monotonic_nanos();
             let has_events = !self.events.is_empty();
             is_frequent = now - self.last_event_nanos < limits::ROUNDS_NANOS_MAX;
             if has_events {
                 self.last_event_nanos = now;
             }
+            if now >= self.upkeep.due() || self.upkeep.is_in_pass() && !has_events {
+                self.upkeep.run(worker);
+                // Even a runtime that seems idle gets a turn, so nothing can wait for it forever.
+                break;
+            }
+            runtime = self.runtime(worker, now);
             // A connection that writes a long reply in steps lets others be heard between them.
-            if !has_events && worker.connections.has_woken()
-                || self.needs_runtime && rounds >= limits::ROUNDS_MAX
-                || now - began >= limits::ROUNDS_NANOS_MAX
-            {
+            let has_waited = !has_events && worker.connections.has_woken()
+                || runtime == Runtime::Ready && rounds >= limits::ROUNDS_MAX
+                || now - began >= limits::ROUNDS_NANOS_MAX;
+            if has_waited && runtime != Runtime::Idle {
                 break;
             }
         }
         Poll::Ready(Ok(()))
     }
 
+    #[inline]
+    fn runtime(&self, worker: &Worker, now: u64) -> Runtime {
+        // A future that finds the task's budget used up is woken only by the runtime.
+        if self.needs_runtime || !coop::has_budget_remaining() {
+            Runtime::Ready
+        } else if worker.connections.has_waits() {
+            Runtime::Awaited
+        } else if self.runtime.num_alive_tasks() > self.permanent_tasks.get()
+            || !worker.listeners.are_idle(now)
+        {
+            Runtime::Busy
+        } else {
+            Runtime::Idle
+        }
+    }
+
+    #[inline]
+    fn outlook(&self, worker: &Worker, runtime: Runtime, is_frequent: bool, now: u64) -> Outlook {
+        let upkeep_nanos = self.upkeep.due().saturating_sub(now);
+        let of_upkeep = if self.upkeep.is_in_pass() { 0 } else { upkeep_nanos };
+        let timeouts = [
+            worker.connections.timers.first().map(|due| due.saturating_sub(now)),
+            worker.shared.others.lanes.get().and_then(|lanes| lanes.timeout_nanos(worker.index)),
+            self.upkeep.has_more().then_some(of_upkeep),
+        ];
+        let timeout_nanos = timeouts.into_iter().flatten().min().unwrap_or(u64::MAX);
+        Outlook { runtime, is_frequent, timeout_nanos, upkeep_nanos }
+    }
+
     fn may_wait(&self, worker: &Worker, wait: Activity) -> bool {
         !worker.connections.has_woken() && self.signals.begin_wait(wait)
     }
 
-    fn wait_in_epoll(&mut self, worker: &Worker) {
-        let millis = match self.may_wait(worker, Activity::WaitingInEpoll) {
-            false => 0,
-            true => worker.connections.next_timer().map_or(limits::EPOLL_WAIT_MS_MAX, |due| {
-                // A timeout that ends before the kernel's next tick has to reprogram a timer.
-                let millis = due.saturating_sub(clock::monotonic_nanos()) / 1_000_000;
-                millis.clamp(limits::EPOLL_WAIT_MS_MIN, limits::EPOLL_WAIT_MS_MAX)
-            }),
-        };
+    fn wait_in_epoll(&mut self, worker: &Worker, millis: u64) {
+        let millis = if self.may_wait(worker, Activity::WaitingInEpoll) { millis } else { 0 };
+        worker.shared.others.lanes.get().inspect(|lanes| lanes.begin_wait(worker.index));
         // An interrupted wait has no events.
         let _ = self.poll.get_mut().poll(&mut self.events, Some(Duration::from_millis(millis)));
         self.signals.end_wait();
     }
 
-    fn wait_in_runtime(&mut self, worker: &Worker, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn wait_in_runtime(
+        &mut self,
+        worker: &Worker,
+        millis: u64,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
         self.events.clear();
         if let Poll::Ready(guard) = self.poll.poll_read_ready_mut(cx) {
             let mut guard = guard?;
@@ -191,10 +251,24 @@ impl EventLoop {
             {
                 guard.clear_ready();
             }
-        } else if self.may_wait(worker, Activity::WaitingInRuntime) {
+        } else if millis > 0
+            && self.set_alarm(millis, cx).is_pending()
+            && self.may_wait(worker, Activity::WaitingInRuntime)
+        {
+            worker.shared.others.lanes.get().inspect(|lanes| lanes.leave_loop(worker.index));
             return Poll::Pending;
         }
         Poll::Ready(Ok(()))
+    }
+
+    /// Has the runtime wake the loop after at most `millis`. Moving the alarm forward may cost a
+    /// system call, so one that is early enough stays.
+    fn set_alarm(&mut self, millis: u64, cx: &mut Context<'_>) -> Poll<()> {
+        let at = tokio::time::Instant::from_std(clock::instant() + Duration::from_millis(millis));
+        if self.alarm.is_elapsed() || at + Duration::from_millis(1) < self.alarm.deadline() {
+            self.alarm.as_mut().reset(at);
+        }
+        self.alarm.as_mut().poll(cx)
     }
 
     /// Handles the events and what follows from them. All messages to other nodes leave at the end.
@@ -206,11 +280,16 @@ impl EventLoop {
         let mut ready_lanes = 0;
         for event in self.events.iter().filter(|event| event.token().0 >= lanes::FIRST_TOKEN) {
             ready_lanes |= lanes::bit_of(event.token());
-            self.needs_runtime |= event.token() == LISTENER_TOKEN;
+            if event.token() == LISTENER_TOKEN {
+                self.needs_runtime = true;
+                worker.listeners.note_use();
+            }
         }
         if let Some(lanes) = lanes {
             set_bits(ready_lanes).for_each(|lane| lanes.turn(lane, Driver::Worker));
+            lanes.handle_timeouts(worker.index);
         }
+        worker.connections.call_due();
         self.poll_tasks();
         worker.connections.swap_woken(&mut self.woken);
         self.serve_woken(worker);
@@ -241,7 +320,7 @@ impl EventLoop {
     fn poll_tasks(&mut self) {
         let raised = self.signals.take(!ROUND);
         // These may set timers, spawn tasks or yield.
-        self.needs_runtime |= raised & (INBOX | WAITS | TIMERS) != 0;
+        self.needs_runtime |= raised & (INBOX | WAITS | ENDING) != 0;
         for task in self.tasks.iter_mut().filter(|task| raised & task.signal != 0) {
             let _ = task.future.poll_unpin(&mut Context::from_waker(&task.waker));
         }

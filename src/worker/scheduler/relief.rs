@@ -1,22 +1,38 @@
 //! Relief for a worker whose script takes long: other workers serve its clients meanwhile.
 
 use super::handover;
-use crate::limits::NEWCOMERS_MAX;
+use crate::clock;
+use crate::limits::{ACCEPTING_MS, NEWCOMERS_MAX};
 use crate::script::Lateness;
 use crate::worker::Worker;
 use crate::worker::connection::accept;
 use crate::worker::connection::listener::Acceptor;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
 /// The listeners of a worker, until it accepts no more clients.
 #[derive(Debug, Default)]
-pub(crate) struct Listeners(RefCell<Vec<Weak<Acceptor>>>);
+pub(crate) struct Listeners {
+    all: RefCell<Vec<Weak<Acceptor>>>,
+    /// Until when their tasks may have work, in monotonic nanoseconds.
+    busy_until: Cell<u64>,
+}
 
 impl Listeners {
     /// Adds the listener of the next entrance.
     pub(crate) fn add(&self, listener: &Rc<Acceptor>) {
-        self.0.borrow_mut().push(Rc::downgrade(listener));
+        self.all.borrow_mut().push(Rc::downgrade(listener));
+    }
+
+    /// Notes that a client has arrived, or that one could not be accepted.
+    pub(crate) fn note_use(&self) {
+        self.busy_until.set(clock::monotonic_nanos() + ACCEPTING_MS * 1_000_000);
+    }
+
+    /// Whether their tasks wait for nothing but the next client.
+    #[inline]
+    pub(super) fn are_idle(&self, now: u64) -> bool {
+        now >= self.busy_until.get()
     }
 }
 
@@ -45,7 +61,7 @@ impl Worker {
 
     /// Accepts the clients that have connected to this worker, which others will serve.
     fn accept_for_others(self: &Rc<Worker>) {
-        let listeners = self.listeners.0.borrow();
+        let listeners = self.listeners.all.borrow();
         for (entrance, listener) in (0..).zip(listeners.iter()) {
             let Some(listener) = listener.upgrade() else { continue };
             // Stop at any error: the backlog is empty, or the accept loop reports it later.

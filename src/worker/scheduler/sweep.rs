@@ -1,36 +1,27 @@
 //! Ends connections that exceed a time limit or whose address is no longer allowed. A check each
-//! second replaces timers for each command. The same timer publishes long waits, and frees the
+//! second replaces timers for each command. The same check publishes long waits, and frees the
 //! unused memory of scripts.
 
 use crate::clock;
 use crate::dispatch::Settings;
-use crate::limits;
 use crate::worker::Worker;
 use crate::worker::clients::Client;
 use crate::worker::connection::outage::LeaseWatch;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Checks all connections forever.
-pub(crate) async fn sweep(worker: Rc<Worker>) {
-    let mut ticks = tokio::time::interval(Duration::from_millis(limits::SWEEP_MS));
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut lease = LeaseWatch::default();
-    loop {
-        ticks.tick().await;
-        let settings = worker.shared.status.settings();
-        let now = clock::monotonic_nanos();
-        let late =
-            worker.shared.clients.late(worker.index, |client| overdue(client, &settings, now));
-        for (client, reason) in late {
-            close(&worker, &client, reason, now);
-        }
-        close_denied(&worker);
-        lease.check(&worker);
-        worker.publish_waits(now);
-        worker.scripts.maintain(&worker.shared.scripting);
+/// Checks all connections once.
+pub(super) fn sweep(worker: &Worker, lease: &mut LeaseWatch) {
+    let settings = worker.shared.status.settings();
+    let now = clock::monotonic_nanos();
+    let late = worker.shared.clients.late(worker.index, |client| overdue(client, &settings, now));
+    for (client, reason) in late {
+        close(worker, &client, reason, now);
     }
+    close_denied(worker);
+    lease.check(worker);
+    worker.publish_waits(now);
+    worker.scripts.maintain(&worker.shared.scripting);
 }
 
 /// Closes the connections that a change of the address lists has excluded.

@@ -1,60 +1,137 @@
 //! Maintains home shards between commands: expiry, cleaning and releasing memory, in small steps.
 
+use super::sweep::sweep;
 use crate::clock;
-use crate::limits;
+use crate::limits::{self, UPKEEP_MS_MAX, UPKEEP_MS_MIN};
+use crate::worker::connection::outage::LeaseWatch;
 use crate::worker::latency::Source;
 use crate::worker::{Worker, allocator};
-use std::rc::Rc;
 use std::time::Duration;
 
-/// Performs maintenance forever.
-pub(crate) async fn upkeep(worker: Rc<Worker>) {
-    let engine = worker.shared.engine.clone();
-    let workers = worker.shared.metrics.worker_count();
-    let home: Vec<usize> = engine.all_shards().skip(worker.index).step_by(workers).collect();
-    let mut pace_ms = limits::UPKEEP_MS_MIN;
-    let mut batches_before = 0;
-    let (mut rest_ms, mut was_busy) = (0, true);
-    let (mut due, mut more, mut unused_ms) = (Vec::new(), false, 0);
-    loop {
-        match pace_ms {
-            limits::UPKEEP_MS_MAX => clock::ticks::next(pace_ms).await,
-            _ => tokio::time::sleep(Duration::from_millis(pace_ms)).await,
+const MS: u64 = 1_000_000;
+
+/// The periodic work of a worker. It runs in passes of one or more steps, between the rounds of the
+/// event loop.
+pub(super) struct Upkeep {
+    home: Vec<usize>,
+    /// The shards of the current pass.
+    shards: Vec<usize>,
+    /// The steps of the current pass that have left more to do.
+    steps: u32,
+    /// Whether the last step has left more to do.
+    has_more: bool,
+    /// When the next step is due, in monotonic nanoseconds.
+    due: u64,
+    /// The pause before the current pass.
+    pace_ms: u64,
+    /// The worker's number of batches after the previous pass.
+    batches: u64,
+    /// The time since unused shards were last included.
+    unused_ms: u64,
+    /// How long the worker has been nearly idle, and whether it has memory to return since.
+    rest_ms: u64,
+    was_busy: bool,
+    sweep_due: u64,
+    lease: LeaseWatch,
+}
+
+impl Upkeep {
+    pub(super) fn new(worker: &Worker) -> Upkeep {
+        let shards = worker.shared.engine.all_shards();
+        Upkeep {
+            home: shards.skip(worker.index).step_by(worker.shared.metrics.worker_count()).collect(),
+            shards: Vec::new(),
+            steps: 0,
+            has_more: false,
+            due: clock::monotonic_nanos() + UPKEEP_MS_MIN * MS,
+            pace_ms: UPKEEP_MS_MIN,
+            batches: 0,
+            unused_ms: 0,
+            rest_ms: 0,
+            was_busy: true,
+            sweep_due: 0,
+            lease: LeaseWatch::default(),
         }
-        let metrics = worker.metrics();
-        metrics.beat(clock::monotonic_nanos());
+    }
+
+    /// When the next step is due, in monotonic nanoseconds.
+    #[inline]
+    pub(super) fn due(&self) -> u64 {
+        self.due
+    }
+
+    /// Whether the last step has left more to do.
+    #[inline]
+    pub(super) fn has_more(&self) -> bool {
+        self.has_more
+    }
+
+    /// Whether the next step should run before it is due, as soon as no connection has work.
+    #[inline]
+    pub(super) fn is_in_pass(&self) -> bool {
+        self.steps > 0
+    }
+
+    /// Performs the next step.
+    #[inline(never)]
+    pub(super) fn run(&mut self, worker: &Worker) {
+        if !self.is_in_pass() {
+            self.begin_pass(worker);
+        }
+        self.has_more = step(worker, &self.shards);
+        if self.has_more && self.steps < limits::UPKEEP_ROUNDS_MAX {
+            self.steps += 1;
+            self.due = clock::monotonic_nanos() + limits::ROUNDS_NANOS_MAX;
+        } else {
+            self.end_pass(worker);
+        }
+        // The sweep needs no wake-up of its own if it runs early.
+        if self.due > self.sweep_due {
+            self.sweep_due = clock::monotonic_nanos() + limits::SWEEP_MS * MS;
+            sweep(worker, &mut self.lease);
+        }
+    }
+
+    fn begin_pass(&mut self, worker: &Worker) {
+        worker.metrics().beat(clock::monotonic_nanos());
         clock::compare();
-        unused_ms += pace_ms;
-        let includes_unused = unused_ms >= limits::UPKEEP_UNUSED_MS;
+        self.unused_ms += self.pace_ms;
+        let includes_unused = self.unused_ms >= limits::UPKEEP_UNUSED_MS;
         if includes_unused {
-            unused_ms = 0;
+            self.unused_ms = 0;
         }
-        due.clear();
-        due.extend(home.iter().filter(|s| more || includes_unused || !engine.is_unused(**s)));
-        more = step(&worker, &due);
-        let mut rounds = 0;
-        while more && rounds < limits::UPKEEP_ROUNDS_MAX {
-            // Connections with work to do have priority.
-            tokio::task::yield_now().await;
-            more = step(&worker, &due);
-            rounds += 1;
-        }
-        let batches = metrics.batches.get();
-        let idle = rounds == 0 && batches == batches_before;
+        let (engine, includes_all) = (&worker.shared.engine, self.has_more || includes_unused);
+        self.shards.clear();
+        self.shards.extend(self.home.iter().filter(|it| includes_all || !engine.is_unused(**it)));
+    }
+
+    fn end_pass(&mut self, worker: &Worker) {
+        let has_worked = std::mem::take(&mut self.steps) > 0;
+        let total = worker.metrics().batches.get();
+        let batches = total - std::mem::replace(&mut self.batches, total);
         // Occasional health checks by clients do not count as activity.
-        let rests = rounds == 0 && batches - batches_before <= limits::UPKEEP_REST_BATCHES;
-        batches_before = batches;
-        rest_ms = if rests { rest_ms + pace_ms } else { 0 };
-        was_busy |= !rests;
-        if was_busy && rest_ms >= limits::UPKEEP_REST_MS {
+        let rests = !has_worked && batches <= limits::UPKEEP_REST_BATCHES;
+        self.rest_ms = if rests { self.rest_ms + self.pace_ms } else { 0 };
+        self.was_busy |= !rests;
+        if self.was_busy && self.rest_ms >= limits::UPKEEP_REST_MS {
             allocator::return_free_memory();
-            was_busy = false;
+            self.was_busy = false;
         }
-        pace_ms = match (more, idle) {
+        self.pace_ms = match (self.has_more, has_worked) {
             (true, _) => 1,
-            (false, false) => limits::UPKEEP_MS_MIN,
-            (false, true) => (pace_ms * 2).clamp(limits::UPKEEP_MS_MIN, limits::UPKEEP_MS_MAX),
+            (false, true) => UPKEEP_MS_MIN,
+            (false, false) => next_pace_ms(self.pace_ms, batches),
         };
+        self.due = clock::monotonic_nanos() + self.pace_ms * MS;
+    }
+}
+
+/// The pause after a pass that found little to do, by the previous pause and the batches in it.
+/// Passes are frequent only while batches are more frequent.
+fn next_pace_ms(pace_ms: u64, batches: u64) -> u64 {
+    match batches * UPKEEP_MS_MIN > pace_ms {
+        true => UPKEEP_MS_MIN,
+        false => (pace_ms * 2).clamp(UPKEEP_MS_MIN, UPKEEP_MS_MAX),
     }
 }
 
@@ -77,4 +154,22 @@ fn step(worker: &Worker, shards: &[usize]) -> bool {
         worker.metrics().upkeep_steps.add(1);
     }
     more
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{UPKEEP_MS_MAX, UPKEEP_MS_MIN, next_pace_ms};
+
+    /// The pause that results from a steady number of batches per second.
+    fn settled_pace_ms(from_ms: u64, rate: u64) -> u64 {
+        (0..10).fold(from_ms, |pace_ms, _| next_pace_ms(pace_ms, (pace_ms * rate).div_ceil(1000)))
+    }
+
+    #[test]
+    fn a_light_load_wakes_the_worker_no_more_often_than_none() {
+        for from_ms in [1, UPKEEP_MS_MIN, UPKEEP_MS_MAX] {
+            let paces = [0, 40, 1000].map(|rate| settled_pace_ms(from_ms, rate));
+            assert_eq!(paces, [UPKEEP_MS_MAX, UPKEEP_MS_MAX, UPKEEP_MS_MIN]);
+        }
+    }
 }

@@ -22,6 +22,13 @@ pub const SEND_BYTES_MAX: usize = 60_000;
 pub const STRAY_PACKETS_MAX: usize = 256;
 /// The standby thread drives a lane whose input has waited for its worker for this long.
 pub const STANDBY_MS: u64 = 20;
+/// A worker ends its wait for a timeout that is at least this far ahead, up to a millisecond late.
+/// Nearer ones set the lane's timer, which is precise but costs system calls.
+pub const DISTANT_TIMEOUT_MS_MIN: u64 = 10;
+/// A worker that handles a timeout later than this reads the lane's socket first.
+pub const TIMEOUT_LATE: std::time::Duration = std::time::Duration::from_millis(2);
+/// The standby thread checks at its full rate for this many intervals after a record.
+pub const STANDBY_HURRIED_CHECKS: u32 = 4;
 /// A connection is stalled if sent data has had no response for this long plus two round trips.
 /// QUIC may delay an acknowledgement by 25 ms.
 pub const STALLED_MS: u64 = 30;

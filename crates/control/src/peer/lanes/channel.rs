@@ -157,6 +157,7 @@ impl Channel {
             stream.alarm
         });
         self.lanes.lane(self.lane).arm(at, now);
+        self.lanes.0.standby.note_use();
     }
 
     /// Opens another channel on the same connection.

@@ -1,9 +1,11 @@
 //! One lane: connects its QUIC connections to a socket and a timer.
 
+use super::is_driven_here;
 use super::link::{ChannelId, Recipient};
 use super::links::{Links, Wire, earliest};
 use super::steering::{Port, Strays, lane_of};
 use super::timer::Timer;
+use super::times::Times;
 use crate::clock;
 use crate::limits::lanes::{
     RECEIVE_BATCH, SEND_SEGMENTS_MAX, SHARED_BUFFER_BYTES, STRAY_PACKETS_MAX, TURN_RECEIVES_MAX,
@@ -53,19 +55,6 @@ pub(super) struct Lane {
     pub(super) delivering: AtomicUsize,
 }
 
-/// The timer is only ever moved forward, or set again after it has expired. Most of QUIC's timeouts
-/// are postponed by every packet, which then costs no system call.
-#[derive(Default)]
-struct Times {
-    /// When the timer expires.
-    armed: Option<Instant>,
-    /// The time for which it has to be set again, after it has expired.
-    next: Option<Instant>,
-    has_expired: bool,
-    /// The earliest and the latest turn that were requested with [`Lane::schedule`].
-    scheduled: Option<(Instant, Instant)>,
-}
-
 impl Lane {
     pub(super) fn new(
         index: usize,
@@ -106,28 +95,50 @@ impl Lane {
 
     /// Requests a turn at this time.
     pub(super) fn schedule(&self, at: Instant, now: Instant) {
-        let mut times = self.times.lock();
-        let (first, last) = times.scheduled.unwrap_or((at, at));
-        times.scheduled = Some((first.min(at), last.max(at)));
-        drop(times);
+        self.times.lock().schedule(at);
         self.arm(Some(at), now);
     }
 
-    /// Makes sure that the timer expires no later than `at`.
+    /// Makes sure that the lane gets a turn no later than `at`.
     pub(super) fn arm(&self, at: Option<Instant>, now: Instant) {
         let mut times = self.times.lock();
-        let at = earliest(earliest(at, times.next.take()), times.armed);
-        if std::mem::take(&mut times.has_expired) || at != times.armed {
-            times.armed = at;
-            self.timer.set(at.map(|at| at.saturating_duration_since(now)));
+        if times.request(at, now, is_driven_here(self.index)) {
+            self.timer.set(times.armed().map(|at| at.saturating_duration_since(now)));
         }
     }
 
-    /// Handles packets and timers, and returns the number of events. A flush must follow.
-    pub(super) fn receive(&self, port: &Port) -> usize {
-        let now = clock::instant();
-        let is_due = self.take_expiry(now);
-        let has_more = self.has_own_socket
+    /// The timeout that is left to the lane's worker.
+    pub(super) fn watched(&self) -> Option<Instant> {
+        self.times.lock().watched()
+    }
+
+    /// Like [`Lane::watched`], but first drops the timeouts that packets have cancelled.
+    pub(super) fn next_timeout(&self, now: Instant) -> Option<Instant> {
+        let times = self.times.lock();
+        if !times.is_outdated(now) {
+            return times.watched();
+        }
+        drop(times);
+        // A worker does not wait for another thread just to save a wake-up.
+        let Some(mut links) = self.links.try_lock() else { return self.watched() };
+        let first = links.next_timeout();
+        let mut times = self.times.lock();
+        times.refresh(first, now);
+        times.watched()
+    }
+
+    /// Sets the timer to the timeout that was left to the worker, because it is blocked.
+    pub(super) fn arm_watched(&self) {
+        let watched = self.times.lock().take_watched();
+        self.arm(watched, clock::instant());
+    }
+
+    /// Handles timers, and with `reads` also packets. Returns the number of events. A flush must
+    /// follow.
+    pub(super) fn receive(&self, port: &Port, reads: bool) -> usize {
+        let is_due = self.times.lock().take_expiry(clock::instant());
+        let has_more = reads
+            && self.has_own_socket
             && BUFFERS.with_borrow_mut(|buffers| {
                 (0..TURN_RECEIVES_MAX).all(|_| self.receive_batch(port, buffers))
             });
@@ -142,26 +153,10 @@ impl Lane {
             next = earliest(next, links.expire(now));
         }
         if next.is_some() {
-            let mut times = self.times.lock();
-            times.next = earliest(times.next, next);
+            self.times.lock().defer(next);
         }
         links.poll(now);
         links.events.len()
-    }
-
-    /// Returns whether the timer has expired since the last call.
-    fn take_expiry(&self, now: Instant) -> bool {
-        let mut times = self.times.lock();
-        if times.armed.take_if(|at| *at <= now).is_none() {
-            return false;
-        }
-        times.has_expired = true;
-        times.scheduled = match times.scheduled.filter(|(_, last)| *last > now) {
-            Some((first, last)) if first <= now => Some((last, last)),
-            pending => pending,
-        };
-        times.next = earliest(times.next, times.scheduled.map(|(first, _)| first));
-        true
     }
 
     /// Reads the socket once, and returns whether it may hold more.

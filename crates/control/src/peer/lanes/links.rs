@@ -177,6 +177,11 @@ impl Links {
         next
     }
 
+    /// The first timeout of all links.
+    pub(super) fn next_timeout(&mut self) -> Option<Instant> {
+        self.by_number.values_mut().filter_map(|link| link.next_timeout()).min()
+    }
+
     /// Sends what the dirty links have to send, and returns when they next need a turn.
     pub(super) fn flush(&mut self, wire: &impl Wire, now: Instant) -> Option<Instant> {
         let mut next = None;

@@ -15,6 +15,7 @@ mod standby;
 mod steering;
 mod stream;
 mod timer;
+mod times;
 
 pub use channel::{Channel, ChannelHandler};
 
@@ -23,7 +24,7 @@ use super::link::Chain;
 use super::transport::Farewell;
 use super::{EndpointOptions, Handler, PeerError};
 use crate::clock;
-use crate::limits::lanes::LANES_MAX;
+use crate::limits::lanes::{LANES_MAX, TIMEOUT_LATE};
 use crate::security::{Identity, NodeName};
 use arc_swap::ArcSwapOption;
 use cluster::bits::set_bits;
@@ -32,7 +33,7 @@ use lane::Lane;
 use link::{ChannelId, Link, Recipient};
 use parking_lot::Mutex;
 use quinn::AsyncUdpSocket;
-use standby::Standby;
+use standby::{Presence, Standby};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;
@@ -66,6 +67,13 @@ thread_local! {
     static UNFLUSHED: Cell<Option<u64>> = const { Cell::new(None) };
     /// During a worker's round, its lane.
     static CURRENT: Cell<Option<usize>> = const { Cell::new(None) };
+    /// During a worker's round and its flush, a bit for each lane that it drives.
+    static DRIVEN: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Whether this thread is the lane's worker, which asks for its timeout before it waits.
+fn is_driven_here(lane: usize) -> bool {
+    DRIVEN.get() & 1 << lane != 0
 }
 
 const _: () = assert!(LANES_MAX <= u64::BITS as usize);
@@ -90,6 +98,7 @@ struct Inner {
 #[repr(align(128))]
 struct WorkerState {
     rounds: AtomicU64,
+    presence: Presence,
     waker: OnceLock<Waker>,
 }
 
@@ -107,6 +116,7 @@ impl Drop for Batch<'_> {
         let Some(lanes) = self.lanes else { return };
         CURRENT.set(None);
         set_bits(UNFLUSHED.take().unwrap_or(0)).for_each(|lane| lanes.flush(lane));
+        DRIVEN.set(0);
     }
 }
 
@@ -223,6 +233,12 @@ impl Lanes {
         self.0.standby.note_use();
     }
 
+    /// Makes sure that the hook is called within `STANDBY_MS`, even if this round takes longer.
+    #[inline]
+    pub fn expect_hook(&self) {
+        self.0.standby.hurry();
+    }
+
     /// Begins a batch.
     #[inline]
     pub fn batch(&self) -> Batch<'_> {
@@ -312,20 +328,63 @@ impl Lanes {
         self.lane(lane).descriptors()
     }
 
+    fn driven_by(&self, worker: usize) -> impl Iterator<Item = usize> {
+        let active = self.active();
+        (worker..if worker < active { self.count() } else { 0 }).step_by(active)
+    }
+
+    /// How long a worker may wait before its next round. Its lanes' descriptors do not announce
+    /// that time.
+    pub fn timeout_nanos(&self, worker: usize) -> Option<u64> {
+        let now = clock::instant();
+        let first =
+            self.driven_by(worker).filter_map(|it| self.lane(it).next_timeout(now)).min()?;
+        Some(first.saturating_duration_since(now).as_nanos() as u64)
+    }
+
+    /// Notes that a worker does nothing but wait for its descriptors until its next round.
+    #[inline]
+    pub fn begin_wait(&self, worker: usize) {
+        self.0.workers.get(worker).inspect(|state| state.presence.set_waiting());
+    }
+
+    /// Notes that a worker waits, or does other work, until its next round.
+    pub fn leave_loop(&self, worker: usize) {
+        self.0.workers.get(worker).inspect(|state| state.presence.set_unknown());
+    }
+
     /// Begins a round of a worker, which is one batch.
     #[inline]
     pub fn begin_round(&self, worker: usize) -> Batch<'_> {
-        if let Some(WorkerState { rounds, .. }) = self.0.workers.get(worker) {
+        if let Some(WorkerState { rounds, presence, .. }) = self.0.workers.get(worker) {
+            presence.set_running(clock::monotonic_nanos());
             rounds.store(rounds.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
         }
+        DRIVEN.set(self.driven_by(worker).fold(0, |bits, lane| bits | 1 << lane));
         CURRENT.set(Some(worker % self.count()));
         self.batch()
     }
 
     /// Receives a lane's packets and calls the handlers of its channels.
     pub fn turn(&self, lane: usize, driver: Driver) {
+        self.handle(lane, driver, true);
+    }
+
+    /// Gives a turn to the lanes for which [`Lanes::timeout_nanos`] has passed.
+    pub fn handle_timeouts(&self, worker: usize) {
+        let now = clock::instant();
+        for lane in self.driven_by(worker) {
+            if let Some(at) = self.lane(lane).watched().filter(|at| *at <= now) {
+                // A worker that is on time has just seen that no packet waits. One that is late
+                // may not have read the packet that cancels the timeout.
+                self.handle(lane, Driver::Worker, now - at > TIMEOUT_LATE);
+            }
+        }
+    }
+
+    fn handle(&self, lane: usize, driver: Driver, reads: bool) {
         let _batch = self.batch();
-        let events = self.lane(lane).receive(&self.0.port);
+        let events = self.lane(lane).receive(&self.0.port, reads);
         self.flush_soon(lane);
         self.deliver(lane, events, driver);
     }
@@ -371,6 +430,10 @@ impl Lanes {
     /// The number of rounds that the lane's worker has begun.
     pub fn rounds(&self, lane: usize) -> u64 {
         self.0.workers[self.worker_of(lane)].rounds.load(Ordering::Relaxed)
+    }
+
+    fn presence(&self, lane: usize) -> &Presence {
+        &self.0.workers[self.worker_of(lane)].presence
     }
 
     fn wake_worker(&self, lane: usize) {
