@@ -47,7 +47,7 @@ pub const LEASE_LOOK_MS: u64 = 20;
 pub const LEASE_LOOK_MS_MAX: u64 = 100;
 /// The data thread looks at the time so seldom, in milliseconds, …
 pub const REPLICATION_REST_MS: u64 = 200;
-/// … once nothing has come or gone for so long.
+/// … once nothing has happened for so long, apart from a trickle of records.
 pub const REPLICATION_QUIET_MS: u64 = 1000;
 /// Longest time that a forwarded write waits on the primary while writers are stopped.
 pub const STOPPED_FORWARD_MS_MAX: u64 = 5000;

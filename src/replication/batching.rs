@@ -57,12 +57,14 @@ impl Shared {
         if self.batching.pending.fetch_or(reason, SeqCst) & reason != 0 {
             return;
         }
-        // The data thread's tick steps in if this worker's round ends late.
-        self.note_activity(now());
-        match &self.lanes {
-            Some(lanes) if lanes.current().is_some() => {}
-            Some(_) => self.schedule(Duration::ZERO),
-            None => self.has_work.notify_one(),
+        if reason == AWAITED {
+            self.note_activity(now());
+        }
+        let Some(lanes) = &self.lanes else { return self.has_work.notify_one() };
+        // The standby thread steps in if the worker's round ends late.
+        lanes.expect_hook();
+        if lanes.current().is_none() {
+            self.schedule(Duration::ZERO);
         }
     }
 
@@ -82,6 +84,8 @@ impl Shared {
         if reasons & AWAITED != 0 || left == 0 || self.collectable_bytes() >= BATCH_BYTES {
             self.send_batch();
         } else if timer_nanos.load(Relaxed) != due {
+            // Records come faster than batches, so replicas may fall behind.
+            self.note_activity(now());
             timer_nanos.store(due, Relaxed);
             self.schedule(Duration::from_nanos(left));
         }
@@ -104,6 +108,7 @@ impl Shared {
 
     /// Has the new records collected and sent by a thread that may wait.
     pub(super) fn send_batch_from_pool(self: &Arc<Shared>) {
+        self.note_activity(now());
         let reasons = self.batching.pending.swap(0, AcqRel);
         if self.batching.is_in_pool.swap(true, AcqRel) {
             self.send_collected(reasons, None);
@@ -136,6 +141,8 @@ impl Shared {
         }
         left_bytes.store(if is_complete { 0 } else { self.driver.engine.log_bytes() }, Relaxed);
         if !is_complete {
+            // The data thread takes care of shards that stay held.
+            self.note_activity(now());
             let is_awaited = is_brief && reasons & AWAITED != 0;
             pending.fetch_or(if is_awaited { AWAITED } else { RECORDED }, AcqRel);
             self.schedule(if is_awaited { COLLECT_RETRY } else { BATCH_DELAY });

@@ -144,11 +144,12 @@ impl Drive {
         shared.commits.end_round();
     }
 
-    /// When to look at the time again: seldom while nothing comes and goes.
+    /// When to look at the time again: seldom while nothing depends on it.
     pub(super) fn pause(&self) -> Duration {
         let active_ms = self.shared.active_ms.load(Ordering::Relaxed);
         let is_quiet = now().0 >= active_ms + limits::REPLICATION_QUIET_MS
-            && !self.driver.borrow().has_synchronous();
+            && !self.driver.borrow().has_synchronous()
+            && self.sending.borrow().is_empty();
         Duration::from_millis(if is_quiet { limits::REPLICATION_REST_MS } else { TICK_MS })
     }
 

@@ -8,7 +8,7 @@ use crate::peer::{Channel, ChannelHandler, Driver};
 use bytes::Bytes;
 use cluster::message::{HEAD_BYTES, Message};
 use crabcache_replication::replication::{
-    Applier, Host, Invalid, Origin, Progress, acknowledge, apply,
+    Applier, Host, Invalid, Origin, Progress, acknowledge, acknowledge_when_due, apply,
 };
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -35,7 +35,11 @@ impl Inlet {
                 channel.wake_after(RETRY);
                 return Ok(None);
             }
-            let Some(body) = channel.next().map_err(|_| Invalid)? else { return Ok(None) };
+            let Some(body) = channel.next().map_err(|_| Invalid)? else {
+                let left_ms = acknowledge_when_due(shared, &mut shared.lock(), node);
+                left_ms.inspect(|ms| channel.wake_after(Duration::from_millis(*ms)));
+                return Ok(None);
+            };
             bytes += body.len();
             match (Message::decode(&body), self.token.get().copied()) {
                 (Ok(Message::Attach { token }), None) => {

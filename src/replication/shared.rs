@@ -40,7 +40,7 @@ pub(super) struct Shared {
     pub(super) events: mpsc::Sender<Event>,
     /// Notified when the state has work for the data thread.
     pub(super) has_work: Notify,
-    /// Notified on any activity, so that a resting data thread ticks at its normal rate again.
+    /// Notified by [`Host::note_activity`], so that a resting data thread ticks often again.
     pub(super) is_active: Notify,
     /// When that last happened.
     pub(super) active_ms: AtomicU64,

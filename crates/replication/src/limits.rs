@@ -50,10 +50,12 @@ pub const DISCARD_WAIT_MS_MAX: u64 = 10_000;
 pub const INLINE_SHARD_WAIT: Duration = Duration::from_millis(1);
 /// How long a worker applies one message, including those waits, by the coarse clock.
 pub const INLINE_APPLY_NANOS_MAX: u64 = 10_000_000;
-/// Records are acknowledged before the next tick once this many bytes have arrived, …
+/// Records are acknowledged once this many bytes have arrived, …
 pub const ACK_BYTES: usize = 256 * 1024;
 /// … or if the last acknowledgement is this old.
-pub const ACK_DELAY_MS_MAX: u64 = 2 * cluster::replication::TICK_MS;
+pub const ACK_DELAY_MS_MAX: u64 = cluster::replication::TICK_MS;
+/// A replica that receives fewer bytes between two acknowledgements needs no frequent ticks.
+pub const TRICKLE_BYTES_MAX: usize = 16 * 1024;
 /// A payload of this size is shared with the backlog instead of being copied under its lock.
 pub const SHARED_PAYLOAD_BYTES_MIN: usize = 64 * 1024;
 /// Time between the last blocking pop and the seals of a switchover. In this time a job queue can

@@ -7,7 +7,7 @@ use super::messages::Invalid;
 use super::prefetch::prefetched;
 use super::{Host, Link, State, settle};
 use crate::engine::Followed;
-use crate::limits::{ACK_BYTES, ACK_DELAY_MS_MAX, INLINE_APPLY_NANOS_MAX, INLINE_SHARD_WAIT};
+use crate::limits::{INLINE_APPLY_NANOS_MAX, INLINE_SHARD_WAIT, TRICKLE_BYTES_MAX};
 use crate::logging::log;
 use bytes::Bytes;
 use cluster::group_set::GroupSet;
@@ -85,7 +85,8 @@ impl<H: Host> Drop for Exclusion<H> {
     }
 }
 
-/// Applies the records of a frame, and acknowledges them when that is due.
+/// Applies the records of a frame, and acknowledges them if that is due. Otherwise that is left to
+/// [`acknowledge_when_due`], or to the driver's next turn.
 ///
 /// # Errors
 /// When the frame is invalid, or its channel no longer counts.
@@ -114,10 +115,12 @@ pub fn apply(
         host.wake();
     }
     host.shared().released.notify_all();
-    host.note_activity(now);
     let peer = state.peers.of(origin.node);
     peer.unacked_bytes += frame.len();
-    if peer.unacked_bytes >= ACK_BYTES || now.since(peer.acked_at) >= ACK_DELAY_MS_MAX {
+    if peer.unacked_bytes > TRICKLE_BYTES_MAX {
+        host.note_activity(now);
+    }
+    if peer.ack_due_in(now) == Some(0) {
         acknowledge(host, &mut state, origin.node);
     } else {
         settle(host, &mut state);
@@ -125,7 +128,21 @@ pub fn apply(
     Ok(outcome.progress)
 }
 
-/// Acknowledges all applied records now, instead of at the next tick.
+/// Acknowledges the applied records if that is due. If it is not, returns in how many milliseconds
+/// to call this again.
+pub fn acknowledge_when_due<H: Host>(
+    host: &H,
+    state: &mut State<H::Link>,
+    node: NodeId,
+) -> Option<u64> {
+    match state.peers.of(node).ack_due_in(host.now())? {
+        0 => acknowledge(host, state, node),
+        left => return Some(left),
+    }
+    None
+}
+
+/// Acknowledges all applied records now.
 pub fn acknowledge<H: Host>(host: &H, state: &mut State<H::Link>, node: NodeId) {
     // This comes first, because synchronous groups need `Stored` instead of `Ack`.
     advance_commits(host, state);

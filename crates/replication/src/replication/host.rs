@@ -59,7 +59,8 @@ pub trait Host: Sized {
     /// Makes the driver's thread call [`super::Driver::pump`] soon.
     fn wake(&self);
 
-    /// Notes that records or messages were handled, so that the driver's thread ticks often.
+    /// Notes work that depends on the time, so that the driver's thread ticks often. A trickle of
+    /// records that are acknowledged promptly is no such work.
     fn note_activity(&self, now: Millis);
 
     /// Passes a reply to [`super::Driver::discard_decided`] later. It may be lost.

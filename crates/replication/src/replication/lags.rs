@@ -2,10 +2,12 @@
 
 use super::{Driver, Host, Lags};
 use crate::limits::LAG_LOOK_MS;
+use cluster::replication::TICK_MS;
 use cluster::slot::Group;
 
 impl<H: Host> Driver<H> {
-    /// Computes the lags now and then.
+    /// Computes the lags now and then. A replica that is behind or cut off keeps the ticks
+    /// frequent, since its timeouts depend on them.
     pub(super) fn look_at_lags(&mut self) {
         let now = self.host.now();
         if self.looked.is_some_and(|at| now.since(at) < LAG_LOOK_MS) {
@@ -27,7 +29,11 @@ impl<H: Host> Driver<H> {
             lag
         };
         let nodes = up.map(|(node, _)| (*node, lag_of(*node))).collect();
-        followers.set_lags(Lags { records: core.records(), nodes });
+        let lags = Lags { records: core.records(), nodes };
+        if lags.nodes.iter().any(|(_, lag)| lag.ms >= TICK_MS) {
+            self.host.note_activity(now);
+        }
+        followers.set_lags(lags);
         let Some(world) = &self.world else { return };
         let cut_off = Group::with_pinned().filter(|group| {
             let config = world.state.group(*group);
@@ -36,6 +42,7 @@ impl<H: Host> Driver<H> {
                 && replicas.any(|replica| core.acked_by(replica.node, *group).is_none())
         });
         let last_records = cut_off.filter_map(|group| Some((group, core.position(group)?.seq)));
+        let last_records = last_records.inspect(|_| self.host.note_activity(now));
         followers.unsent.lock().observe(last_records, now);
     }
 }

@@ -76,11 +76,14 @@ pub fn receive<H: Host>(
     };
     // Otherwise the first of two replicas would wake every held reply in vain.
     state.wakes_clients |= !matches!(message, Message::Stored(_));
+    // These follow every record, and start nothing that depends on the time.
+    if !matches!(message, Message::Ack(_) | Message::Replicated(_)) {
+        host.note_activity(now);
+    }
     let Some(core) = &mut state.core else { return Ok(()) };
     core.handle(Input::Message(from, message), now);
     let followers = &host.shared().followers;
     groups.iter().for_each(|group| followers.set(from, group, core.acked_by(from, group)));
-    host.note_activity(now);
     Ok(())
 }
 

@@ -30,7 +30,7 @@ mod unsent;
 mod verify;
 mod walk;
 
-pub use apply::{Applier, Origin, Progress, acknowledge, apply};
+pub use apply::{Applier, Origin, Progress, acknowledge, acknowledge_when_due, apply};
 pub use driver::{Driver, DriverOptions, ResyncId, Task, World};
 pub use followers::{Followers, Lags};
 pub use host::{Host, Link};

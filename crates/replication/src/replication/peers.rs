@@ -3,7 +3,7 @@
 
 use super::driver::{Driver, Task};
 use super::{Host, Link, State};
-use crate::limits::UNUSED_STREAMS_MS;
+use crate::limits::{ACK_BYTES, ACK_DELAY_MS_MAX, UNUSED_STREAMS_MS};
 use crate::logging::log;
 use bytes::Bytes;
 use cluster::message::{Hello, Message, Plane};
@@ -48,14 +48,25 @@ impl<L: Link> Peer<L> {
         }
     }
 
-    pub(super) fn note_ack(&mut self, now: Millis) {
-        (self.acked_at, self.unacked_bytes) = (now, 0);
-    }
-
     /// Closes this node's stream, and returns whether it was open.
     fn close_link(&mut self) -> bool {
         (self.is_broken, self.acked_at, self.unacked_bytes) = Default::default();
         std::mem::take(&mut self.link).is_open()
+    }
+}
+
+impl<L> Peer<L> {
+    /// Milliseconds until the received records must be acknowledged, if there are any.
+    pub(super) fn ack_due_in(&self, now: Millis) -> Option<u64> {
+        match self.unacked_bytes {
+            0 => None,
+            ACK_BYTES.. => Some(0),
+            _ => Some(ACK_DELAY_MS_MAX.saturating_sub(now.since(self.acked_at))),
+        }
+    }
+
+    pub(super) fn note_ack(&mut self, now: Millis) {
+        (self.acked_at, self.unacked_bytes) = (now, 0);
     }
 }
 
@@ -221,5 +232,19 @@ impl<H: Host> Driver<H> {
             self.shared().followers.set_ends(node, false);
         }
         log!(DEBUG, node = node.number(), "replication stream established");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ACK_BYTES, ACK_DELAY_MS_MAX, Millis, Peer};
+
+    #[test]
+    fn records_are_acknowledged_at_once_after_a_pause_or_if_they_are_many() {
+        let due_in = |unacked_bytes, ms| {
+            Peer::<()> { unacked_bytes, ..Peer::default() }.ack_due_in(Millis(ms))
+        };
+        assert_eq!([due_in(1, ACK_DELAY_MS_MAX), due_in(ACK_BYTES, 1)], [Some(0); 2]);
+        assert_eq!([due_in(1, 5), due_in(0, 500)], [Some(ACK_DELAY_MS_MAX - 5), None]);
     }
 }
