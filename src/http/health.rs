@@ -3,6 +3,7 @@
 
 use crate::limits::WORKER_STALL_MS_MAX;
 use crate::metrics::{LogHealth, Metrics, NodeFacts};
+use cluster::database::{Database, DatabaseSet};
 use serde::Serialize;
 
 /// The health of the node.
@@ -21,6 +22,8 @@ pub(super) struct Health {
     role: Option<String>,
     #[serde(skip)]
     is_active: bool,
+    #[serde(skip)]
+    primary_of: DatabaseSet,
     log: Log,
     /// Codes of what operators should know; see docs/operate/playbooks.md.
     findings: Vec<String>,
@@ -93,6 +96,7 @@ impl Health {
             loading: facts.loading,
             role: facts.standby.as_ref().map(|standby| standby.role.clone()),
             is_active: facts.is_active,
+            primary_of: facts.primary_of,
             log: Log::new(facts),
             findings: facts.findings.iter().map(|(code, _)| code.clone()).collect(),
         }
@@ -111,6 +115,11 @@ impl Health {
     /// Whether writes belong in the node's cluster.
     pub(super) fn is_active(&self) -> bool {
         self.is_active
+    }
+
+    /// Whether the node is the primary of all keys of a database.
+    pub(super) fn is_primary_of(&self, database: Database) -> bool {
+        self.primary_of.contains(database)
     }
 
     /// Whether the node's cluster is a standby.

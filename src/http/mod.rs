@@ -11,6 +11,7 @@ mod families;
 pub(crate) mod headers;
 mod health;
 mod listen;
+mod ready;
 
 pub use access::HttpAccess;
 pub(crate) use access::TLS_HANDSHAKE;
@@ -102,18 +103,12 @@ async fn health(State(pages): State<Pages>) -> Response {
     answer(health.is_healthy(), &health)
 }
 
-/// With `role=active` or `role=standby`, the node's cluster must also have that role.
 async fn ready(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Response {
-    let (health, query) = (pages.state.health(), query.unwrap_or_default());
-    let has_role = match query.split('&').find_map(|pair| pair.strip_prefix("role=")) {
-        None => true,
-        Some("active") => health.is_active(),
-        Some("standby") => health.is_standby(),
-        Some(_) => {
-            return (StatusCode::BAD_REQUEST, "role must be active or standby\n").into_response();
-        }
-    };
-    answer(health.is_ready() && has_role, &health)
+    let health = pages.state.health();
+    match ready::meets(&query.unwrap_or_default(), &health) {
+        Ok(meets) => answer(health.is_ready() && meets, &health),
+        Err(reason) => (StatusCode::BAD_REQUEST, reason).into_response(),
+    }
 }
 
 async fn settled(State(pages): State<Pages>) -> Response {

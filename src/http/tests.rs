@@ -3,8 +3,9 @@
 use super::{HttpServer, HttpState, serve};
 use crate::engine::{Engine, EngineOptions, StatsReader};
 use crate::limits::{HTTP_CONNECTIONS_MAX, HTTP_HEAD_BYTES_MAX};
-use crate::metrics::{CommandIndex, Commands, FollowerFacts, Metrics, NodeFacts};
+use crate::metrics::{CommandIndex, Commands, FollowerFacts, Metrics, NodeFacts, StandbyFacts};
 use crate::vitals::{Board, Later, Question, Refusal, Reply, Request, Visitor};
+use cluster::database::DatabaseSet;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -154,6 +155,38 @@ fn health_follows_the_workers_and_ready_the_node() {
     assert_eq!((status, value["status"].as_str()), (503, Some("stalled")));
     assert_eq!(value["stalled_workers"], serde_json::json!([1]));
     assert_eq!(node.get("/health/ready").0, 503);
+}
+
+#[test]
+fn ready_with_primary_passes_only_where_the_database_takes_writes() {
+    fn lead_3_and_16(facts: &mut NodeFacts) {
+        (facts.primary_of, facts.is_active) = (DatabaseSet::parse("3,16").unwrap(), true);
+    }
+    let check = |node: &Node, expected: &[(&str, u16)]| {
+        for (query, status) in expected {
+            assert_eq!(node.get(&format!("/ready?{query}")).0, *status, "{query}");
+        }
+    };
+    let node = Node::start_with(false, lead_3_and_16);
+    check(&node, &[("primary=16", 200), ("primary=4", 503), ("x=1&role=active&primary=3", 200)]);
+    check(&node, &[("primary=3&primary=16", 200), ("primary=4&primary=16", 503)]);
+    check(&node, &[("primary=16&role=standby", 503), ("primary=16&role=x", 400)]);
+    for value in ["", "=", "=17", "=-1", "=256", "=one", "=3,16"] {
+        let (status, body) = node.get(&format!("/ready?primary{value}"));
+        assert!(status == 400 && body.contains("from 1 to 16"), "{value}: {body}");
+    }
+    let (status, body) = node.get("/ready?primary=0");
+    assert!(status == 400 && body.contains("use primary=16"), "{body}");
+    node.ready.store(false, Ordering::Release);
+    check(&node, &[("primary=16", 503)]);
+
+    let standby = Node::start_with(false, |facts| {
+        lead_3_and_16(facts);
+        facts.standby = Some(StandbyFacts { role: "standby".into(), ..StandbyFacts::default() });
+        facts.is_active = false;
+    });
+    check(&standby, &[("", 200), ("primary=16", 503), ("primary=16&role=active", 503)]);
+    check(&standby, &[("primary=16&role=standby", 200), ("primary=4&role=standby", 503)]);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::metrics::{
     ScriptFacts, WriteAges, system_memory_bytes, system_name,
 };
 use crate::wal::log::LogState;
-use cluster::database::Numbering;
+use cluster::database::{Database, DatabaseSet, Numbering};
 use cluster::node::NodeId;
 use cluster::replication::Lag;
 use std::net::SocketAddr;
@@ -104,6 +104,15 @@ impl Server {
         !self.shared.status.flags().is_loading() && copies.is_none_or(|copies| copies.is_settled())
     }
 
+    fn led_databases(&self) -> DatabaseSet {
+        if !self.is_cluster_node() {
+            return DatabaseSet::ALL;
+        }
+        let Some(view) = self.shared.views.leased() else { return DatabaseSet::default() };
+        let leads = |it: &Database| it.group().is_some_and(|it| view.primary_of().contains(it));
+        Database::pinned().filter(leads).collect()
+    }
+
     fn message_facts(&self) -> MessageFacts {
         let NodeContext { channels, tracking, .. } = &self.shared.node;
         MessageFacts {
@@ -183,6 +192,7 @@ impl Server {
             seen,
             standby,
             is_active: self.standby.get().is_none_or(|standby| standby.is_active()),
+            primary_of: self.led_databases(),
             findings,
             insight: self.shared.insight.totals(),
             write_ages: self.write_ages(),

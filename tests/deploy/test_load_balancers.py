@@ -1,4 +1,4 @@
-"""The examples of config/load-balancers in front of a cluster that loses a node."""
+"""The examples of config/load-balancers in front of a cluster that moves a database or loses a node."""
 
 import contextlib
 import re
@@ -12,13 +12,23 @@ from support import ROOT, Case, Cluster, free_port, require, require_that, until
 STREAM_MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
 
 
+def connect(port: int) -> redis.Redis:
+    return redis.Redis("127.0.0.1", port, retry=Retry(NoBackoff(), 0), socket_timeout=5)
+
+
 def serves(port):
     """Whether ten concurrent connections work at their first attempt."""
     with contextlib.suppress(redis.RedisError), contextlib.ExitStack() as stack:
-        options = {"retry": Retry(NoBackoff(), 0), "socket_timeout": 5}
-        clients = [stack.enter_context(redis.Redis("127.0.0.1", port, **options)) for _ in range(10)]
+        clients = [stack.enter_context(connect(port)) for _ in range(10)]
         return all(client.incr(f"key:{number}") for number, client in enumerate(clients))
     return False
+
+
+def nodes_reached(port: int) -> set[int]:
+    """The nodes that ten concurrent connections reach. A client's ID ends in the number of its node."""
+    with contextlib.suppress(redis.RedisError), contextlib.ExitStack() as stack:
+        return {stack.enter_context(connect(port)).client_id() % 1000 for _ in range(10)}
+    return set()
 
 
 class LoadBalancers(Case):
@@ -47,3 +57,27 @@ class LoadBalancers(Case):
         cluster.processes[1].kill()
         cluster.processes[1].wait()
         until("service without node 1", lambda: all(map(serves, ports)))
+
+    def test_haproxy_prefers_the_primary_and_keeps_connections_when_it_moves(self) -> None:
+        require("haproxy")
+        cluster = Cluster(self)
+        _, port = self.configure("haproxy.cfg", cluster)
+        self.spawn("haproxy", "haproxy", "-n", 100, "-f", self.dir / "haproxy.cfg")
+
+        def move_to(node: int) -> None:
+            until("the move", lambda: cluster.operate("move", "--db", 16, "--to", node).returncode == 0)
+            until(f"connections to node {node}", lambda: nodes_reached(port) == {node})
+
+        move_to(2)
+        client = self.enterContext(connect(port))
+        identity = client.client_id()
+        move_to(3)
+        self.assertEqual(client.client_id(), identity)
+
+    def test_haproxy_uses_all_ready_nodes_while_none_passes_as_the_primary(self) -> None:
+        require("haproxy")
+        _, port = self.configure("haproxy.cfg", Cluster(self))
+        config = self.dir / "haproxy.cfg"
+        config.write_text(config.read_text().replace("primary=16", "primary=16&role=standby"))
+        self.spawn("haproxy", "haproxy", "-n", 100, "-f", config)
+        until("connections to all nodes", lambda: nodes_reached(port) == {1, 2, 3})

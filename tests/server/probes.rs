@@ -17,6 +17,15 @@ fn response(mut client: Client) -> String {
 }
 
 #[test]
+fn a_single_node_is_the_primary_of_every_database() {
+    let port = ports::free_port();
+    let _node = Node::start(&[&format!("http.port={port}")]);
+    let ask = |number: u8| response(request(port, &format!("/ready?primary={number}")));
+    eventually("ready", || (0..=16).all(|number| ask(number).starts_with("HTTP/1.1 200")));
+    assert!(ask(17).starts_with("HTTP/1.1 400"));
+}
+
+#[test]
 fn http_answers_while_a_script_holds_all_shards() {
     let (port, directory) = (ports::free_port(), tempfile::tempdir().expect("a directory"));
     let node = Node::start(&[

@@ -20,7 +20,8 @@ else:
     app.conf.broker_channel_error_retry = True
 
 WORKER = ["worker", "--concurrency=2", "--loglevel=WARNING"]
-record = app.task(name="record")(support.record)
+# A worker can crash if it loses its connection while it stores a result.
+record = app.task(name="record", ignore_result=True)(support.record)
 
 
 @app.task(name="add")
@@ -58,7 +59,7 @@ def produce():
     directory, count = Path(os.environ["JOBS_DIR"]), 0
     while count < 1_000_000 and not (directory / "hurry").exists():
         try:
-            record.apply_async((count,), ignore_result=True)
+            record.delay(count)
             count += 1
         # After an error reply, kombu may retry on the channel that it has closed.
         except (OperationalError, RedisError, AttributeError):

@@ -5,6 +5,7 @@
 //! `SENTINEL_PORTS`. Workers append the number and time of each job to `$JOBS_DIR/done`. They and
 //! the command `trickle` are slow until `$JOBS_DIR/hurry` exists.
 
+mod load_balancer;
 mod replicas;
 mod standby;
 

@@ -2,7 +2,7 @@
 
 use super::{LogFacts, SaveFacts, StandbyFacts, WriteAges};
 use crate::insight;
-use cluster::database::{DATABASES, Database, Numbering};
+use cluster::database::{DATABASES, Database, DatabaseSet, Numbering};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -251,6 +251,8 @@ pub struct NodeFacts {
     pub standby: Option<StandbyFacts>,
     /// Whether writes belong here: the cluster is active, as far as this node can tell.
     pub is_active: bool,
+    /// The pinned databases that this node leads under a lease; without a cluster, all databases.
+    pub primary_of: DatabaseSet,
     /// Findings for operators, as codes and levels.
     pub findings: Vec<(String, &'static str)>,
     /// Estimated misses and the configured prefixes of each database; empty if that is disabled.
