@@ -149,7 +149,10 @@ impl Dispatch<'_> {
     /// Counts a command, transaction or script that has read a replica.
     #[inline(never)]
     pub(super) fn count_replica_read(&self) {
-        self.with_counters(|counters| counters.replica_reads.add(1));
+        self.with_counters(|counters| {
+            counters.replica_reads.add(1);
+            counters.outcomes(self.caller.database).replica_reads.add(1);
+        });
     }
 
     /// Counts a read that is forwarded or redirected, if this node has a replica for it.

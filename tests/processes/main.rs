@@ -14,6 +14,7 @@ mod databases;
 mod demo;
 mod demo_standby;
 mod demo_tls;
+mod direct_clients;
 mod forward_lanes;
 mod full_nodes;
 mod functions;

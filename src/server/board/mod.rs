@@ -11,6 +11,7 @@ mod databases;
 mod fullness;
 mod key;
 mod login;
+mod misplaced;
 mod others;
 mod pulse;
 mod remote;
@@ -27,8 +28,8 @@ use crate::config::Port;
 use crate::limits::board::NAME_CHARS_MAX;
 use crate::metrics::{Groups, SeenCluster};
 use crate::vitals::{
-    DataLimit, Finding, History, Incidents, Lines, Series, Silence, Since, Startup, Vitals,
-    headline, policies_differ, replicas_do_not_fit,
+    ClientRates, DataLimit, Finding, History, Incidents, Lines, Series, Silence, Since, Startup,
+    Vitals, headline, policies_differ, replicas_do_not_fit,
 };
 use cluster::control::LoginKey;
 use cluster::database::Database;
@@ -55,6 +56,8 @@ pub(super) struct Notes {
 struct Inner {
     history: History,
     incidents: Incidents,
+    client_rates: ClientRates,
+    misplaced: misplaced::Misplaced,
     silence: Silence,
     startup: Startup,
     counted: Option<Counted>,
@@ -136,10 +139,10 @@ impl Server {
         self.board.inner.lock().silence.update(polled.into_iter(), &reports);
     }
 
-    /// Prefetches reports and compares policies. Call it every
+    /// Prefetches reports, and compares policies and clients' rates. Call it every
     /// `limits::board::POLICIES_COMPARE_MS`.
     pub async fn poll_other_nodes(&self) {
-        tokio::join!(self.prefetch_reports(), self.compare_policies());
+        tokio::join!(self.prefetch_reports(), self.compare_policies(), self.compare_client_rates());
     }
 
     /// Compares the eviction policies and database quotas of all nodes, since CONFIG SET changes
@@ -205,6 +208,7 @@ impl Server {
             cpu: Some(inner.history.now().get(Series::Cpu)),
             memory_max: facts.max_memory_bytes,
             clients_max: facts.max_clients,
+            database_ops: inner.client_rates.per_second(),
             lines: Lines::of(&inner.history),
             standby: facts.standby.clone(),
             findings,

@@ -4,7 +4,7 @@ use super::super::Server;
 use super::super::admin_cluster::status::Seen;
 use super::answer::Event;
 use super::traffic::Rates;
-use super::{Inner, seen_cluster};
+use super::{Inner, misplaced, seen_cluster};
 use crate::clock;
 use crate::command::error_codes::ErrorClass;
 use crate::config::{Config, WalPolicy, machine};
@@ -175,7 +175,7 @@ impl Server {
         inner.seen = seen.zip(cluster).map(|(seen, facts)| seen_cluster(&seen, facts.groups));
     }
 
-    /// Returns the findings about the commands that have failed or waited recently.
+    /// Returns the findings about commands that have recently failed, waited or been forwarded.
     fn judge_outcomes(&self, counted: &PulseTotals, now_ms: u64) -> Vec<Finding> {
         for (database, outcomes) in Database::all().zip(&counted.databases) {
             let evicts_all = self.config.lock().policy_of(database).evicts_all();
@@ -184,9 +184,12 @@ impl Server {
             self.board.inner.lock().incidents.update(database, sample, now_ms);
         }
         let node = self.number();
-        let incidents = &mut self.board.inner.lock().incidents;
-        incidents.update_connections(counted.totals.connections_rejected, now_ms);
-        incidents.findings(node, now_ms)
+        let mut inner = self.board.inner.lock();
+        inner.client_rates.update(&counted.databases, misplaced::timing(), now_ms);
+        inner.incidents.update_connections(counted.totals.connections_rejected, now_ms);
+        let mut findings = inner.incidents.findings(node, now_ms);
+        findings.extend(inner.misplaced.finding.clone());
+        findings
     }
 
     /// Decides on a lower memory limit for the data while the control group is nearly full, and

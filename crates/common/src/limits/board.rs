@@ -22,6 +22,18 @@ pub const NOISY_P99_FACTOR: f32 = 5.0;
 pub const NOISY_POINTS_MIN: usize = 6;
 /// Commands that this client must have sent in the last [`PULSE_MS`].
 pub const NOISY_COMMANDS_MIN: u64 = 1000;
+/// A pinned database whose commands have mostly arrived at another node for this long.
+pub const MISPLACED_MS: u64 = 300_000;
+/// The rates of these commands are averaged over this part of that time.
+pub const MISPLACED_WINDOWS: u64 = 5;
+/// That node must receive more than this part of the commands, …
+pub const MISPLACED_BEGIN_SHARE: f32 = 0.6;
+/// … and at least this many per second.
+pub const MISPLACED_BEGIN_OPS: f32 = 100.0;
+/// Once it is reported, this part is enough, so that the finding does not flap.
+pub const MISPLACED_END_SHARE: f32 = 0.5;
+/// The same for the rate.
+pub const MISPLACED_END_OPS: f32 = 50.0;
 /// Replicas that are further behind, in milliseconds.
 pub const COPIES_BEHIND_MS_MAX: u64 = 5000;
 /// Syncs of the log that take longer, for a minute.

@@ -11,6 +11,8 @@ pub struct OutcomeCounters {
     failures: [Counter; Failure::ALL.len()],
     /// See [`Outcomes::delayed`].
     pub delayed: Counter,
+    /// See [`Outcomes::replica_reads`].
+    pub replica_reads: Counter,
     /// See [`Outcomes::waiting`].
     pub waiting: Counter,
     /// See [`Outcomes::oldest_wait_ms`].
@@ -48,6 +50,8 @@ pub struct Outcomes {
     pub failures: [u64; Failure::ALL.len()],
     /// Commands that have ended after waiting for the server for at least a second.
     pub delayed: u64,
+    /// Commands, transactions and scripts that have read this node's replica.
+    pub replica_reads: u64,
     /// Clients that have waited that long and are still waiting. Updated every second.
     pub waiting: u64,
     /// The longest wait of these clients, or 0 if there are none.
@@ -59,7 +63,7 @@ pub struct Outcomes {
 impl Default for Outcomes {
     fn default() -> Outcomes {
         let (failures, latency) = (Default::default(), Distribution::new(COMMAND_LATENCY_GROUPING));
-        Outcomes { failures, delayed: 0, waiting: 0, oldest_wait_ms: 0, latency }
+        Outcomes { failures, delayed: 0, replica_reads: 0, waiting: 0, oldest_wait_ms: 0, latency }
     }
 }
 
@@ -82,6 +86,7 @@ impl Outcomes {
     pub(super) fn add(&mut self, worker: &OutcomeCounters) {
         self.failures.iter_mut().zip(&worker.failures).for_each(|(to, from)| *to += from.get());
         self.delayed += worker.delayed.get();
+        self.replica_reads += worker.replica_reads.get();
         self.waiting += worker.waiting.get();
         self.oldest_wait_ms = self.oldest_wait_ms.max(worker.oldest_wait_ms.get());
         if let Some(latency) = worker.latency.get() {
@@ -95,6 +100,7 @@ impl Outcomes {
             *to = to.saturating_sub(from);
         }
         self.delayed = self.delayed.saturating_sub(earlier.delayed);
+        self.replica_reads = self.replica_reads.saturating_sub(earlier.replica_reads);
         self.latency.subtract(&earlier.latency);
     }
 }

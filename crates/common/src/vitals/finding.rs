@@ -33,7 +33,7 @@ impl Level {
 pub const REPLICAS_DO_NOT_FIT: &str = "replicas_do_not_fit";
 
 /// All codes, each with its level. Causes come before the symptoms that they explain.
-pub const CODES: [(&str, Level); 50] = [
+pub const CODES: [(&str, Level); 51] = [
     ("no_cluster", Level::Bad),
     ("no_majority", Level::Bad),
     ("node_impaired", Level::Bad),
@@ -79,6 +79,7 @@ pub const CODES: [(&str, Level); 50] = [
     ("quorum_risk", Level::Notice),
     ("zone_risk", Level::Notice),
     ("imbalanced", Level::Notice),
+    ("misplaced_primary", Level::Notice),
     ("noisy_client", Level::Notice),
     ("node_recovering", Level::Notice),
     ("moving", Level::Notice),

@@ -32,6 +32,8 @@ pub struct Vitals {
     pub clients_max: u64,
     /// Processor cores in use; `None` from earlier versions.
     pub cpu: Option<f32>,
+    /// Its clients' recent commands per second, by database; `None` from earlier versions.
+    pub database_ops: Option<Vec<f32>>,
     /// Lines of the last ten minutes.
     pub lines: Lines,
     /// Its part in a pair of clusters.

@@ -146,7 +146,7 @@ fn attention(status: &Status, text: &mut String) {
     attention.for_each(|one| {
         let _ = writeln!(text, "warning: {}", one.line());
     });
-    let shown = ["quorum_risk", "zone_risk", "node_recovering"];
+    let shown = ["quorum_risk", "zone_risk", "misplaced_primary", "node_recovering"];
     let notices = findings.iter().filter(|one| shown.contains(&&*one.code));
     for line in notices.map(Finding::line).chain(status.imbalance()) {
         let _ = writeln!(text, "notice: {line}");
