@@ -1,5 +1,8 @@
 //! Rolling upgrades under load. `CRABCACHE_PREVIOUS` is the binary of the previous release.
 
+#[cfg(feature = "scripts")]
+mod jobs;
+
 use crate::rollback::{assert_equal, contents};
 use crate::standby::pair::{EAST, Pair, WEST, single};
 use crabcache::config::Config;
