@@ -16,6 +16,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any, TypeVar
 
+import compare_applications
 import compare_paths
 import compare_servers as start
 from compare_report import Table, chart
@@ -159,6 +160,9 @@ class Comparison:
     def paths(self, stack: ExitStack) -> list[Table]:
         return compare_paths.compare(stack, self.builds, self.valkey, self.selection, self.turns, self.seconds)
 
+    def applications(self, stack: ExitStack) -> list[Table]:
+        return compare_applications.compare(stack, self.builds, self.valkey, self.selection, self.turns, self.seconds)
+
     def log(self, stack: ExitStack) -> list[Table]:
         table = Table("SETs per second at pipeline 16", is_cost=False)
         servers = [
@@ -259,6 +263,7 @@ PARTS = {
     "collections": "Large collections, pipeline 16",
     "cluster": "Cluster with replicas and logs",
     "paths": "Paths through a cluster, beside Valkey with nutcracker and WAIT",
+    "applications": "Jobs, scripts and MGET through any node, beside Valkey with a replica",
     "log": "The cost of the log",
     "latency": "Tail latency",
     "move": "Tail latency through a forwarding port",
@@ -291,8 +296,9 @@ def main() -> None:
     paths.add_argument("--case", choices=compare_paths.CASES, action="append", help="a case to run; can be repeated")
     paths.add_argument("--connections", type=int, nargs="+", default=compare_paths.CONNECTIONS, help="numbers of clients")
     paths.add_argument("--pipeline", type=int, choices=range(1, 257), default=1, metavar="1-256", help="pipeline depth")
-    paths.add_argument("--factor", type=int, choices=(1, 2), default=2, help="copies of each key; 1 omits sync-set")
     paths.add_argument("--lag", action="store_true", help="also measure replication lag in replicated-set")
+    paths = parser.add_argument_group("the parts `paths` and `applications`")
+    paths.add_argument("--factor", type=int, choices=(1, 2), default=2, help="copies of each key; 1 omits sync-set")
     paths.add_argument("--no-counts", action="store_true", help="do not count system calls and allocations")
     paths.add_argument("--threads", action="store_true", help="print each thread's share of its node's CPU")
     options = parser.parse_args()
@@ -301,7 +307,7 @@ def main() -> None:
     if options.workers:
         os.environ.update(CRABCACHE_SERVER__WORKERS=str(options.workers), CRABCACHE_SERVER__ELASTIC="false")
     parts = options.only or (["paths"] if options.case else list(PARTS))
-    if set(parts) - {"paths", "log", "move"}:
+    if set(parts) - {"paths", "applications", "log", "move"}:
         options.redis, options.memcached = start.find(options.redis), start.find(options.memcached)
     builds = {OURS: options.crabcache, OURS_PGO: options.pgo, OURS_BASELINE: options.baseline}
     programs = {name: it for name, it in builds.items() if it}, options.valkey, options.redis, options.memcached

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
-from itertools import cycle, islice
+from itertools import chain, cycle, islice
 
 VALUE = "v" * 128
 REPLY_SECONDS_MAX = 15
@@ -26,6 +26,8 @@ def encode(*words: str | bytes) -> bytes:
 class Operation:
     request: Callable[[str], bytes]
     reply: bytes
+    # Further round trips with the same key, which count as part of the request.
+    then: tuple["Operation", ...] = ()
 
 
 GET = Operation(lambda key: encode("GET", key), f"${len(VALUE)}\r\n{VALUE}\r\n".encode())
@@ -62,26 +64,34 @@ class Client:
     requests: Iterator[bytes]
     sent: float = 0.0
     received: bytes = b""
+    # The round trip of the operation that it waits for.
+    step: int = 0
 
 
 class Load:
     """Open connections, spread evenly over the ports of a plan. They close with the stack."""
 
     def __init__(self, stack: ExitStack, plan: Plan, operation: Operation, connections: int, pipeline: int) -> None:
-        self.pipeline = pipeline
-        self.reply, self.poll = operation.reply * pipeline, stack.enter_context(select.epoll())
+        self.pipeline, steps = pipeline, (operation, *operation.then)
+        self.replies, self.poll = [step.reply * pipeline for step in steps], stack.enter_context(select.epoll())
         self.clients: dict[int, Client] = {}
-        requests = {port: cycle(pipelines(operation, keys, pipeline)) for port, keys in plan.items()}
-        for port in islice(cycle(plan), connections):
+
+        def requests(keys: list[str]) -> Iterator[bytes]:
+            return cycle(chain(*zip(*(pipelines(step, keys, pipeline) for step in steps), strict=True)))
+
+        shared = {port: requests(keys) for port, keys in plan.items()}
+        for index, port in enumerate(islice(cycle(plan), connections)):
             connection = stack.enter_context(connect(port))
             connection.setblocking(False)
             self.poll.register(connection, select.EPOLLIN)
-            self.clients[connection.fileno()] = Client(connection, requests[port])
+            # No other connection may change a key between the round trips of an operation.
+            own = requests(plan[port][index::connections]) if operation.then else shared[port]
+            self.clients[connection.fileno()] = Client(connection, own)
 
     def run(self, seconds: float) -> list[float]:
         """Returns the latency of each pipeline, in seconds."""
         clock, latencies = time.perf_counter, []
-        end, waiting = clock() + seconds, len(self.clients)
+        end, waiting, last_step = clock() + seconds, len(self.clients), len(self.replies) - 1
         for client in self.clients.values():
             client.sent = clock()
             client.connection.sendall(next(client.requests))
@@ -91,16 +101,21 @@ class Load:
                 raise SystemExit(f"no reply for {REPLY_SECONDS_MAX} s")
             for descriptor, _ in events:
                 client = self.clients[descriptor]
-                part = client.connection.recv(256 * self.pipeline)
+                reply = self.replies[client.step]
+                part = client.connection.recv(len(reply) + 256)
                 client.received += part
-                if client.received != self.reply:
-                    if part and self.reply.startswith(client.received):
+                if client.received != reply:
+                    if part and reply.startswith(client.received):
                         continue
                     what = f"replied {client.received!r}" if part else "closed a connection"
                     raise SystemExit(f"the server at port {client.connection.getpeername()[1]} {what}")
+                if client.step < last_step:
+                    client.step, client.received = client.step + 1, b""
+                    client.connection.sendall(next(client.requests))
+                    continue
                 now = clock()
                 latencies.append(now - client.sent)
-                client.sent, client.received = now, b""
+                client.sent, client.received, client.step = now, b"", 0
                 if now < end:
                     client.connection.sendall(next(client.requests))
                 else:

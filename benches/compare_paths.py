@@ -192,6 +192,21 @@ def count(table: Table, row: str, target: Target, load: Load, event: str | None)
         table.add(row, target.name, events)
 
 
+def count_events(
+    report: Report,
+    row: str,
+    target: Target,
+    load: Load,
+    system_calls: str | None,
+    allocation_event: Callable[[str], str | None],
+) -> None:
+    """Counts system calls, and the allocations of a server whose name has an event for them."""
+    # Tracing slows an earlier release so much that it may drop connections.
+    if system_calls and target.name != OURS_BASELINE:
+        count(report.system_calls, row, target, load, system_calls)
+        count(report.allocations, row, target, load, allocation_event(target.name))
+
+
 @dataclass
 class Selection:
     cases: list[str]
@@ -221,7 +236,7 @@ def compare(
     report, factor, pipeline = Report(), selection.factor, selection.pipeline
     clusters = [CrabCache(stack, program, name, factor) for name, program in builds.items()]
     system_calls = counters.system_call_event() if selection.with_counts else None
-    allocation_event = cache(lambda program: counters.allocation_event(stack, program))
+    allocation_event = cache(lambda name: counters.allocation_event(stack, builds[name]) if name in builds else None)
     for case in sorted(set(selection.cases), key=CASES.index):
         with ExitStack() as servers:
             targets = [*(cluster.target(case) for cluster in clusters), valkey_target(servers, valkey, case, factor)]
@@ -236,10 +251,6 @@ def compare(
                         lags = cluster.lags_ms(loads[name], LAG_SECONDS)
                         report.lag.add(f"{row}, median", name, median(lags))
                         report.lag.add(f"{row}, maximum", name, max(lags))
-                    # Tracing slows an earlier release so much that it may drop connections.
-                    for target in (it for it in targets if system_calls and it.name != OURS_BASELINE):
-                        load = loads[target.name]
-                        count(report.system_calls, row, target, load, system_calls)
-                        if target.name in builds:
-                            count(report.allocations, row, target, load, allocation_event(builds[target.name]))
+                    for target in targets:
+                        count_events(report, row, target, loads[target.name], system_calls, allocation_event)
     return report.tables(selection.with_threads)
