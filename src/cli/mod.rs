@@ -12,10 +12,10 @@ pub use crabcache_tools::cli::bench;
 use crate::config::Config;
 use crate::config::redis::Severity;
 use crate::node;
-use clap::error::{ContextKind, ContextValue};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, Parser, Subcommand};
 use config::{ConfigCommand, NodeOptions};
-use crabcache_tools::cli::{Product, Tool, with_config, wrong_use};
+use crabcache_tools::cli::{Product, Tool, redis_cli_advice, with_config, wrong_use};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -60,7 +60,16 @@ pub fn main() -> ExitCode {
         Ok(parts) => parts,
         Err(advice) => return wrong_use(&advice),
     };
-    let cli = Cli::try_parse_from(words).unwrap_or_else(|error| without_credentials(error).exit());
+    let is_shell = words.get(1).is_some_and(|word| word == "cli");
+    let cli = match Cli::try_parse_from(words) {
+        Ok(cli) => cli,
+        Err(error) => {
+            match unknown_option(&error).filter(|_| is_shell).and_then(redis_cli_advice) {
+                Some(advice) => return wrong_use(&advice),
+                None => without_credentials(error).exit(),
+            }
+        }
+    };
     match cli.command.unwrap_or(Command::Server(cli.node)) {
         Command::Server(NodeOptions { settings, .. }) => {
             with_config(&settings, &flags, |config| serve(config, settings.config.as_deref()))
@@ -77,6 +86,13 @@ pub fn main() -> ExitCode {
         Command::Completions { shell } => manual::completions(shell),
         Command::Man { dir } => manual::pages(&dir),
         Command::CheckPod(check) => check.run(),
+    }
+}
+
+fn unknown_option(error: &clap::Error) -> Option<&str> {
+    match (error.kind(), error.get(ContextKind::InvalidArg)?) {
+        (ErrorKind::UnknownArgument, ContextValue::String(option)) => Some(option),
+        _ => None,
     }
 }
 

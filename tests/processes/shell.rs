@@ -1,4 +1,4 @@
-//! `crabcache cli` follows the redirects of a real cluster.
+//! `crabcache cli` follows the redirects of a real cluster, or covers all of its nodes.
 
 use std::fs::{self, File};
 use testkit::crabcache;
@@ -23,4 +23,35 @@ fn commands_reach_the_nodes_of_their_keys() {
     for node in 1..=3 {
         assert!(err.contains(&format!("located at 127.0.0.1:{}", nodes.port(node))), "{err}");
     }
+}
+
+#[test]
+fn keyspace_commands_cover_the_cluster_or_say_that_they_do_not() {
+    let nodes = Nodes::start(3, &[]);
+    let file = nodes.folder(1).join("commands");
+    fs::write(&file, (0..300).map(|key| format!("set key:{key} 1\n")).collect::<String>()).unwrap();
+    let run = |port: u16, words: &[&str]| {
+        let mut command = crabcache(&[&["cli", "-p", &port.to_string()], words].concat());
+        let done = command.stdin(File::open(&file).unwrap()).output().expect("it runs");
+        let [out, err] = [done.stdout, done.stderr].map(|it| String::from_utf8(it).unwrap());
+        (done.status.success(), out, err)
+    };
+    let port = nodes.port(1);
+    assert!(run(port, &["--pipe"]).1.ends_with("errors: 0, replies: 300\n"));
+    assert_eq!(run(port, &["--scan"]).1.lines().count(), 300);
+    assert_eq!(run(port, &["--whole-cluster", "keys", "*"]).1.lines().count(), 300);
+    let whole = (true, "300\n".to_owned(), String::new());
+    assert_eq!(run(port, &["--whole-cluster", "dbsize"]), whole);
+    assert_eq!(run(nodes.forward_port(1), &["dbsize"]), whole);
+    assert_eq!(run(port, &["-n", "3", "dbsize"]).2, "");
+    let (is_success, out, err) = run(port, &["-r", "2", "dbsize"]);
+    assert!(is_success && !out.contains("300"), "{out}");
+    assert!(err.lines().count() == 1 && err.contains("covers only one node"), "{err}");
+
+    let rules = ["acl", "setuser", "reader", "on", "nopass", "~*", "+@read"];
+    assert!(run(port, &rules).0);
+    let (is_success, out, err) = run(port, &["--user", "reader", "--scan"]);
+    assert!(!is_success && out.is_empty() && err.contains("forwarding port"), "{err}");
+    let (_, out, _) = run(nodes.forward_port(1), &["--user", "reader", "--scan"]);
+    assert_eq!(out.lines().count(), 300);
 }

@@ -114,6 +114,117 @@ QUEUED
 }
 
 #[test]
+fn scan_lists_the_keys_that_pipe_has_loaded() {
+    let node = Node::start(&[]);
+    let pipe = |input: &str| feed(&mut cli(node.address(), &["--pipe"]), input);
+    let set = |number| format!("*3\r\n$3\r\nSET\r\n$6\r\nk{number:05}\r\n$2\r\n\r\n\r\n");
+    let (code, out, _) = pipe(&((0..20_000).map(set).collect::<String>() + "\nset 'a b' 1"));
+    assert!(code == 0 && out.ends_with("server.\nerrors: 0, replies: 20001\n"), "{out}");
+    let scan = |words: &[&str]| printed(cli(node.address(), &["--scan"]).args(words), "");
+    assert_eq!(scan(&[]).lines().count(), 20_001);
+    assert_eq!(scan(&["--pattern", "a*", "--count", "500", "--json"]), "\"a b\"\n");
+
+    let (code, out, err) = pipe("incr k00000\nping\n");
+    assert!(code == 1 && out.ends_with("errors: 1, replies: 2\n") && err.starts_with("ERR"));
+    for (input, reason) in [
+        ("*2\r\n$4\r\nINCR\r\n$1\r\n", "the input ends"),
+        ("*1\r\n:1\r\nincr n\n", "invalid RESP"),
+        ("subscribe a b\nincr n\n", "--pipe needs one reply"),
+    ] {
+        let (code, out, err) = pipe(&format!("incr n\n{input}"));
+        assert!(code == 1 && err.contains(&format!("command 2: {reason}")), "{err}");
+        assert_eq!(out, "errors: 0, replies: 1\n");
+    }
+    node.connect().check(&["GET", "n"], "$1\r\n3\r\n");
+}
+
+#[test]
+fn commands_repeat_and_stop_at_errors_on_request() {
+    let node = Node::start(&[]);
+    let run = |words: &[&str], input| feed(&mut cli(node.address(), words), input);
+    assert_eq!(run(&["-r", "3", "-i", "0.001", "incr", "n"], "").1, "1\n2\n3\n");
+    assert_eq!(run(&["-r", "2", "nonsense"], "").2.lines().count(), 2);
+    let (code, _, err) = run(&["-e", "-r", "-1", "nonsense"], "");
+    assert_eq!((code, err.lines().count()), (1, 1));
+    let (code, out, _) = run(&["-e"], "incr n\nnonsense\nincr n\n");
+    assert_eq!((code, &*out), (1, "4\n"));
+    assert_eq!(run(&["dbsize"], ""), (0, "1\n".into(), String::new()));
+    for wrong in [
+        &["-r", "2"][..],
+        &["-i", "nan", "ping"],
+        &["--scan", "ping"],
+        &["--pattern", "a*", "flushdb"],
+    ] {
+        assert_eq!(run(wrong, "").0, 2, "{wrong:?}");
+    }
+}
+
+#[cfg(feature = "scripts")]
+#[test]
+fn eval_separates_keys_from_arguments_at_a_comma() {
+    let (node, file) = (Node::start(&[]), tempfile::NamedTempFile::new().unwrap());
+    fs::write(&file, "return {KEYS, ARGV}").unwrap();
+    let eval = |words: &[&str]| {
+        printed(cli(node.address(), &["--json", "--eval"]).arg(file.path()).args(words), "")
+    };
+    assert_eq!(eval(&[]), "[[],[]]\n");
+    assert_eq!(eval(&["a", "b"]), "[[\"a\",\"b\"],[]]\n");
+    assert_eq!(eval(&["a", ",", "-1", ","]), "[[\"a\"],[\"-1\",\",\"]]\n");
+    let (code, _, err) = feed(&mut cli(node.address(), &["--eval", "missing.lua"]), "");
+    assert!(code == 1 && err.contains("cannot read missing.lua"), "{err}");
+}
+
+#[test]
+fn json_has_one_valid_line_for_each_reply() {
+    let node = Node::start(&[]);
+    let input = r#"hset h "f\n" "é\xff"
+        hgetall h
+        zadd z 1.5 a inf b
+        zmscore z a b c
+        multi
+        incr h
+        exec"#;
+    let out = r#"1
+{"f\n":"é\\xff"}
+2
+[1.5,"inf",null]
+"OK"
+"QUEUED"
+[{"error":"WRONGTYPE Operation against a key holding the wrong kind of value"}]
+"#;
+    assert_eq!(feed(&mut cli(node.address(), &["--json"]), input), (1, out.into(), String::new()));
+    let resp2 = printed(&mut cli(node.address(), &["--json", "-2", "zscore", "z", "a"]), "");
+    assert_eq!(resp2, "\"1.5\"\n");
+}
+
+#[test]
+fn other_options_of_redis_cli_name_their_alternative() {
+    for (option, advice) in
+        [("--bigkeys", "insight"), ("--pass=hunter2", "--askpass"), ("-4", "-h")]
+    {
+        let (code, _, err) = feed(&mut cli(free_port(), &[option]), "");
+        assert!(code == 2 && err.contains("is not supported") && err.contains(advice), "{err}");
+        assert!(!err.contains("hunter2"), "{err}");
+    }
+}
+
+#[test]
+fn askpass_reads_a_password_without_showing_it() {
+    let node = Node::start(&["server.tokens=hunter2"]);
+    let run = |input| feed(&mut cli(node.address(), &["--askpass"]), input);
+    assert_eq!(run("hunter2\r\nincr n\n"), (0, "1\n".into(), String::new()));
+    assert_eq!((run("wrong\nincr n\n").0, run("").0), (1, 2));
+
+    let mut terminal =
+        Terminal::run(cli(node.address(), &["--askpass", "incr", "n"]), "Password: ");
+    terminal.master.write_all(b"hunter2\r").unwrap();
+    let before = terminal.expect("(integer) 2");
+    assert_eq!(before, "\r\n");
+    let mut terminal = Terminal::run(cli(node.address(), &["--askpass"]), "Password: ");
+    terminal.press("hun\x03", "interrupted");
+}
+
+#[test]
 fn password_after_dash_a_is_neither_printed_nor_used() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -243,6 +354,13 @@ struct Terminal {
 
 impl Terminal {
     fn start(node: &Node, home: Option<&Path>) -> Terminal {
+        let mut command = cli(node.address(), &[]);
+        command.envs(home.map(|home| ("HOME", home)));
+        Terminal::run(command, "> ")
+    }
+
+    /// Starts a command and waits for its prompt.
+    fn run(mut command: Command, prompt: &str) -> Terminal {
         let mut options = OpenOptions::new();
         options.read(true).write(true).custom_flags(libc::O_NOCTTY | libc::O_NONBLOCK);
         let master = options.open("/dev/ptmx").expect("a terminal");
@@ -254,9 +372,8 @@ impl Terminal {
             assert!(descriptor >= 0);
             File::from_raw_fd(descriptor)
         };
-        let mut command = cli(node.address(), &[]);
-        command.env("TERM", "xterm").envs(home.map(|home| ("HOME", home)));
         command
+            .env("TERM", "xterm")
             .stdin(slave.try_clone().expect("a descriptor"))
             .stdout(slave.try_clone().expect("a descriptor"))
             .stderr(slave);
@@ -271,12 +388,13 @@ impl Terminal {
         }
         let child = Running(command.spawn().expect("it runs"));
         let mut terminal = Terminal { master, child, unread: String::new() };
-        terminal.expect("> ");
+        terminal.expect(prompt);
         terminal
     }
 
+    /// Waits for a text, and returns the output before it.
     #[track_caller]
-    fn expect(&mut self, text: &str) {
+    fn expect(&mut self, text: &str) -> String {
         let is_shown = within_patience(|| {
             let mut bytes = Vec::new();
             let _ = self.master.read_to_end(&mut bytes);
@@ -284,7 +402,10 @@ impl Terminal {
             self.unread.contains(text)
         });
         assert!(is_shown, "no {text:?} in {:?}", self.unread);
-        self.unread = self.unread.split_once(text).expect("the text").1.to_owned();
+        let shown = std::mem::take(&mut self.unread);
+        let (before, after) = shown.split_once(text).expect("the text");
+        self.unread = after.to_owned();
+        before.to_owned()
     }
 
     #[track_caller]

@@ -49,6 +49,12 @@ pub const HEALTHCHECK_BYTES_MAX: u64 = 64 * 1024;
 pub const SHELL_REDIRECTS_MAX: u32 = 16;
 /// Longest line of its input or of a reply. A line of MONITOR contains whole values.
 pub const SHELL_LINE_BYTES_MAX: usize = 2 * 1024 * 1024 * 1024;
+/// Bytes of commands after which `--pipe` waits for their replies.
+pub const SHELL_PIPELINE_BYTES_MAX: usize = 128 * 1024;
+/// The default COUNT of `--scan`.
+pub const SHELL_SCAN_COUNT: u32 = 1000;
+/// Longest password that `--askpass` reads.
+pub const SHELL_PASSWORD_BYTES_MAX: usize = 4096;
 /// Deepest nesting of a reply.
 pub const SHELL_REPLY_DEPTH_MAX: u32 = 256;
 /// Lines of history that a prompt starts with. The file is cut to them when it has twice as many.

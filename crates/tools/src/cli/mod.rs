@@ -17,6 +17,7 @@ mod standby;
 mod wal;
 
 pub use backup::{fail, say};
+pub use shell::redis_cli_advice;
 
 use crate::config::redis::Directive;
 use crate::config::{Config, ConfigError};

@@ -31,18 +31,18 @@ pub(in crate::cli) enum ListKind {
 }
 
 impl Frame {
-    /// Whether this is an error, or contains one as the reply to EXEC can.
-    pub(in crate::cli) fn has_error(&self) -> bool {
+    /// The text of this error, or of the first one that it contains as the reply to EXEC can.
+    pub(in crate::cli) fn first_error(&self) -> Option<&str> {
         match self {
-            Frame::Error(_) => true,
-            Frame::List(_, elements) => elements.iter().any(Frame::has_error),
-            _ => false,
+            Frame::Error(text) => Some(text),
+            Frame::List(_, elements) => elements.iter().find_map(Frame::first_error),
+            _ => None,
         }
     }
 }
 
 /// Reads one frame. Fails with [`io::ErrorKind::InvalidData`] if the bytes are not RESP.
-pub(super) fn read(from: &mut impl BufRead) -> io::Result<Frame> {
+pub(in crate::cli) fn read(from: &mut impl BufRead) -> io::Result<Frame> {
     read_nested(from, SHELL_REPLY_DEPTH_MAX)
 }
 

@@ -19,7 +19,7 @@ mod url;
 pub(super) use crate::command::error_codes::ends_connection;
 pub(super) use advice::{Explained, without_auth_arguments};
 pub(super) use endpoint::Endpoint;
-pub(super) use frame::{Frame, ListKind};
+pub(super) use frame::{Frame, ListKind, read as read_frame};
 pub(super) use options::{ConnectOptions, OptionNames, TlsOptions};
 pub(super) use rate::{call_within_rate, throttled_ms};
 pub(super) use reply::{Reply, read as read_reply};
@@ -202,7 +202,8 @@ impl Client {
         }
     }
 
-    fn flush(&mut self) -> Result<(), ClientError> {
+    /// Sends the queued commands.
+    pub(super) fn flush(&mut self) -> Result<(), ClientError> {
         let stream = self.reader.get_mut();
         let sent = stream.write_all(&self.out).and_then(|()| stream.flush());
         self.out.clear();

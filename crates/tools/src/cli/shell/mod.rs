@@ -1,33 +1,41 @@
 //! `crabcache cli`: runs commands from the arguments, from standard input or from a prompt.
 
+mod alternatives;
 mod completion;
 mod history;
 mod interrupt;
 mod options;
 mod output;
+mod password;
+mod pipe;
 mod prompt;
 mod request;
 mod session;
 mod state;
 
+pub use alternatives::redis_cli_advice;
 pub(super) use options::ShellOptions;
 
 use super::WRONG_USE;
-use crate::limits::SHELL_LINE_BYTES_MAX;
+use super::client::{ClientError, Endpoint, Frame};
+use crate::limits::{SHELL_LINE_BYTES_MAX, SHELL_SCAN_COUNT};
 use history::HistoryFile;
 use output::{Format, note};
 use request::Request;
 use session::{Failure, Session};
 use state::State;
+use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read};
 use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 use std::process::ExitCode;
+use std::thread;
 
 /// Runs the commands. Without a prompt, the exit code is 1 if any of them failed.
 pub(super) fn run(options: &ShellOptions) -> ExitCode {
     let (reason, code) = match options.endpoint() {
         Err(reason) => (reason, ExitCode::from(WRONG_USE)),
-        Ok(endpoint) => match run_commands(options, State::new(endpoint, options.resp3)) {
+        Ok(endpoint) => match run_commands(options, endpoint) {
             Ok(code) => return code,
             Err(reason) => (reason, ExitCode::FAILURE),
         },
@@ -36,24 +44,40 @@ pub(super) fn run(options: &ShellOptions) -> ExitCode {
     code
 }
 
-fn run_commands(options: &ShellOptions, state: State) -> Result<ExitCode, String> {
+fn run_commands(options: &ShellOptions, endpoint: Endpoint) -> Result<ExitCode, String> {
     let is_raw = options.raw || !(options.no_raw || io::stdout().is_terminal());
-    let format = if is_raw { Format::Raw } else { Format::Readable };
+    let format = match is_raw {
+        _ if options.json => Format::Json,
+        true => Format::Raw,
+        false => Format::Readable,
+    };
+    let state = State::new(endpoint, options.is_resp3(), options.forwards());
     let mut session = Session::open(state, format).map_err(|failure| failure.to_string())?;
-    if !options.command.is_empty() {
-        run_one(&mut session, &from_arguments(options)?)?;
+    if options.scan {
+        until_output_closes(scan(&mut session, options, format))?;
+    } else if options.pipe {
+        let mut client = session.take_client().map_err(|failure| failure.to_string())?;
+        session.has_error = pipe::run(&mut client)?;
+    } else if !options.command.is_empty() || options.eval.is_some() {
+        until_output_closes(repeat(&mut session, &from_arguments(options)?, options))?;
     } else if io::stdin().is_terminal() {
         let file = HistoryFile::in_home().filter(|_| !options.no_history);
         prompt::run(&mut session, file).map_err(|error| format!("the terminal failed: {error}"))?;
         return Ok(ExitCode::SUCCESS);
     } else {
-        run_input(&mut session)?;
+        run_input(&mut session, options.stop_on_error)?;
     }
     Ok(if session.has_error { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 fn from_arguments(options: &ShellOptions) -> Result<Request, String> {
     let mut words: Vec<_> = options.command.iter().map(|word| word.as_bytes().to_vec()).collect();
+    if let Some(path) = &options.eval {
+        let keys = words.iter().position(|word| word == b",");
+        keys.into_iter().for_each(|comma| drop(words.remove(comma)));
+        let keys = keys.unwrap_or(words.len()).to_string();
+        words.splice(..0, [b"EVAL".to_vec(), read_script(path)?, keys.into_bytes()]);
+    }
     if options.last_from_input {
         let mut last = Vec::new();
         read_input(|input| input.read_to_end(&mut last))?;
@@ -62,16 +86,64 @@ fn from_arguments(options: &ShellOptions) -> Result<Request, String> {
     Ok(Request::new(words))
 }
 
-/// Runs a command without a prompt. A reader that has seen enough, such as `head`, is no failure.
-fn run_one(session: &mut Session, request: &Request) -> Result<(), String> {
-    match session.run(request) {
+fn read_script(path: &Path) -> Result<Vec<u8>, String> {
+    let mut script = Vec::new();
+    let mut read = |file: File| file.take(SHELL_LINE_BYTES_MAX as u64).read_to_end(&mut script);
+    match File::open(path).and_then(&mut read) {
+        Ok(SHELL_LINE_BYTES_MAX) => Err(format!("{}: the script is too long", path.display())),
+        Ok(_) => Ok(script),
+        Err(error) => Err(format!("cannot read {}: {error}", path.display())),
+    }
+}
+
+/// A reader that has seen enough, such as `head`, is no failure.
+fn until_output_closes(result: Result<(), Failure>) -> Result<(), String> {
+    match result {
         Err(Failure::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         result => result.map_err(|failure| failure.to_string()),
     }
 }
 
+/// Runs a command once, or as often as `-r` says.
+fn repeat(session: &mut Session, request: &Request, options: &ShellOptions) -> Result<(), Failure> {
+    let times = u64::try_from(options.repeat.unwrap_or(1)).unwrap_or(u64::MAX);
+    for round in 0..times {
+        options.interval.filter(|_| round > 0).into_iter().for_each(thread::park_timeout);
+        session.run(request)?;
+        if session.has_error && options.stop_on_error {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Prints each key that SCAN returns as if it were a reply.
+fn scan(session: &mut Session, options: &ShellOptions, format: Format) -> Result<(), Failure> {
+    let failure = |error: ClientError| Failure::Scan(session::describe(error));
+    let (mut client, mut cursor) = (session.take_client()?, b"0".to_vec());
+    let count = options.count.unwrap_or(SHELL_SCAN_COUNT).to_string();
+    let pattern = options.pattern.as_ref().map_or(b"*".as_slice(), |it| it.as_bytes());
+    loop {
+        let words = [b"SCAN", &cursor[..], b"MATCH", pattern, b"COUNT", count.as_bytes()];
+        let page = match client.exchange(&words).map_err(failure)? {
+            Frame::List(_, page) => <[Frame; 2]>::try_from(page).ok(),
+            Frame::Error(text) => return Err(failure(ClientError::Refused(text))),
+            _ => None,
+        };
+        let Some([Frame::Bulk(next), Frame::List(_, keys)]) = page else {
+            return Err(failure(ClientError::Protocol));
+        };
+        keys.iter().try_for_each(|key| format.print(key, false))?;
+        if next == b"0" {
+            return Ok(());
+        }
+        cursor = next;
+        options.interval.into_iter().for_each(thread::park_timeout);
+    }
+}
+
 /// Runs a command for each line, until one gets no reply.
-fn run_input(session: &mut Session) -> Result<(), String> {
+fn run_input(session: &mut Session, stop_on_error: bool) -> Result<(), String> {
     for number in 1_u64.. {
         let mut line = Vec::new();
         if read_input(|input| input.read_until(b'\n', &mut line))? == 0 {
@@ -84,6 +156,9 @@ fn run_input(session: &mut Session) -> Result<(), String> {
             Err(reason) => Err(Failure::NotSent(reason)),
         };
         result.map_err(|failure| format!("line {number}: {failure}"))?;
+        if session.has_error && stop_on_error {
+            break;
+        }
     }
     Ok(())
 }

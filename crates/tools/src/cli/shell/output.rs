@@ -1,4 +1,4 @@
-//! Prints replies as redis-cli does: with types and quotes for people, or raw for programs.
+//! Prints replies as redis-cli does: with types and quotes for people, or raw or as JSON.
 
 use crate::cli::client::{Frame, ListKind};
 use std::io::{self, BufWriter, Write};
@@ -10,6 +10,8 @@ pub(super) enum Format {
     Readable,
     /// One value per line, and error replies on standard error.
     Raw,
+    /// One reply per line, and error replies on standard error.
+    Json,
 }
 
 impl Format {
@@ -17,7 +19,8 @@ impl Format {
     pub(super) fn print(self, frame: &Frame, is_text: bool) -> io::Result<()> {
         let mut out = BufWriter::new(io::stdout().lock());
         match (self, frame) {
-            (Format::Raw, Frame::Error(text)) => note(text),
+            (Format::Raw | Format::Json, Frame::Error(text)) => note(text),
+            (Format::Json, _) => write_json(&mut out, frame).and_then(|()| writeln!(out))?,
             (Format::Raw, _) => write_raw(&mut out, frame)?,
             (Format::Readable, Frame::Bulk(bytes)) if is_text => write_text(&mut out, bytes)?,
             (Format::Readable, _) => write_readable(&mut out, frame, 0)?,
@@ -45,6 +48,55 @@ fn write_raw(out: &mut impl Write, frame: &Frame) -> io::Result<()> {
         }
         Frame::Null | Frame::List(..) => writeln!(out),
     }
+}
+
+fn write_json(out: &mut impl Write, frame: &Frame) -> io::Result<()> {
+    match frame {
+        Frame::Status(bytes) | Frame::Bulk(bytes) | Frame::Verbatim(bytes) => {
+            write_json_string(out, bytes)
+        }
+        Frame::Error(text) => write!(out, "{}", serde_json::json!({ "error": text })),
+        // The digits are kept, since a big number would lose some as a float.
+        Frame::Number(_, digits) if digits.parse::<serde_json::Number>().is_ok() => {
+            write!(out, "{digits}")
+        }
+        Frame::Number(_, text) => write_json_string(out, text.as_bytes()),
+        Frame::Boolean(value) => write!(out, "{value}"),
+        Frame::Null => write!(out, "null"),
+        Frame::List(kind, elements) => {
+            let is_map = *kind == ListKind::Map;
+            out.write_all(if is_map { b"{" } else { b"[" })?;
+            for (index, element) in elements.iter().enumerate() {
+                let is_key = is_map && index % 2 == 0;
+                if index > 0 {
+                    out.write_all(if is_map && !is_key { b":" } else { b"," })?;
+                }
+                if is_key { write_json_key(out, element) } else { write_json(out, element) }?;
+            }
+            out.write_all(if is_map { b"}" } else { b"]" })
+        }
+    }
+}
+
+/// JSON allows only strings as keys, so a number or nil becomes its text.
+fn write_json_key(out: &mut impl Write, key: &Frame) -> io::Result<()> {
+    let mut text = Vec::new();
+    match key {
+        Frame::Status(_) | Frame::Bulk(_) | Frame::Verbatim(_) => return write_json(out, key),
+        // Quoting JSON within JSON would double the length with each level.
+        _ => write_raw(&mut text, key)?,
+    }
+    write_json_string(out, text.trim_ascii_end())
+}
+
+/// Bytes that are not UTF-8 become text such as `\xff`.
+fn write_json_string(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text += chunk.valid();
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    Ok(serde_json::to_writer(out, &text)?)
 }
 
 /// Writes whole lines. The first continues the current line, and the others start at `indent`.

@@ -54,6 +54,12 @@ impl Request {
         self.name().ends_with("subscribe")
     }
 
+    /// Whether the command is about all keys of a database. Of a SCAN, only the first call counts.
+    pub(super) fn covers_keyspace(&self) -> bool {
+        matches!(self.name(), "dbsize" | "keys" | "randomkey" | "flushdb" | "flushall")
+            || self.name() == "scan" && self.has_word(1, "0")
+    }
+
     /// Whether a bulk string in reply is a report of several lines, which is shown without quotes.
     pub(super) fn returns_text(&self) -> bool {
         const REPORTS: &str = "info lolwut client|info client|list cluster|info cluster|nodes \

@@ -15,6 +15,9 @@ use std::io;
 const PINNED: &str = "crabcache: a transaction cannot move to another node. End it, run a command \
     on one of its keys to get to their node, and start it again";
 
+const ONE_NODE: &str = "crabcache: this covers only one node of the cluster. For all nodes, use \
+    --whole-cluster, or send CLIENT ROUTING FORWARD first";
+
 /// Why a command has no reply.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
@@ -26,6 +29,8 @@ pub(super) enum Failure {
     Unknown(String),
     #[error("{0}")]
     StreamEnded(String),
+    #[error("{0}. The list of keys is incomplete")]
+    Scan(String),
     #[error("cannot write the output: {0}")]
     Output(#[from] io::Error),
 }
@@ -47,6 +52,8 @@ pub(super) struct Session {
     pub(super) is_interactive: bool,
     /// Whether any reply was an error.
     pub(super) has_error: bool,
+    /// Whether the user has been told that a reply covers one node.
+    has_noted_scope: bool,
 }
 
 /// Where a MOVED or ASK reply points.
@@ -60,7 +67,7 @@ impl Session {
     /// Connects and logs in.
     pub(super) fn open(state: State, format: Format) -> Result<Session, Failure> {
         let first_address = state.endpoint.address.clone();
-        let client = Some(connect(&state.endpoint, state.is_resp3)?);
+        let client = Some(connect(&state.endpoint, &state)?);
         Ok(Session {
             state,
             client,
@@ -68,6 +75,7 @@ impl Session {
             format,
             is_interactive: false,
             has_error: false,
+            has_noted_scope: false,
         })
     }
 
@@ -94,6 +102,11 @@ impl Session {
         }
     }
 
+    /// The connection, for a caller that sends commands by itself.
+    pub(super) fn take_client(&mut self) -> Result<Client, Failure> {
+        self.client.take().map_or_else(|| self.reconnect(), Ok)
+    }
+
     /// Prints the messages that have arrived since the last reply, and notices a closed connection
     /// before a command is lost on it.
     fn catch_up(&mut self) -> io::Result<()> {
@@ -115,7 +128,7 @@ impl Session {
 
     /// Sends the command to one node after another. Keeps no connection if it fails.
     fn follow(&mut self, request: &Request) -> Result<(), Failure> {
-        let mut client = self.client.take().map_or_else(|| self.reconnect(), Ok)?;
+        let mut client = self.take_client()?;
         // A server that shuts down closes the connection without a reply, but so may a TLS port.
         let is_shutdown = request.name() == "shutdown" && !self.state.is_in_transaction();
         if is_shutdown {
@@ -165,7 +178,7 @@ impl Session {
     /// Connects to a node, which becomes the current one if that succeeds.
     fn move_to(&mut self, address: String) -> Result<Client, Failure> {
         let endpoint = Endpoint { address, ..self.state.endpoint.clone() };
-        let client = connect(&endpoint, self.state.is_resp3)?;
+        let client = connect(&endpoint, &self.state)?;
         self.state.endpoint = endpoint;
         Ok(client)
     }
@@ -199,7 +212,7 @@ impl Session {
         reply: &Frame,
     ) -> Result<(), Failure> {
         self.state.apply(request, reply);
-        self.has_error |= reply.has_error();
+        self.has_error |= reply.first_error().is_some();
         self.format.print(reply, request.returns_text())?;
         if let Frame::Error(text) = reply {
             let advice = self.state.endpoint.names.login_advice(text);
@@ -212,9 +225,27 @@ impl Session {
             for _ in 2..request.words.len() {
                 self.format.print(&client.receive_frame()?, false)?;
             }
+        } else if request.covers_keyspace() && self.may_note_scope() {
+            let hello = Request::new(vec![b"HELLO".to_vec()]);
+            // The command has its reply, whatever happens to this one.
+            let Ok(reply) = self.exchange(&mut client, &hello, false) else {
+                self.disconnect();
+                return Ok(());
+            };
+            if is_cluster_mode(&reply) {
+                self.has_noted_scope = true;
+                note(ONE_NODE);
+            }
         }
         self.client = Some(client);
         Ok(())
+    }
+
+    /// Only database 0 is spread over nodes. Without a prompt, one note is enough.
+    fn may_note_scope(&self) -> bool {
+        let is_spread = self.state.endpoint.database.unwrap_or(0) == 0;
+        let is_due = self.is_interactive || !self.has_noted_scope;
+        is_spread && is_due && !self.state.forwards && !self.state.is_queueing()
     }
 
     /// Prints messages until the connection or the last subscription ends.
@@ -232,14 +263,24 @@ impl Session {
     }
 }
 
-/// Opens a connection with the login, protocol and database of the previous one.
-fn connect(endpoint: &Endpoint, is_resp3: bool) -> Result<Client, Failure> {
+/// Opens a connection with the login, protocol, routing and database of the previous one.
+fn connect(endpoint: &Endpoint, state: &State) -> Result<Client, Failure> {
     let open = || -> Result<Client, ClientError> {
         let mut client = Client::log_in(endpoint, ClientLimits::ADMIN)?;
         if let Some(number) = endpoint.database {
             client.call(&[b"SELECT", number.to_string().as_bytes()])?;
         }
-        if is_resp3 && let Frame::Error(text) = client.exchange(&[b"HELLO", b"3"])? {
+        if state.forwards
+            && let Frame::Error(text) = client.exchange(&[b"CLIENT", b"ROUTING", b"FORWARD"])?
+            && is_cluster_mode(&client.exchange(&[b"HELLO"])?)
+            && endpoint.database.unwrap_or(0) == 0
+        {
+            let advice = "to reach all nodes without CLIENT ROUTING, connect to a forwarding port";
+            return Err(ClientError::Refused(format!("{text}; {advice}")));
+        }
+        if state.is_resp3
+            && let Frame::Error(text) = client.exchange(&[b"HELLO", b"3"])?
+        {
             return Err(ClientError::Refused(text));
         }
         client.remove_timeouts()?;
@@ -248,7 +289,14 @@ fn connect(endpoint: &Endpoint, is_resp3: bool) -> Result<Client, Failure> {
     open().map_err(|error| Failure::Connect(error.into()))
 }
 
-fn describe(error: ClientError) -> String {
+/// Whether a reply to HELLO comes from a node that redirects the commands for other nodes.
+fn is_cluster_mode(reply: &Frame) -> bool {
+    let Frame::List(_, fields) = reply else { return false };
+    let mode = [Frame::Bulk(b"mode".to_vec()), Frame::Bulk(b"cluster".to_vec())];
+    fields.chunks(2).any(|field| field == mode)
+}
+
+pub(super) fn describe(error: ClientError) -> String {
     match error {
         ClientError::Io(address, error) => format!("lost the connection to {address}: {error}"),
         error => error.to_string(),

@@ -9,6 +9,8 @@ pub(super) struct State {
     /// The current node, login and database.
     pub(super) endpoint: Endpoint,
     pub(super) is_resp3: bool,
+    /// Whether a node of a cluster forwards the commands for other nodes.
+    pub(super) forwards: bool,
     /// After MULTI, the commands that EXEC will reply to.
     queued: Option<Vec<Request>>,
     is_watching: bool,
@@ -17,13 +19,19 @@ pub(super) struct State {
 }
 
 impl State {
-    pub(super) fn new(endpoint: Endpoint, is_resp3: bool) -> State {
-        State { endpoint, is_resp3, queued: None, is_watching: false, is_transaction_lost: false }
+    pub(super) fn new(endpoint: Endpoint, is_resp3: bool, forwards: bool) -> State {
+        let (queued, is_watching, is_transaction_lost) = (None, false, false);
+        State { endpoint, is_resp3, forwards, queued, is_watching, is_transaction_lost }
     }
 
     /// Whether MULTI or WATCH ties the next commands to this connection.
     pub(super) fn is_in_transaction(&self) -> bool {
         self.queued.is_some() || self.is_watching
+    }
+
+    /// Whether the server queues commands for EXEC.
+    pub(super) fn is_queueing(&self) -> bool {
+        self.queued.is_some()
     }
 
     /// The prompt, such as `127.0.0.1:7001[2](TX)> `.
@@ -100,6 +108,7 @@ impl State {
             ("select", [number]) => {
                 self.endpoint.database = String::from_utf8_lossy(number).parse().ok();
             }
+            ("client|routing", [_, mode]) => self.forwards = mode.eq_ignore_ascii_case(b"forward"),
             ("auth", [password]) => self.log_in(None, Some(password)),
             ("auth", [user, password]) => self.log_in(Some(user), Some(password)),
             ("hello", [version, options @ ..]) => {
@@ -114,7 +123,7 @@ impl State {
             ("reset", _) => {
                 self.end_transaction();
                 self.log_in(None, None);
-                (self.endpoint.database, self.is_resp3) = (None, false);
+                (self.endpoint.database, self.is_resp3, self.forwards) = (None, false, false);
             }
             _ => {}
         }
