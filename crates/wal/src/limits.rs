@@ -69,10 +69,11 @@ const _: () = assert!(WAL_SEGMENT_BYTES_MIN > 2 * WAL_BLOCK_BYTES as u64);
 
 // The log's thread.
 
-/// Longest time from a record to the round that writes it.
+/// Longest time from a record to the round that writes it. Under `wal.policy = sync` a reply starts
+/// a round at once, and other records wait for up to [`WAL_IDLE_MS`].
 pub const WAL_TICK_MS: u64 = 5;
 /// A segment is marked as synced when nothing was synced for this long. Also the interval at which
-/// a small disk is checked.
+/// the disk is checked while writers wait for space.
 pub const WAL_IDLE_MS: u64 = 50;
 /// Unsynced bytes under `async` that trigger an early sync.
 pub const WAL_UNSYNCED_BYTES_MAX: u64 = 2 * 1024 * 1024;

@@ -331,6 +331,7 @@ impl Log {
 
     /// Waits for a round after this one; for callers that are not workers.
     pub async fn round_behind(&self, round: u64) {
+        // The thread may be asleep, and would then begin no round for up to a second.
         self.note_records();
         self.rounds.behind(round).await;
     }

@@ -22,6 +22,8 @@ pub(super) struct Outlook {
     pub(super) has_records: bool,
     /// Whether written records wait to be synced.
     pub(super) has_unsynced: bool,
+    /// Whether the segment was marked as synced after the last sync.
+    pub(super) is_marked: bool,
     /// Whether replies wait for the disk, and so request rounds themselves.
     pub(super) is_gating: bool,
     /// Whether writers wait for disk space.
@@ -41,7 +43,7 @@ impl Outlook {
         let longest = if self.lacks_space { IDLE } else { self.until_check };
         match (self.has_unsynced, IDLE.saturating_sub(self.since_sync)) {
             (true, _) => Pause::Sleep(self.interval.saturating_sub(self.since_sync).min(longest)),
-            (false, until_mark) if until_mark.is_zero() => Pause::Sleep(longest),
+            (false, _) if self.is_marked => Pause::Sleep(longest),
             // Otherwise each write would wake the thread twice: for its record and for its reply.
             (false, until_mark) if self.is_gating => Pause::Poll(until_mark),
             (false, until_mark) => Pause::Sleep(until_mark),
@@ -60,7 +62,13 @@ mod tests {
 
     fn after_sync(since_ms: u64) -> Outlook {
         let (since_sync, interval, until_check) = (ms(since_ms), ms(1000), ms(900));
-        Outlook { since_sync, interval, until_check, ..Outlook::default() }
+        Outlook {
+            since_sync,
+            interval,
+            until_check,
+            is_marked: since_sync >= IDLE,
+            ..Outlook::default()
+        }
     }
 
     #[test]
@@ -75,6 +83,11 @@ mod tests {
         assert_eq!(after_sync(10).pause(), Sleep(IDLE - ms(10)));
         assert_eq!(after_sync(60).pause(), Sleep(ms(900)));
         assert_eq!(Outlook { lacks_space: true, ..after_sync(60) }.pause(), Sleep(IDLE));
+    }
+
+    #[test]
+    fn the_mark_follows_a_slow_sync_at_once() {
+        assert_eq!(Outlook { is_marked: false, ..after_sync(60) }.pause(), Sleep(ms(0)));
     }
 
     #[test]

@@ -28,6 +28,8 @@ pub(super) struct Writer {
     /// A shard whose records the last round could not collect.
     held_shard: Option<usize>,
     synced_nanos: u64,
+    /// Whether marking the segment as synced has been tried since then.
+    is_marked: bool,
     failing: bool,
     /// The current segment: its number, when it began, and the last record of each group in it.
     segment: u64,
@@ -59,6 +61,7 @@ impl Writer {
             unsynced_bytes: 0,
             held_shard: None,
             synced_nanos: clock::monotonic_nanos(),
+            is_marked: false,
             failing: false,
             segment: lane_number,
             began_ms: clock::now().0,
@@ -120,6 +123,7 @@ impl Writer {
         let outlook = Outlook {
             has_records: log.has_records(),
             has_unsynced: !self.unsynced.is_empty(),
+            is_marked: self.is_marked || self.failing,
             is_gating: log.is_gating(),
             lacks_space: log.lacks_space(),
             since_sync: Duration::from_nanos(now.saturating_sub(self.synced_nanos)),
@@ -234,6 +238,7 @@ impl Writer {
         if self.unsynced.is_empty() {
             let idle = now.saturating_sub(self.synced_nanos) >= limits::WAL_IDLE_MS * 1_000_000;
             if idle || ending {
+                self.is_marked = true;
                 self.lane.mark_synced()?;
             }
             self.well();
@@ -244,7 +249,7 @@ impl Writer {
         }
         let began = clock::monotonic_nanos();
         self.lane.sync()?;
-        self.synced_nanos = now;
+        (self.synced_nanos, self.is_marked) = (now, false);
         let took = clock::monotonic_nanos().saturating_sub(began);
         self.log.figures.synced(took);
         self.gather.synced(took, self.served, self.log.bell.asked());
