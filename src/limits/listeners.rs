@@ -8,7 +8,7 @@ pub const SENTINEL_CONFIRM_MS_MAX: u64 = 1500;
 /// Longest time until the Sentinel port notices that its node has a lease again.
 pub const SENTINEL_LOOK_MS: u64 = 100;
 
-/// The same for the connections of a `replicated` listener, which follow changes of its role.
+/// Interval at which the role of a `replicated` listener is checked for its connections.
 pub const ROLE_CHECK_MS: u64 = 100;
 /// Time for which the connections of a former primary stay open, so that the writes under way get
 /// their replies.

@@ -78,7 +78,7 @@ impl Wake for Signal {
         raised.fetch_or(self.bits, SeqCst);
         let before = activity.swap(Activity::Running as u8, SeqCst);
         if before == Activity::WaitingInEpoll as u8 {
-            // Even if this fails, the wait has a short time limit.
+            // Even if this fails, the wait ends with the next step of maintenance.
             let _ = epoll.wake();
         } else if before == Activity::WaitingInRuntime as u8 {
             task.get().inspect(|task| task.wake_by_ref());

@@ -127,7 +127,7 @@ impl Lane {
         times.watched()
     }
 
-    /// Sets the timer to the timeout that was left to the worker, because it is blocked.
+    /// Sets the timer to the timeout that was left to a worker that can no longer watch it.
     pub(super) fn arm_watched(&self) {
         let watched = self.times.lock().take_watched();
         self.arm(watched, clock::instant());

@@ -69,6 +69,8 @@ thread_local! {
     static CURRENT: Cell<Option<usize>> = const { Cell::new(None) };
     /// During a worker's round and its flush, a bit for each lane that it drives.
     static DRIVEN: Cell<u64> = const { Cell::new(0) };
+    /// The number of workers that drove lanes when that round began.
+    static DRIVEN_AMONG: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Whether this thread is the lane's worker, which asks for its timeout before it waits.
@@ -116,7 +118,11 @@ impl Drop for Batch<'_> {
         let Some(lanes) = self.lanes else { return };
         CURRENT.set(None);
         set_bits(UNFLUSHED.take().unwrap_or(0)).for_each(|lane| lanes.flush(lane));
-        DRIVEN.set(0);
+        let driven = DRIVEN.take();
+        if driven != 0 && lanes.active() != DRIVEN_AMONG.get() {
+            // A lane's new worker may have begun to wait without knowing of its latest timeouts.
+            set_bits(driven).for_each(|lane| lanes.lane(lane).arm_watched());
+        }
     }
 }
 
@@ -360,6 +366,7 @@ impl Lanes {
             presence.set_running(clock::monotonic_nanos());
             rounds.store(rounds.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
         }
+        DRIVEN_AMONG.set(self.active());
         DRIVEN.set(self.driven_by(worker).fold(0, |bits, lane| bits | 1 << lane));
         CURRENT.set(Some(worker % self.count()));
         self.batch()

@@ -43,9 +43,13 @@ impl Standby {
 
     #[inline]
     fn note(&self, event: u8) {
-        if self.flags.load(Ordering::Relaxed) & event == 0
-            && self.flags.fetch_or(event, Ordering::SeqCst) & (event | event << 2) == event << 2
-        {
+        if self.flags.load(Ordering::Relaxed) & event != 0 {
+            return;
+        }
+        let before = self.flags.fetch_or(event, Ordering::SeqCst);
+        // Setting the bell again for a second event would postpone it.
+        let requested = before >> 2;
+        if requested & event != 0 && requested & before == 0 {
             self.bell.set(Some(Duration::from_millis(STANDBY_MS)));
         }
     }
@@ -65,8 +69,8 @@ impl Standby {
     }
 }
 
-/// What a worker is doing: the monotonic time at which its last round began, or one of two other
-/// values.
+/// What a worker is doing: the monotonic time at which its last round began, or `UNKNOWN` or
+/// `WAITING`.
 #[derive(Default)]
 pub(super) struct Presence(AtomicU64);
 
@@ -163,10 +167,11 @@ impl Watch {
 pub(super) fn run(lanes: &Lanes) {
     let standby = &lanes.0.standby;
     let (mut watches, mut pace) = (vec![Watch::Served; lanes.count()], Pace::default());
+    let mut rounds = vec![0; lanes.count()];
     while !standby.has_stopped() {
         let events = standby.flags.swap(0, Ordering::SeqCst);
         let waiting = (0..lanes.count()).all(|lane| lanes.presence(lane).is_waiting());
-        check(lanes, &mut watches);
+        check(lanes, &mut watches, &mut rounds);
         match pace.next(events, watches.iter().all(|watch| *watch == Watch::Served), waiting) {
             Pause::Sleep if standby.listen(RING_IF_USED | RING_IF_HURRIED) => sleep(lanes),
             Pause::Long if standby.listen(RING_IF_HURRIED) => {
@@ -195,10 +200,13 @@ fn drive_until_check(lanes: &Lanes, watches: &[Watch]) {
     }
 }
 
-fn check(lanes: &Lanes, watches: &mut [Watch]) {
-    // A waiting worker is woken by its lanes.
-    let unattended = (0..lanes.count()).filter(|lane| !lanes.presence(*lane).is_waiting());
-    let ready = readable(lanes, unattended, Some(0));
+/// `last_rounds` has the rounds of each lane's worker at the previous check.
+fn check(lanes: &Lanes, watches: &mut [Watch], last_rounds: &mut [u64]) {
+    // A waiting worker is woken by its lanes. If it has begun no round, it may get no CPU time.
+    let is_unattended = |lane: &usize| {
+        !lanes.presence(*lane).is_waiting() || lanes.rounds(*lane) == last_rounds[*lane]
+    };
+    let ready = readable(lanes, (0..lanes.count()).filter(is_unattended), Some(0));
     // A worker may have been blocked between a record or a scheduled turn and the hook.
     lanes.call_hook();
     for (index, watch) in watches.iter_mut().enumerate() {
@@ -209,6 +217,7 @@ fn check(lanes: &Lanes, watches: &mut [Watch]) {
         let has_work =
             ready.contains(&index) || lane.is_delivering() || is_late && !presence.is_waiting();
         let rounds = lanes.rounds(index);
+        last_rounds[index] = rounds;
         let next = watch.next(has_work, rounds, presence.is_blocked(clock::monotonic_nanos()));
         if std::mem::replace(watch, next) != next && matches!(next, Watch::TakenOver(_)) {
             // The worker takes the lane back with its next round.
