@@ -33,6 +33,17 @@ pub const BODY_MS_MAX: u64 = 1000;
 
 const _: () = assert!(NEIGHBOURS_MS_MAX < NEIGHBOURS_ASK_MS);
 
+// Since when a node is down.
+
+/// The time is exact if the node was seen up at most this long before.
+pub const OUTAGE_GAP_MS_MAX: u64 = 10_000;
+/// A node that has sent no report is known to be alive once it has counted as up for this long.
+pub const OUTAGE_DOUBT_MS: u64 = 60_000;
+/// A node that has no exact time asks other nodes for this long, …
+pub const OUTAGE_ASK_MS: u64 = 60_000;
+/// … and at most this many of them.
+pub const OUTAGE_WITNESSES_MAX: usize = 4;
+
 // From when on something is a finding.
 
 /// Segments of the log for which the disk must have space, besides a snapshot.

@@ -2,6 +2,7 @@
 
 use super::super::Server;
 use super::super::admin_cluster::status::Seen;
+use super::members::Member;
 use super::remote::Query;
 use super::{clients, traffic};
 use crate::acl::User;
@@ -32,6 +33,15 @@ impl Event {
     pub(super) fn ended(what: Finding, at_ms: u64) -> Event {
         Event { at_ms, begun: false, what }
     }
+}
+
+/// The reply to `/v1/vitals`.
+#[derive(Serialize)]
+struct OverviewReply {
+    #[serde(flatten)]
+    overview: Overview,
+    /// Empty without a cluster.
+    members: Vec<Member>,
 }
 
 impl Server {
@@ -103,7 +113,7 @@ impl Server {
         }
     }
 
-    fn overview(&self) -> impl Future<Output = Overview> + Send + use<> {
+    fn overview(&self) -> impl Future<Output = OverviewReply> + Send + use<> {
         let (mut seen, own, peers) = (self.seen(), self.vitals(), self.peers());
         let findings = seen.as_ref().map(|seen| self.cluster_findings(seen)).unwrap_or_default();
         let state = seen.as_ref().map(|seen| &seen.published.state);
@@ -117,18 +127,22 @@ impl Server {
             groups: seen.as_ref().map(|seen| seen.facts().groups),
             ..Overview::default()
         };
+        let members = seen.as_ref().map(|seen| self.describe_members(seen)).unwrap_or_default();
         let reports = self.reports(seen.as_ref());
         let sync = synchronous::of_cluster(self.peers(), seen.as_ref().and_then(Seen::sync));
         let disks = self.disk_failures(seen.as_ref());
+        let outages = self.board.outages.clone();
         async move {
             let (mut reports, sync, disks) = tokio::join!(reports, sync, disks);
             start.findings.extend(disks);
+            outages.lock().remember(&reports, clock::now().0);
             reports.push(own);
             if let Some(seen) = &mut seen {
                 peers.add_lags(seen).await;
             }
             let nodes = seen.as_ref().map_or_else(|| vec![alone()], Seen::rows);
-            overview(Overview { sync, nodes, ..start }, &reports)
+            let overview = overview(Overview { sync, nodes, ..start }, &reports);
+            OverviewReply { overview, members }
         }
     }
 
@@ -141,6 +155,7 @@ impl Server {
             "vitals": vitals,
             "lines": inner.history.lines(),
             "day": inner.history.day(),
+            "times_ms": inner.point_times,
             "policy": facts.policy,
             "log": { "policy": facts.log.policy, "state": facts.log.health.name() },
             "workers": [facts.workers_active, self.shared.metrics.worker_count()],
@@ -196,14 +211,13 @@ impl Server {
             }
             Question::Traffic if !user.sees_everything() => {
                 let others = self.query_others(&Query::TrafficFor(user.name().into())).await;
-                reply(&traffic::joined(others.into_iter().chain([self.traffic(Some(user))])))
+                reply(&self.join_traffic(others, Some(user)))
             }
             Question::Traffic => {
                 let seen = self.seen();
                 let others = self.ask_others::<traffic::Traffic>(seen.as_ref(), Question::Traffic);
                 drop(seen);
-                let own = self.traffic(None);
-                reply(&traffic::joined(others.await.into_iter().chain([own])))
+                reply(&self.join_traffic(others.await, None))
             }
             Question::Key(name) => self.find_key(0, &name, user).await,
             Question::KeyIn(database, name) => self.find_key(database, &name, user).await,

@@ -11,8 +11,11 @@ mod databases;
 mod fullness;
 mod key;
 mod login;
+mod members;
 mod misplaced;
 mod others;
+mod outages;
+mod point_times;
 mod pulse;
 mod remote;
 mod traffic;
@@ -34,7 +37,9 @@ use crate::vitals::{
 use cluster::control::LoginKey;
 use cluster::database::Database;
 use others::Others;
+use outages::Outages;
 use parking_lot::Mutex;
+use point_times::PointTimes;
 use pulse::Counted;
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
@@ -48,6 +53,7 @@ pub(super) struct Notes {
     /// Whether the engine has yet to receive a change of `data_limit`.
     is_data_limit_due: AtomicBool,
     others: Arc<Others>,
+    outages: Arc<Mutex<Outages>>,
     /// Signs login cookies while there is no key of a cluster. Created by the first such login.
     login_key: OnceLock<Option<LoginKey>>,
 }
@@ -55,6 +61,7 @@ pub(super) struct Notes {
 #[derive(Default)]
 struct Inner {
     history: History,
+    point_times: PointTimes,
     incidents: Incidents,
     client_rates: ClientRates,
     misplaced: misplaced::Misplaced,
@@ -137,12 +144,18 @@ impl Server {
             None => Default::default(),
         };
         self.board.inner.lock().silence.update(polled.into_iter(), &reports);
+        self.board.outages.lock().remember(&reports, clock::now().0);
     }
 
-    /// Prefetches reports, and compares policies and clients' rates. Call it every
+    /// Prefetches reports, compares policies and clients' rates, and dates outages. Call it every
     /// `limits::board::POLICIES_COMPARE_MS`.
     pub async fn poll_other_nodes(&self) {
-        tokio::join!(self.prefetch_reports(), self.compare_policies(), self.compare_client_rates());
+        tokio::join!(
+            self.prefetch_reports(),
+            self.compare_policies(),
+            self.compare_client_rates(),
+            self.date_outages()
+        );
     }
 
     /// Compares the eviction policies and database quotas of all nodes, since CONFIG SET changes

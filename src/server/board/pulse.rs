@@ -106,7 +106,7 @@ impl Server {
         let facts = self.facts();
         let counted = self.shared.metrics.pulse();
         let shards = self.shard_stats.all_shards();
-        let seen = self.seen();
+        let seen = self.seen().inspect(|seen| self.note_outages(seen));
         let place = DataFolder::of(&self.config.lock());
         let cgroup = cgroup();
         let sum = |number: fn(&crate::engine::StoreStats) -> u64| -> u64 {
@@ -233,6 +233,7 @@ impl Inner {
     fn note(&mut self, pulse: Pulse, has_rates: bool) {
         if has_rates {
             self.history.push(pulse);
+            self.point_times.push(clock::now().0);
         }
     }
 

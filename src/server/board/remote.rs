@@ -22,6 +22,8 @@ pub(super) enum Query {
     PasswordUses,
     /// The latest entries of its audit log.
     Audit,
+    /// When the nodes that it considers down went down.
+    Outages,
 }
 
 impl Server {
@@ -36,6 +38,7 @@ impl Server {
             }
             Query::Task { task, is_plan } => serde_json::to_vec(&self.run_task(task, is_plan)),
             Query::Audit => serde_json::to_vec(&self.own_audit_rows()),
+            Query::Outages => serde_json::to_vec(&self.board.outages.lock().onsets()),
             Query::PasswordUses => serde_json::to_vec(&self.password_uses()),
         };
         reply.ok().map(Bytes::from)

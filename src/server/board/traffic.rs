@@ -10,6 +10,8 @@ use crate::command::{Arg, Args, spec};
 use crate::limits::board::{HOT_KEY_BYTES_MAX, ROWS_MAX};
 use crate::metrics::{CommandIndex, PulseTotals};
 use crate::worker::{SlowEntry, SlowRoute};
+use cluster::node::NodeId;
+use cluster::slot::Group;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +36,9 @@ pub(super) struct Traffic {
     hot: Vec<(String, f64)>,
     /// Commands a second on each group.
     groups: Vec<f64>,
+    /// The primary of each group. Only the traffic of a whole cluster has them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    primaries: Vec<Option<u64>>,
     /// Commands a second.
     ops: f64,
     /// Number of commands that were looked at.
@@ -117,9 +122,20 @@ impl Server {
             slow: slow.iter().map(|entry| Slow::new(entry, node)).collect(),
             hot: counts.hot_keys().map(|(key, count)| (name(key), share(count))).collect(),
             groups: counts.groups.iter().map(|count| share((*count).into()) * ops).collect(),
+            primaries: Vec::new(),
             ops,
             samples: counts.total,
         }
+    }
+
+    /// The traffic of the whole cluster, given that of the other nodes.
+    pub(super) fn join_traffic(&self, others: Vec<Traffic>, restricted: Option<&User>) -> Traffic {
+        let mut all = joined(others.into_iter().chain([self.traffic(restricted)]));
+        if let Some(view) = self.shared.views.get() {
+            let primary = |group| view.topology().owner(group).map(NodeId::number);
+            all.primaries = Group::all().map(primary).collect();
+        }
+        all
     }
 }
 
@@ -161,7 +177,7 @@ fn shown(words: &[Vec<u8>]) -> String {
 }
 
 /// The traffic of several nodes together. Keys count by what their nodes do.
-pub(super) fn joined(nodes: impl Iterator<Item = Traffic>) -> Traffic {
+fn joined(nodes: impl Iterator<Item = Traffic>) -> Traffic {
     let mut all = Traffic::default();
     let mut hot: BTreeMap<String, f64> = BTreeMap::new();
     for node in nodes {
@@ -238,6 +254,7 @@ mod tests {
             groups: vec![ops],
             ops,
             samples: 10,
+            ..Traffic::default()
         };
         let all = joined([node(900.0, "a", 0.1, 5), node(100.0, "b", 0.5, 9)].into_iter());
         assert_eq!(all.hot, [("a".into(), 0.09), ("b".into(), 0.05)]);
