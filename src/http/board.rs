@@ -21,7 +21,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{FromRequestParts, Path, Query, State};
 use axum::http::header::{self, HeaderMap, HeaderName};
 use axum::http::request::Parts;
-use axum::http::{Method, StatusCode, Uri};
+use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use serde::Deserialize;
@@ -29,11 +29,28 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-const HTML: &str = include_str!("board/index.html");
-const CSS: &str = include_str!("board/board.css");
-const SCRIPT: &str = include_str!("board/board.js");
-const ADMIN_SCRIPT: &str = include_str!("board/admin.js");
-const INSIGHT_SCRIPT: &str = include_str!("board/insight.js");
+const HTML: &str = "text/html; charset=utf-8";
+const CSS: &str = "text/css; charset=utf-8";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+const TEXT: &str = "text/plain; charset=utf-8";
+
+const INDEX: &str = include_str!("board/index.html");
+/// The files that the page loads from `/dashboard/`, with their content types.
+const FILES: [(&str, &str, &str); 13] = [
+    ("board.css", CSS, include_str!("board/board.css")),
+    ("charts.css", CSS, include_str!("board/charts.css")),
+    ("admin.js", SCRIPT, include_str!("board/admin.js")),
+    ("axes.js", SCRIPT, include_str!("board/axes.js")),
+    ("board.js", SCRIPT, include_str!("board/board.js")),
+    ("chart.js", SCRIPT, include_str!("board/chart.js")),
+    ("heatmap.js", SCRIPT, include_str!("board/heatmap.js")),
+    ("history.js", SCRIPT, include_str!("board/history.js")),
+    ("hosts.js", SCRIPT, include_str!("board/hosts.js")),
+    ("insight.js", SCRIPT, include_str!("board/insight.js")),
+    ("metrics.js", SCRIPT, include_str!("board/metrics.js")),
+    ("outage.js", SCRIPT, include_str!("board/outage.js")),
+    ("playbook.js", SCRIPT, include_str!("board/playbook.js")),
+];
 /// What to do about each finding.
 const PLAYBOOKS: &str = include_str!("../../docs/operate/playbooks.md");
 
@@ -59,14 +76,17 @@ pub(super) fn routes() -> Router<Pages> {
     let with_body = |request: fn(Bytes) -> Request| {
         post(move |visit: Visit, body: Body| visit.serve_body(body, request))
     };
-    operators::routes()
-        .route("/", get(file))
-        .route("/dashboard", get(file))
-        .route("/dashboard/board.css", get(file))
-        .route("/dashboard/board.js", get(file))
-        .route("/dashboard/admin.js", get(file))
-        .route("/dashboard/insight.js", get(file))
-        .route("/dashboard/playbooks.md", get(file))
+    let file = |kind: &'static str, text: &'static str| {
+        get(move |State(pages): State<Pages>, headers: HeaderMap| file(pages, headers, kind, text))
+    };
+    let mut router = operators::routes();
+    for (name, kind, text) in FILES {
+        router = router.route(&format!("/dashboard/{name}"), file(kind, text));
+    }
+    router
+        .route("/", file(HTML, INDEX))
+        .route("/dashboard", file(HTML, INDEX))
+        .route("/dashboard/playbooks.md", file(TEXT, PLAYBOOKS))
         .route("/v1/vitals", ask(Question::Overview))
         .route("/v1/findings", ask(Question::Findings))
         .route("/v1/clients", ask(Question::Clients))
@@ -86,18 +106,15 @@ pub(super) fn routes() -> Router<Pages> {
         .fallback(unknown_route)
 }
 
-async fn file(State(pages): State<Pages>, headers: HeaderMap, uri: Uri) -> Response {
+async fn file(
+    pages: Pages,
+    headers: HeaderMap,
+    kind: &'static str,
+    text: &'static str,
+) -> Response {
     if pages.state.board.is_open() && !has_local_host(&headers) {
         return (StatusCode::MISDIRECTED_REQUEST, format!("{FOREIGN_HOST}\n")).into_response();
     }
-    let (kind, text) = match uri.path() {
-        "/dashboard/board.css" => ("text/css; charset=utf-8", CSS),
-        "/dashboard/playbooks.md" => ("text/plain; charset=utf-8", PLAYBOOKS),
-        "/dashboard/board.js" => ("text/javascript; charset=utf-8", SCRIPT),
-        "/dashboard/admin.js" => ("text/javascript; charset=utf-8", ADMIN_SCRIPT),
-        "/dashboard/insight.js" => ("text/javascript; charset=utf-8", INSIGHT_SCRIPT),
-        _ => ("text/html; charset=utf-8", HTML),
-    };
     (HEADERS, [(header::CONTENT_TYPE, kind)], text).into_response()
 }
 
@@ -265,12 +282,12 @@ fn error(status: StatusCode, reason: &str) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use super::{ADMIN_SCRIPT, CSS, HTML, INSIGHT_SCRIPT, SCRIPT};
+    use super::{FILES, INDEX};
 
     #[test]
     fn the_page_is_small_and_fetches_nothing() {
-        let files = [HTML, CSS, SCRIPT, ADMIN_SCRIPT, INSIGHT_SCRIPT];
-        assert!(files.concat().len() <= 56 * 1024);
+        let files: Vec<&str> = FILES.iter().map(|(_, _, text)| *text).chain([INDEX]).collect();
+        assert!(files.concat().len() <= 96 * 1024);
         for text in files {
             let urls = text.matches("http").count() - text.matches("http://www.w3.org/").count();
             assert_eq!(urls, 0, "an address elsewhere");

@@ -1,5 +1,6 @@
 //! Uses the dashboard in headless Chromium: opens every page, logs in and performs an action.
 
+mod incident;
 mod page;
 
 use page::Page;
@@ -14,7 +15,8 @@ const MARKUP_KEY: &str = "app:<img src=x onerror=alert()>:1";
 const MARKUP_CLIENT: &str = "<img>billing";
 
 /// The routes that every user may open, each with one of its headings.
-const PAGES: [(&str, &str); 9] = [
+const PAGES: [(&str, &str); 10] = [
+    ("metrics", "p99 latency"),
     ("traffic", "Load by group"),
     ("insight", "Key prefixes"),
     ("clients", "Top clients"),

@@ -1,5 +1,6 @@
 // Login, actions, users and the audit log. The node checks all permissions; this only hides buttons.
-import { ask, bytes, card, clock, draw, first, h, none, patch, plural, row, said, span, table, td, th } from './board.js';
+import { ask, bytes, card, clock, draw, first, h, loadOverview, none, patch, plural, row, said, span, table, td, th } from './board.js';
+import { nodeLink, nodeName } from './hosts.js';
 
 const dialog = document.querySelector('dialog'), account = document.getElementById('account');
 let allowed = [], loginError = '';
@@ -65,16 +66,16 @@ const actionButton = (request, subject) => may(request.action) && [button(first(
 export const killCell = ({ node, id, address }) => may('kill') && td('', actionButton({ action: 'kill', node, id, address }, `client ${id} at ${address}`));
 export const killHead = () => may('kill') && th('', 'action');
 
-const ACTIONS_BY_STATE = { down: 'failover undrain remove forget', draining: 'undrain remove snapshot', leaving: 'undrain forget snapshot' };
+const ACTIONS_BY_STATE = { down: 'forget failover undrain remove', draining: 'undrain remove snapshot', leaving: 'undrain forget snapshot' };
 export async function actions() {
-  const { cluster, nodes } = await ask('/v1/vitals');
+  const { cluster, nodes } = await loadOverview();
   const offered = state => (cluster ? ACTIONS_BY_STATE[state] ?? 'drain remove failover snapshot' : 'snapshot').split(' ');
-  const cells = ({ id, state, copies }) => row(td('', id || 'this node'), td('', state), td('', copies),
+  const cells = ({ id, state, copies }) => row(td('host', nodeLink(id)), td('', state), td('', copies),
     td('long', offered(state).map(action => actionButton({ action, node: id }, 'node ' + id))));
   return [card('Nodes', table(heads('node', 'state', 'groups', 'actions'), nodes.map(cells))),
     cluster && may('move') ? card('Move slots', form(({ slots, node }) => showPlan({ action: 'move', slots, node: Number(node) }),
-      field('slots, such as 0-31', { name: 'slots' }), h('select', { name: 'node', 'aria-label': 'new primary' }, nodes.map(({ id }) => h('option', { value: id }, 'to node ' + id))),
-      h('button', {}, 'Move'))) : null, none('Each action shows its plan first.')];
+      field('slots, such as 0-31', { name: 'slots' }), h('select', { name: 'node', 'aria-label': 'new primary' }, nodes.map(({ id }) => h('option', { value: id }, 'to ' + nodeName(id)))),
+      h('button', {}, 'Move'))) : null, none('Each action shows its plan first.' + (cluster ? ' Remove only empties a node. Forget takes an empty or dead node out of the cluster.' : ''))];
 }
 
 export const revealButton = (name, db) => may('value') && h('p', { class: 'hint' }, button('Show value', () => ask('/v1/value', { name, db: Number(db ?? 0) }).then(

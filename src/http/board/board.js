@@ -1,9 +1,16 @@
 // The dashboard of a node. Asks only this node, every two seconds, and not while the page is
 // hidden. Everything it shows is set as text: names and values of users are never markup.
 import * as admin from './admin.js';
+import { heatmap } from './heatmap.js';
+import { loadHistories } from './history.js';
+import { nodeLink, nodeName, withHosts } from './hosts.js';
 import { insight } from './insight.js';
+import { metrics, nodeCharts } from './metrics.js';
+import { findingSince, outagePage } from './outage.js';
+import { playbook } from './playbook.js';
 export { ask, badge, bar, bytes, card, clock, draw, first, h, find as keyLink, none, patch, percent, plural, row, said, short, span, svg, table, td, th, view };
-const PERIOD = 2000, POINTS = 60, COMMANDS_SHOWN = 20;
+export { book, last, loadOverview, micros, title, told };
+const PERIOD = 2000, STALE_MS = 10000, POINTS = 60, COMMANDS_SHOWN = 20;
 // A cluster with more than ROWS_MAX nodes has ROWS_FEW rows, the worst first, and a badge for each other node.
 const ROWS_MAX = 30, ROWS_FEW = 12;
 const main = document.getElementById('main'), asked = document.getElementById('asked');
@@ -37,7 +44,7 @@ function patch(old, now) {
     after = node?.nextSibling;
     if (!node) was.remove();
     else if (!was) old.append(node);
-    else if (was.nodeName !== node.nodeName || was.nodeName === 'CANVAS') was.replaceWith(node);
+    else if (was.nodeName !== node.nodeName) was.replaceWith(node);
     else if (was.nodeType === 3) { if (was.data !== node.data) was.data = node.data; }
     else if (was.nodeName !== 'TD' || !was.isEqualNode(node)) {
       for (const name of was.getAttributeNames()) if (!node.hasAttribute(name)) was.removeAttribute(name);
@@ -84,9 +91,9 @@ const end = list => list.length ? list[list.length - 1] : 0;
 const plural = (n, one, many) => `${short(n)} ${n === 1 ? one : many}`;
 
 // A line of ten minutes that begins at 0 and ends now.
-function line(values, what, most = 0, points = POINTS) {
-  const top = Math.max(most, ...values, 1e-9), from = points - values.length;
-  const at = values.map((v, i) => `${Math.round((from + i) * 1000 / (points - 1))} ${Math.round(240 - 230 * v / top)}`);
+function line(values, what, most = 0) {
+  const top = Math.max(most, ...values, 1e-9), from = POINTS - values.length;
+  const at = values.map((v, i) => `${Math.round((from + i) * 1000 / (POINTS - 1))} ${Math.round(240 - 230 * v / top)}`);
   if (at.length === 1) at.unshift(`990 ${at[0].split(' ')[1]}`);
   const path = at.length ? 'M' + at.join('L') : '';
   const start = at.length ? at[0].split(' ')[0] : 0;
@@ -101,7 +108,7 @@ const badge = (level, text) => h('span', { class: 'badge ' + level }, `${SIGN[le
 const bar = (part, isWarning) => h('span', { class: isWarning ? 'bar attention' : 'bar' }, h('i', { 'width%': Math.min(part * 100, 100) }));
 const first = text => text.charAt(0).toUpperCase() + text.slice(1);
 // Titles of the node that is asked do not name it.
-const title = ({ title, node }) => first(!node && last?.asked ? title.replace(/^the node\b/, 'node ' + last.asked) : title);
+const title = ({ title, node }) => first(withHosts(!node && last?.asked ? title.replace(/^the node\b/, 'node ' + last.asked) : title));
 const row = (...cells) => h('tr', {}, ...cells);
 const td = (kind, ...kids) => h('td', { class: kind }, ...kids);
 const th = (kind, text) => h('th', { class: kind, scope: 'col' }, text);
@@ -125,16 +132,16 @@ function banner(data) {
   return h('section', { class: 'banner ' + data.state },
     h('h1', {}, calm ? '✔ Healthy' : SIGN[data.state] + ' ' + title(worst)),
     !calm && (worst.detail || worst.since_ms) ? h('p', {}, first(worst.detail || ''), worst.detail && ' · ',
-      `since ${clock(worst.since_ms)} · `, book(worst)) : null,
+      findingSince(worst), ' · ', book(worst)) : null,
     h('p', { class: 'quiet' }, first(about.join(', ') + '.')),
     more.length ? h('ul', {}, ...more.map(told)) : null);
 }
 const told = finding => h('li', {}, badge(finding.level, LEVEL_LABEL[finding.level]), ' ', title(finding),
-  finding.detail && h('span', { class: 'quiet' }, ' – ' + finding.detail), finding.level !== 'notice' && [' · ', book(finding)]);
-const book = finding => h('a', { href: '#/playbook/' + encodeURIComponent(finding.code) }, 'playbook');
+  finding.detail && h('span', { class: 'quiet' }, ' – ' + finding.detail), finding.code === 'node_down' && [' ', findingSince(finding)], ' · ', book(finding));
+const book = finding => h('a', { href: '#/playbook/' + encodeURIComponent(finding.code) + (finding.node ? '/' + finding.node : '') }, 'playbook');
 
 function tile(name, value, values, most, note) {
-  return h('section', { class: 'card tile' }, h('p', { class: 'name' }, name),
+  return h('section', { class: 'card tile' }, h('p', { class: 'name' }, h('a', { href: '#/metrics' }, name)),
     h('p', { class: 'value' }, value, note && h('small', {}, ' ' + note)), line(values, name + ', last ten minutes', most));
 }
 function tiles({ total, nodes }) {
@@ -168,7 +175,7 @@ function nodes(data) {
     const part = node.memory_max ? node.memory / node.memory_max : 0;
     const known = (kind, ...kids) => td(kind, ...(node.known ? kids : ['–']));
     return row(
-      td('', h('a', { href: '#/node/' + node.id }, cluster ? 'node ' + node.id : 'this node'), zones && h('span', { class: 'quiet wide' }, ' ' + node.zone)),
+      td('host', nodeLink(node.id), zones && h('span', { class: 'quiet wide' }, ' ' + node.zone)),
       td('state', badge(level, text)),
       known('wide', node.version),
       known('number wide', short(end(node.ops))),
@@ -182,7 +189,7 @@ function nodes(data) {
       known('number wide', short(Math.round(node.clients))));
   };
   const others = all.length > ROWS_MAX && !view.all ? all.splice(ROWS_FEW) : [];
-  const small = ([{ id }, level, text]) => h('a', { href: '#/node/' + id, class: 'badge ' + level, title: `node ${id}: ${text}` }, `${SIGN[level]} ${id}`);
+  const small = ([{ id }, level, text]) => h('a', { href: '#/node/' + id, class: 'badge ' + level, title: `${nodeName(id)}: ${text}` }, `${SIGN[level]} ${id}`);
   return card(all.length > 1 ? 'Nodes' : 'Node', table([th('', 'node'), th('', 'state'), th('wide', 'version'), th('number wide', 'ops/s'), th('wide', '10 min'),
     th('number', 'p99 latency'), th('number wide', 'execution time (p99)'), th('gap', 'memory'), cluster && th('number wide', 'primary groups'),
     cluster && th('number wide', 'replication lag'), th('number wide', 'clients')], all.map(cells)),
@@ -217,35 +224,21 @@ function databases(all, cluster, findings) {
       cluster && [th('wide', 'primary'), th('wide', 'replicas')], th('number', 'failed, last minute')], all.map(cells)));
 }
 
-// Lines of a node: name, kind of number, and what it is at most.
-const LINES = [['ops', 'Operations per second', short], ['peer_ops', 'Operations per second for other nodes', short],
-  ['client_p99_us', 'p99 latency', micros], ['p99_us', 'Execution time (p99)', micros],
-  ['memory', 'Used memory', bytes], ['clients', 'Clients', n => short(Math.round(n))], ['hits', 'Hits per second', short],
-  ['misses', 'Misses per second', short], ['evictions', 'Evictions per second', short],
-  ['errors', 'Errors per second', short], ['refused', 'Rejected commands per second', short],
-  ['bytes_in', 'Network in, per second', bytes], ['bytes_out', 'Network out, per second', bytes],
-  ['sync_ms', 'p99 WAL fsync latency', ms => micros(ms * 1000)], ['cpu', 'CPU usage (cores)', cpu => cpu.toFixed(2)]];
-
-async function node(id) {
-  const data = await ask('/v1/nodes/' + Number(id)), { vitals } = data, day = view.day;
-  const lines = day ? data.day : data.lines, points = day ? 288 : POINTS;
-  const pick = (text, is) => h('button', { type: 'button', 'aria-pressed': String(Boolean(day) === is), onclick: () => { view.day = is; draw(); } }, text);
+async function node(number) {
+  const id = Number(number), known = (await loadOverview()).nodes.find(node => node.id === id);
+  const data = known && (await loadHistories([id])).get(id);
+  // An old reply, or the last report before an outage, does not describe the node as it is now.
+  if (known?.state === 'down' || !data?.log || last.at_ms - data.at_ms > STALE_MS) return outagePage(id, data);
+  const { vitals } = data;
   const facts = [['Client address', vitals.address], ['Version', vitals.version], ['Uptime', span(vitals.uptime_s)],
     ['Keys', short(vitals.items)], ['Memory limit', vitals.memory_max ? `${bytes(vitals.memory_max)}, ${data.policy}` : 'none'],
     ['WAL', data.log.policy === 'none' ? 'disabled: data is in memory only' : `${data.log.policy}, ${data.log.state}`],
     ['Workers', `${data.workers[0]} of ${data.workers[1]} active`]];
-  const chart = ([name, title, form]) => {
-    const values = lines[name] ?? [], top = Math.max(...values, 0);
-    return h('section', { class: 'card chart' }, h('h2', {}, title, h('span', { class: 'quiet' }, ' ' + (values.length ? form(end(data.lines[name])) : '–'))),
-      line(values, title, 0, points), h('p', { class: 'scale' }, h('span', {}, day ? '24 h ago' : '10 min ago'), h('span', {}, 'max ' + form(top)), h('span', {}, 'now')));
-  };
   return [
-    h('section', { class: 'banner ' + (vitals.findings[0]?.level ?? '') }, h('h1', {}, vitals.id ? 'Node ' + vitals.id : vitals.address),
+    h('section', { class: 'banner ' + (vitals.findings[0]?.level ?? '') }, h('h1', {}, vitals.id ? first(nodeName(vitals.id)) : vitals.address),
       vitals.findings.length ? h('ul', {}, ...vitals.findings.map(told)) : h('p', { class: 'quiet' }, '✔ This node reports no problems.')),
     card('About', h('dl', {}, ...facts.flatMap(([name, value]) => [h('dt', {}, name), h('dd', {}, value)]))),
-    h('p', {}, pick('10 minutes', false), ' ', pick('24 hours', true)),
-    day && !lines.ops.length ? h('p', { class: 'quiet' }, 'The first data point appears after five minutes.') : null,
-    h('div', { class: 'two' }, ...LINES.map(chart))];
+    await nodeCharts(id, data)];
 }
 
 // Text of users. What would be invisible or turn the text around is shown by its number.
@@ -283,19 +276,10 @@ const slowOnes = (data, most) => card('Slow commands', data.slow.length
     td('wide', clock(slow.at_s * 1000)), td('number', slow.times), td('number', micros(slow.micros)), td('long', h('code', {}, said(slow.command)), h('br'), h('span', { class: 'quiet' }, slowClient(slow))))))
   : none('No command took longer than slowlog.threshold.'));
 
-// A square of 32 × 32 groups; the busiest has the full colour.
-function heat(groups) {
-  const canvas = h('canvas', { width: 32, height: 32, role: 'img', 'aria-label': 'commands by group' });
-  const most = Math.max(...groups, 1), paint = canvas.getContext('2d');
-  paint.fillStyle = matchMedia('(prefers-color-scheme: dark)').matches ? '#56b4e9' : '#0072b2';
-  groups.forEach((ops, i) => { paint.globalAlpha = 0.06 + 0.94 * ops / most; paint.fillRect(i % 32, i >> 5, 1, 1); });
-  return canvas;
-}
 async function traffic() {
-  const data = await ask('/v1/traffic');
+  const [data] = await Promise.all([ask('/v1/traffic'), last ?? loadOverview()]);
   const commands = Object.entries(data.rates.commands).sort((a, b) => b[1][1] - a[1][1]);
   const errors = Object.entries(data.rates.errors).sort((a, b) => b[1] - a[1]);
-  const busiest = data.groups.indexOf(Math.max(...data.groups));
   const sum = list => [0, 1].map(i => list.reduce((total, [, rates]) => total + rates[i], 0));
   const cells = (name, [calls, busy]) => [td('command', name), td('number', short(calls)), td('number', micros(busy * 1e6 / calls)), td('number', busy.toFixed(2))];
   const rest = commands.slice(COMMANDS_SHOWN);
@@ -305,9 +289,7 @@ async function traffic() {
       rest.length > 0 && row(cells(`${rest.length} more`, sum(rest))), h('tr', { class: 'total' }, cells('Total', sum(commands)))]) : none('No recent commands.')),
     card('Errors', errors.length ? table([th('', 'code'), th('number', 'errors/s')], errors.map(([code, rate]) => row(td('', h('code', {}, code)), td('number', short(rate)))))
       : none('No recent errors.')),
-    card('Load by group', data.ops && data.groups.length ? h('div', {}, heat(data.groups), h('p', { class: 'quiet' },
-      `Each square is one of 1024 groups of slots. The busiest is group ${busiest} with ${short(data.groups[busiest])} commands per second.`))
-      : none('No recent commands.'))), stack(hotKeys(data, 12), slowOnes(data, 12)))];
+    heatmap(data)), stack(hotKeys(data, 12), slowOnes(data, 12)))];
 }
 
 // However few of these a client sends, all others wait for them.
@@ -332,7 +314,7 @@ async function clients() {
 
 const happened = (events, most) => card('Events', events.length ? table([th('', 'time'), th('', 'severity'), th('', 'event')],
   events.slice(0, most).map(event => row(td('', clock(event.at_ms)), td('', event.begun ? badge(event.level, LEVEL_LABEL[event.level]) : badge('well', 'resolved')),
-    td('long', title(event), event.begun && event.detail && h('span', { class: 'quiet' }, ' – ' + event.detail))))) : none('No events since this node started.'));
+    td('long', title(event), event.begun && event.detail && h('span', { class: 'quiet' }, ' – ' + event.detail), event.begun && [' · ', book(event)])))) : none('No events since this node started.'));
 
 const elsewhere = (name, databases = []) => databases.map((db, i) => [i ? ', ' : ', but it exists in ',
   h('a', { href: `#/key/${encodeURIComponent(name)}/${db}` }, 'database ' + db)]);
@@ -359,14 +341,7 @@ async function key(name, database) {
   return [h('section', { class: 'card' }, ...kids), none('A lookup does not count as an access for eviction.')];
 }
 
-// The part of the playbook about one finding.
-async function playbook(code) {
-  const text = await (await fetch(location.origin + '/dashboard/playbooks.md')).text();
-  const part = text.split(/^## /m).slice(1).find(part => part.split('\n')[0].replace(/[`,:]/g, '').split(' ').includes(code));
-  const finding = last?.findings.find(one => one.code === code);
-  return [card(finding ? title(finding) : code === 'busy' ? 'One key or client causes much of the load' : part ? part.split('\n')[0].replaceAll('`', '') : code, h('p', { class: 'book' }, (part ? part.slice(part.indexOf('\n')).trim() : 'There is no playbook for this finding.')
-    .replace(/\n {3}/g, ' ').split('`').map((text, i) => i % 2 ? h('code', {}, text) : text)))];
-}
+const loadOverview = async () => last = await ask('/v1/vitals');
 
 const PAGES = {
   '': async () => {
@@ -377,7 +352,8 @@ const PAGES = {
     return [banner(data), tiles(data), nodes(data), swaps(data.swaps ?? []), databases(pinned, Boolean(data.cluster), data.findings),
       h('div', { class: 'two' }, stack(hotKeys(busy, 5), topClients(clients, ops, 5)), stack(slowOnes(busy, 5), happened(events, 5)))];
   },
-  node, traffic, insight, clients, key, playbook, events: async () => [happened(await ask('/v1/events'), 50), await admin.audit()],
+  node, metrics, traffic, insight, clients, key, playbook,
+  events: async () => { await (last ?? loadOverview()); return [happened(await ask('/v1/events'), 50), await admin.audit()]; },
   login: admin.login, actions: admin.actions, users: admin.users,
 };
 
@@ -395,9 +371,9 @@ async function ask(path, body) {
 function lost(error) {
   if (error.status === 401 || error.status === 403) return show(admin.login(error));
   const others = (last?.nodes ?? []).filter(node => node.page && node.id !== last.asked);
-  show(h('section', { class: 'banner bad' }, h('h1', {}, '▲ This node is not responding'),
+  show(h('section', { class: 'banner bad' }, h('h1', {}, `▲ ${first(nodeName(last?.asked))} is not responding`),
     h('p', {}, heard ? `Last response at ${clock(heard)}. ` : '', String(error.message ?? error)),
-    others.length ? h('p', {}, 'Other nodes: ', ...others.flatMap(node => [h('a', { href: node.page }, 'node ' + node.id), ' '])) : null));
+    others.length ? h('p', {}, 'Other nodes: ', ...others.flatMap(node => [h('a', { href: node.page }, nodeName(node.id)), ' '])) : null));
 }
 
 async function draw() {

@@ -80,6 +80,35 @@ impl Page {
         self.wait_until(&format!("{field}.value = {}", json!(value)));
     }
 
+    /// The texts of the elements that match the selector.
+    pub(super) fn texts(&mut self, selector: &str) -> Vec<String> {
+        let all = format!("[...document.querySelectorAll({})]", json!(selector));
+        let texts = self.evaluate(&format!("JSON.stringify({all}.map(e => e.textContent))"));
+        serde_json::from_str(texts.as_str().unwrap_or("[]")).expect("JSON")
+    }
+
+    /// Waits for an element, and returns its left, top, right and bottom edges in pixels.
+    #[track_caller]
+    pub(super) fn edges(&mut self, selector: &str, text: &str) -> [f64; 4] {
+        let sides = "['left', 'top', 'right', 'bottom']";
+        let rectangle = format!("{}.getBoundingClientRect()", element(selector, text));
+        self.wait_until(&format!("window.edges = {sides}.map(side => {rectangle}[side])"));
+        [0, 1, 2, 3].map(|i| self.evaluate(&format!("edges[{i}]")).as_f64().expect("a number"))
+    }
+
+    /// Moves the mouse to these coordinates.
+    pub(super) fn point_at(&mut self, x: f64, y: f64) {
+        self.call("Input.dispatchMouseEvent", &json!({ "type": "mouseMoved", "x": x, "y": y }));
+    }
+
+    /// Sets the width of the window, and makes it tall enough to show a page without scrolling.
+    pub(super) fn resize(&mut self, width: u32) {
+        let size =
+            json!({ "width": width, "height": 4500, "deviceScaleFactor": 1, "mobile": false });
+        self.call("Emulation.setDeviceMetricsOverride", &size);
+        self.wait_until(&format!("innerWidth === {width}"));
+    }
+
     /// The whole document, including attributes and hidden elements.
     pub(super) fn html(&mut self) -> String {
         self.evaluate("document.body.outerHTML").as_str().expect("a document").to_owned()
@@ -92,7 +121,7 @@ impl Page {
     }
 
     /// Returns null if the expression throws or the page is being replaced.
-    fn evaluate(&mut self, expression: &str) -> Value {
+    pub(super) fn evaluate(&mut self, expression: &str) -> Value {
         self.call("Runtime.evaluate", &json!({ "expression": expression }))["result"]["value"]
             .take()
     }
