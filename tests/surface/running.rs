@@ -246,6 +246,11 @@ impl Observed {
             released("routes").0.keys().filter_map(|it| it.split(' ').nth(1)).map(String::from),
         );
         add_routed_paths(&root().join("src/http"), &mut paths);
+        // The dashboard's files are routed in a loop, so the code has no literal for their paths.
+        for entry in fs::read_dir(root().join("src/http/board")).expect("a directory") {
+            let name = entry.expect("an entry").file_name();
+            paths.insert(format!("/dashboard/{}", name.to_string_lossy()));
+        }
         for port in [admin, api] {
             let document = Browser::new(port).get("/v1/openapi.json").json();
             paths.extend(document["paths"].as_object().expect("paths").keys().cloned());

@@ -3,10 +3,10 @@
 import * as admin from './admin.js';
 import { heatmap } from './heatmap.js';
 import { loadHistories } from './history.js';
-import { nodeLink, nodeName, withHosts } from './hosts.js';
+import { member, nodeLink, nodeName, withHosts } from './hosts.js';
 import { insight } from './insight.js';
 import { metrics, nodeCharts } from './metrics.js';
-import { findingSince, outagePage } from './outage.js';
+import { findingSince, outageBanner, outagePage, stepsCard } from './outage.js';
 import { playbook } from './playbook.js';
 export { ask, badge, bar, bytes, card, clock, draw, first, h, find as keyLink, none, patch, percent, plural, row, said, short, span, svg, table, td, th, view };
 export { book, last, loadOverview, micros, title, told };
@@ -228,13 +228,16 @@ async function node(number) {
   const id = Number(number), known = (await loadOverview()).nodes.find(node => node.id === id);
   const data = known && (await loadHistories([id])).get(id);
   // An old reply, or the last report before an outage, does not describe the node as it is now.
-  if (known?.state === 'down' || !data?.log || last.at_ms - data.at_ms > STALE_MS) return outagePage(id, data);
+  const isFresh = data?.log && last.at_ms - data.at_ms <= STALE_MS, isDown = known?.state === 'down';
+  if (!isFresh || (isDown && !member(id)?.down?.running)) return outagePage(id, data);
   const { vitals } = data;
   const facts = [['Client address', vitals.address], ['Version', vitals.version], ['Uptime', span(vitals.uptime_s)],
     ['Keys', short(vitals.items)], ['Memory limit', vitals.memory_max ? `${bytes(vitals.memory_max)}, ${data.policy}` : 'none'],
     ['WAL', data.log.policy === 'none' ? 'disabled: data is in memory only' : `${data.log.policy}, ${data.log.state}`],
     ['Workers', `${data.workers[0]} of ${data.workers[1]} active`]];
   return [
+    // A node with a full or stalled disk counts as down, but still replies.
+    isDown && [outageBanner(known), stepsCard(id)],
     h('section', { class: 'banner ' + (vitals.findings[0]?.level ?? '') }, h('h1', {}, vitals.id ? first(nodeName(vitals.id)) : vitals.address),
       vitals.findings.length ? h('ul', {}, ...vitals.findings.map(told)) : h('p', { class: 'quiet' }, '✔ This node reports no problems.')),
     card('About', h('dl', {}, ...facts.flatMap(([name, value]) => [h('dt', {}, name), h('dd', {}, value)]))),

@@ -5,7 +5,8 @@ import { h, last } from './board.js';
  * @typedef {object} Outage
  * @property {number} since_ms When the node was first seen down.
  * @property {boolean} exact Otherwise it may have gone down earlier.
- * @property {boolean} running Whether its process still runs, without a lease.
+ * @property {boolean} running Whether its process is known to run, without a lease.
+ * @property {boolean} may_forget Whether its process is known to have stopped.
  * @property {?{at_ms: number, vitals: object}} last_report
  */
 

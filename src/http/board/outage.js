@@ -44,7 +44,7 @@ function clusterCommand(words) {
 }
 
 /** @type {(id: number) => boolean} Whether `forget` is sound advice if the node cannot be restarted. */
-export const mayForget = id => member(id)?.down?.running === false && !finding('no_majority');
+export const mayForget = id => member(id)?.down?.may_forget === true;
 
 /** @type {(dead: Member) => Array} */
 function steps({ id, host, down }) {
@@ -57,7 +57,7 @@ function steps({ id, host, down }) {
   const restart = [h('p', {}, 'On ', where, ', read the log and start the node. It gets its groups back by itself. With systemd:'),
     commands(readLog, 'sudo systemctl start crabcache')];
   if (!mayForget(id)) {
-    return [restart, h('p', {}, `${first(nodeName(last.asked))} has no majority, so it may be the one that is cut off. `,
+    return [restart, h('p', {}, `${first(nodeName(last.asked))} has no majority or is impaired, so it may be the one that is cut off. `,
       'Check the dashboards of the other nodes, and follow the ', book({ code: 'no_majority' }), ' for a lost majority.')];
   }
   const risk = DATA_AT_RISK.map(finding).find(Boolean);
@@ -75,21 +75,28 @@ function about(node, history) {
   return card('About', h('dl', {}, facts.filter(([, value]) => value).map(([name, value]) => [h('dt', {}, name), h('dd', {}, value)])));
 }
 
+/** @type {(node: {id: number, state: string}) => HTMLElement} */
+export function outageBanner({ id, state }) {
+  const down = member(id)?.down, name = first(nodeName(id));
+  const heading = state !== 'down' ? ['attention', `${name} is up, but has not sent its metrics`]
+    : ['bad', `${name} is ${down?.running || mayForget(id) ? 'down' : 'unreachable'}`];
+  const others = last.findings.filter(one => one.code !== 'node_down' && (one.node === id || (!one.node && one.level === 'bad')));
+  return h('section', { class: 'banner ' + heading[0] }, h('h1', {}, '▲ ' + heading[1]),
+    h('p', {}, down && first(since(down)) + ' · ', book({ code: state === 'down' ? 'node_down' : 'node_silent', node: id })),
+    others.length > 0 && h('ul', {}, others.map(told)));
+}
+
+/** @type {(id: number) => ?HTMLElement} What to do about a node, if it is down. */
+export const stepsCard = id => member(id)?.down && card('What to do', h('ol', { class: 'steps' }, steps(member(id)).map(step => h('li', {}, step))));
+
 /**
  * @param {number} id
  * @param {import('./history.js').History} [history] What the node reported last.
  * @returns {Promise<Array>}
  */
 export async function outagePage(id, history) {
-  const node = last.nodes.find(one => one.id === id), down = member(id)?.down, name = first(nodeName(id));
+  const node = last.nodes.find(one => one.id === id);
   if (!node) return [card('Unknown node', none('This cluster has no such node. It may have been removed.'))];
-  const heading = node.state !== 'down' ? ['attention', `${name} is up, but has not sent its metrics`]
-    : ['bad', `${name} is ${finding('no_majority') ? 'unreachable' : 'down'}`];
-  const others = last.findings.filter(one => one.code !== 'node_down' && (one.node === id || (!one.node && one.level === 'bad')));
-  return [
-    h('section', { class: 'banner ' + heading[0] }, h('h1', {}, '▲ ' + heading[1]),
-      h('p', {}, down && first(since(down)) + ' · ', book({ code: node.state === 'down' ? 'node_down' : 'node_silent', node: id })),
-      others.length > 0 && h('ul', {}, others.map(told))),
-    h('div', { class: 'two' }, down && card('What to do', h('ol', { class: 'steps' }, steps(member(id)).map(step => h('li', {}, step)))), about(node, history)),
+  return [outageBanner(node), h('div', { class: 'two' }, stepsCard(id), about(node, history)),
     history && [h('h2', { class: 'section' }, 'Until its last report'), await finalCharts(id, history)]];
 }

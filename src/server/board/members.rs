@@ -30,8 +30,11 @@ pub(super) struct Member {
 struct Outage {
     #[serde(flatten)]
     onset: Onset,
-    /// Whether its process still runs, although it has no lease.
+    /// Whether its process is known to run, although it has no lease.
     running: bool,
+    /// Whether its process is known to have stopped, so that the page may advise `forget`. A node
+    /// without a lease cannot know that, since it may be the one that is cut off.
+    may_forget: bool,
     last_report: Option<LastReport>,
 }
 
@@ -61,6 +64,8 @@ impl Server {
         let onsets = outages.onsets();
         let describe = |(id, node): (&NodeId, &Node)| {
             let listener = node.addresses.clients.iter().find(|it| serves_operators(it));
+            let is_this_node = self.number() == Some(id.number());
+            let running = is_this_node || (seen.leased && seen.reachability.running.contains(id));
             Member {
                 id: id.number(),
                 host: config::host_of(&node.addresses.control).to_owned(),
@@ -69,7 +74,8 @@ impl Server {
                 tls: listener.is_some_and(|it| config::is_tls_listener(&it.listener)),
                 down: onsets.get(&id.number()).map(|&onset| Outage {
                     onset,
-                    running: seen.leased && seen.reachability.running.contains(id),
+                    running,
+                    may_forget: seen.leased && !running,
                     last_report: outages.last_report(id.number()),
                 }),
             }
