@@ -90,6 +90,7 @@ const PURE: &[&str] = &[
     "crates/engine/src/engine",
     "crates/protocol/src",
     "cluster/src",
+    "crates/json/src",
     "crates/rdb/src",
     "crates/values/src",
 ];

@@ -57,6 +57,8 @@ pub const SHORT_EFFECTS_PROTOCOL: u16 = 16;
 pub const REACHABILITY_PROTOCOL: u16 = 17;
 /// The idempotent producers of streams, in replicated records and in copies of groups.
 pub const PRODUCERS_PROTOCOL: u16 = 18;
+/// JSON documents, in replicated records and in copies of groups.
+pub const DOCUMENTS_PROTOCOL: u16 = 19;
 
 /// The version that another running node must support: that of the previous release.
 pub const OLDEST_PEER_PROTOCOL: u16 = STANDBY_PROTOCOL;
@@ -65,7 +67,7 @@ pub const OLDEST_PEER_RELEASE: &str = "0.1.1";
 
 /// The versions of the clusters in which this release can run. A cluster that an earlier release
 /// has stored keeps its version until all its nodes have started again, so this begins at 1.
-pub const PROTOCOLS: Protocols = Protocols { min: 1, max: PRODUCERS_PROTOCOL };
+pub const PROTOCOLS: Protocols = Protocols { min: 1, max: DOCUMENTS_PROTOCOL };
 
 #[cfg(test)]
 mod tests {
@@ -94,6 +96,7 @@ mod tests {
         assert_eq!(super::SHORT_EFFECTS_PROTOCOL, 16);
         assert_eq!(super::REACHABILITY_PROTOCOL, 17);
         assert_eq!(super::PRODUCERS_PROTOCOL, 18);
-        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 18));
+        assert_eq!(super::DOCUMENTS_PROTOCOL, 19);
+        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 19));
     }
 }

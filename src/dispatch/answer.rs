@@ -192,6 +192,9 @@ impl ReplyWriter for Answer<'_> {
     fn pair(&mut self) {
         self.encoder().pair();
     }
+    fn is_resp3(&self) -> bool {
+        self.version == Version::Resp3
+    }
     fn keyed(&mut self, len: usize) {
         self.encoder().keyed(len);
     }

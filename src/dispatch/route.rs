@@ -7,6 +7,7 @@ use super::{ClusterView, Dispatch, ExecutedAt, NOT_UPGRADED, Origin, Plan, Queue
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NO_REPLICAS, NOT_SERVED};
 use crate::command::session::SessionOp;
 use crate::command::spec::{Flag, Spec};
+use crate::command::types::json::SeveralJson;
 use crate::command::types::{SeveralOp, Take};
 use crate::command::{Args, Command, KeysOp, SpaceOp};
 use crate::resp::Scope;
@@ -322,6 +323,7 @@ fn spans_slots(op: &KeysOp<'_>) -> bool {
         | KeysOp::Delete(_)
         | KeysOp::Exists(_)
         | KeysOp::Touch(_) => true,
+        KeysOp::Typed(_, SeveralOp::Json(op)) => matches!(op, SeveralJson::Get(_)),
         // It takes something from the first key that has any.
         KeysOp::Typed(_, SeveralOp::Wait(op)) => {
             matches!(op.take, Take::Value(_) | Take::Member(_))

@@ -27,21 +27,26 @@ enum Together {
 }
 
 impl Exchange {
-    /// Executes MGET, MSET, DEL, UNLINK, EXISTS or TOUCH.
+    /// Executes MGET, JSON.MGET, MSET, DEL, UNLINK, EXISTS or TOUCH.
     pub(super) async fn on_keys(&self, spec: &'static Spec, whole: &Request) -> Bytes {
         let words = split_command(&whole.requests).unwrap_or_default();
         let (together, step) = match spec.name {
-            "mget" => (Together::List, 1),
+            "mget" | "json.mget" => (Together::List, 1),
             "mset" => (Together::Ok, 2),
             _ => (Together::Sum, 1),
         };
         let Some((name, keys)) = words.split_first() else { return error(NONSENSE) };
+        // The path of JSON.MGET follows the keys, in each part too.
+        let (keys, path) = keys.split_at(keys.len() - usize::from(spec.name == "json.mget"));
         let parts = parts(whole.caller.database, keys, step);
         let mut taken_apart = whole.blank();
         for (group, places) in &parts {
             let of_key = |place: &usize| &keys[place * step..(place + 1) * step];
-            let part: Vec<&[u8]> =
-                std::iter::once(name).chain(places.iter().flat_map(of_key)).copied().collect();
+            let part: Vec<&[u8]> = std::iter::once(name)
+                .chain(places.iter().flat_map(of_key))
+                .chain(path)
+                .copied()
+                .collect();
             taken_apart.add(spec, Scope::Group(*group), part.into_iter());
         }
         let answers = self.on_groups(&mut Course::of(taken_apart), usize::MAX).await;

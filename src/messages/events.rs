@@ -196,6 +196,7 @@ fn events(change: Change, cause: Cause) -> [Option<Event>; 2] {
         Change::Deleted if cause.command.starts_with("rename") || cause.command == "move" => {
             [None, None]
         }
+        Change::Deleted if matches!(own, Some((b'd', _))) => [own, None],
         // The result is empty.
         Change::Deleted if own.is_some_and(|(_, name)| name.ends_with("store")) => {
             [Some(DELETED), None]
@@ -223,7 +224,7 @@ fn is_about_deadlines(command: &str) -> bool {
 
 /// The event of a command that changes a value; `None` if it only changes deadlines or deletes,
 /// or if the engine names its events.
-fn written(command: &str) -> Option<Event> {
+fn written(command: &'static str) -> Option<Event> {
     let class = |class: u8, name: &'static str| Some((class, name));
     match command {
         "set" | "setex" | "psetex" | "setnx" | "getset" | "mset" | "msetnx" | "msetex"
@@ -254,6 +255,8 @@ fn written(command: &str) -> Option<Event> {
         "hincrbyfloat" => class(b'h', "hincrbyfloat"),
         "hdel" | "hgetdel" => class(b'h', "hdel"),
         "hpersist" => class(b'h', "hpersist"),
+        "json.forget" => class(b'd', "json.del"),
+        _ if command.starts_with("json.") => class(b'd', command),
         _ => written_in_order(command),
     }
 }

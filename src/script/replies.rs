@@ -166,6 +166,9 @@ impl ReplyWriter for Collector {
             self.array(2);
         }
     }
+    fn is_resp3(&self) -> bool {
+        self.resp3
+    }
     fn keyed(&mut self, len: usize) {
         if self.resp3 { self.map(len) } else { self.array(len) }
     }

@@ -10,6 +10,7 @@ pub(super) use merge::merge;
 
 use super::deployment::{Deployment, Progress};
 use super::stats::hit_ratio;
+use crate::command::reply::{Reply, ReplyWriter};
 use crate::metrics::{Detail, KeyspaceFacts, METRICS, Reading};
 use persistence::persistence;
 use replication::replication;
@@ -61,7 +62,7 @@ const SECTIONS: [Section; 14] = [
         write: Writer::Listener(replication),
     },
     Section { name: "cpu", title: "CPU", is_default: true, write: Writer::Node(cpu) },
-    Section { name: "modules", title: "Modules", is_default: true, write: Writer::Node(|_, _| {}) },
+    Section { name: "modules", title: "Modules", is_default: true, write: Writer::Node(modules) },
     Section {
         name: "commandstats",
         title: "Commandstats",
@@ -311,6 +312,30 @@ fn cpu(text: &mut Text, reading: &Reading) {
     text.field("used_cpu_user_main_thread", format_args!("{user:.6}"));
 }
 
+/// The modules of Redis whose commands are built in, with the versions that clients look for.
+const MODULES: [(&str, i64); 1] = [("ReJSON", 20803)];
+
+fn modules(text: &mut Text, _: &Reading) {
+    for (name, version) in MODULES {
+        let rest = "api=1,filters=0,usedby=[],using=[],options=[]";
+        text.field("module", format_args!("name={name},ver={version},{rest}"));
+    }
+}
+
+/// Writes the reply of MODULE LIST.
+pub(super) fn write_modules(out: &mut impl ReplyWriter) {
+    out.array(MODULES.len());
+    for (name, version) in MODULES {
+        let fields = [
+            ("name", Reply::bulk(name)),
+            ("ver", Reply::Integer(version)),
+            ("path", Reply::bulk("")),
+            ("args", Reply::Array(Vec::new())),
+        ];
+        Reply::Map(fields.map(|(name, value)| (Reply::bulk(name), value)).into()).write(out);
+    }
+}
+
 fn commandstats(text: &mut Text, reading: &Reading) {
     for (name, command) in reading.counted.used_commands() {
         let micros = command.nanos / 1000;
@@ -433,7 +458,7 @@ mod tests {
         let some = info(&["keyspace", "CPU", "nosuch", "cpu"]);
         assert_eq!(titles(&some), ["CPU", "Keyspace"]);
         assert!(titles(&info(&["default", "commandstats"])).contains(&"Commandstats"));
-        assert_eq!(info(&["module_list"]), "# Modules\r\n");
+        assert!(info(&["module_list"]).starts_with("# Modules\r\nmodule:name=ReJSON,"));
         assert_eq!(info(&["nosuch"]), "");
         assert!(info(&["cluster"]).ends_with("cluster_enabled:0\r\n"));
     }

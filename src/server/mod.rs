@@ -269,8 +269,7 @@ impl Server {
                 self.shared.scripting.script_command(op, args.from(2), out);
             }
             SessionOp::Function(op) => return self.function(op, call, session, out),
-            // There are no modules.
-            SessionOp::ModuleList => out.array(0),
+            SessionOp::ModuleList => info::write_modules(out),
         }
         None
     }

@@ -13,7 +13,7 @@ use crate::wal::snapshot::chunk;
 use crate::worker::Client;
 use bytes::Bytes;
 use cluster::control::Position;
-use cluster::features::PRODUCERS_PROTOCOL;
+use cluster::features::{DOCUMENTS_PROTOCOL, PRODUCERS_PROTOCOL};
 use cluster::group_set::GroupSet;
 use cluster::record::GroupTime;
 use cluster::record::select::Selection;
@@ -217,13 +217,16 @@ impl Standby {
             let (serial, behind) = (request.serial, behind.into_iter().collect());
             feed.output.put(&Message::Progress { serial, behind }, &Selection::default());
         }
-        // A command that began before the standby was attached may have added producers meanwhile.
+        // A command that began before the standby was attached may have stored such data meanwhile.
         self.check_format(*protocol)?;
         Ok(feed.output.take())
     }
 
     /// Refuses a standby of this message version if it could not read the node's data.
     fn check_format(&self, protocol: u16) -> Result<(), &'static str> {
+        if protocol < DOCUMENTS_PROTOCOL && self.shared.engine.has_documents() {
+            return Err("JSON documents need release 0.1.2: upgrade the standby cluster");
+        }
         match protocol < PRODUCERS_PROTOCOL && self.shared.engine.has_producers() {
             true => Err("streams use IDMP, which needs release 0.1.2: upgrade the standby cluster"),
             false => Ok(()),

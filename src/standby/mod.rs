@@ -22,7 +22,7 @@ use crate::metrics::StandbyFacts;
 use crate::replication::{Followers, StandbyBacklog};
 use crate::worker::Shared;
 use cluster::control::{ControlCommand, Outcome, Rejection};
-use cluster::features::{PRODUCERS_PROTOCOL, SHORT_EFFECTS_PROTOCOL};
+use cluster::features::{DOCUMENTS_PROTOCOL, PRODUCERS_PROTOCOL, SHORT_EFFECTS_PROTOCOL};
 use cluster::record::Seq;
 use cluster::slot::Group;
 use cluster::standby::{Backlog, Pairing, RecordReaders, Role};
@@ -136,6 +136,7 @@ impl Standby {
         update(&mut readers);
         self.shared.engine.allow_short_effects(readers.protocol() >= SHORT_EFFECTS_PROTOCOL);
         self.shared.engine.allow_producers(readers.reported_protocol() >= PRODUCERS_PROTOCOL);
+        self.shared.engine.allow_documents(readers.reported_protocol() >= DOCUMENTS_PROTOCOL);
     }
 
     /// Notes the cluster's role after each published state. Never blocks.

@@ -48,6 +48,22 @@ fn short_requests_travel_on_lanes_and_long_ones_in_calls() {
 }
 
 #[test]
+fn json_mget_spans_nodes_and_json_mset_stays_in_one_slot() {
+    let (world, _links) = linked(3);
+    let mut client = world.nodes[0].connect(1);
+    let keys: Vec<String> = (0..30).map(|i| format!("key{i}")).collect();
+    for (i, key) in keys.iter().enumerate().skip(1) {
+        client.check(&["JSON.SET", key, "$", &format!(r#"{{"n":{i}}}"#)], "+OK\r\n");
+    }
+    let names: Vec<&str> = keys.iter().map(String::as_str).collect();
+    let values = ask(&mut client, &[&["JSON.MGET"], &names[..], &["$.n"]].concat());
+    let expected: Vec<_> = (1..30).map(|i| Value::Bulk(format!("[{i}]"))).collect();
+    assert_eq!((values.list().len(), &values.list()[1..]), (30, &expected[..]));
+    client.send_command(&["JSON.MSET", LOW, "$", "1", HIGH, "$", "2"]);
+    assert!(client.line().starts_with("-CROSSSLOT"));
+}
+
+#[test]
 fn a_plain_client_sees_one_cache() {
     let (world, _links) = linked(3);
     let mut client = world.nodes[0].connect(1);

@@ -254,3 +254,15 @@ fn what_version_9_stored_opens_whole() {
         }
     });
 }
+
+/// Its snapshot has a small and a large document, and its log changes both.
+#[test]
+fn what_version_10_stored_opens_whole() {
+    each(10, |client| {
+        assert_eq!(client.text(&["JSON.GET", "small"]), r#"{"a":[1,2,"é"],"n":2.5}"#);
+        assert_eq!(client.text(&["JSON.GET", "large", "$..n"]), "[11,12]");
+        assert_eq!(client.text(&["JSON.GET", "log"]), "null");
+        client.check(&["JSON.STRLEN", "large", "text"], ":20000\r\n");
+        client.check(&["PEXPIRETIME", "small"], ":4102444800000\r\n");
+    });
+}

@@ -21,6 +21,7 @@ mod compatibility;
 mod dashboard_access;
 mod database_memory;
 mod databases;
+mod documents;
 mod elastic;
 mod error_codes;
 mod events;

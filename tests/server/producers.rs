@@ -27,7 +27,7 @@ fn assert_remembered(server: &mut Connection, ids: &[String]) {
     assert_eq!(server.get::<u64>("XLEN s"), 1);
 }
 
-fn open(directory: &Path) -> (Node, String, Connection) {
+pub(crate) fn open(directory: &Path) -> (Node, String, Connection) {
     let started = start_node(&[&format!("data.dir={}", directory.display()), "wal.policy=sync"]);
     started.0.until("its data is loaded", |client| {
         client.send_command(&["DBSIZE"]);
@@ -37,7 +37,7 @@ fn open(directory: &Path) -> (Node, String, Connection) {
 }
 
 /// The highest format version among the files with this extension.
-fn version_in(directory: &Path, extension: &str) -> Option<u32> {
+pub(crate) fn version_in(directory: &Path, extension: &str) -> Option<u32> {
     let paths = fs::read_dir(directory).expect("a directory").flatten().map(|file| file.path());
     let paths = paths.filter(|path| path.extension() == Some(extension.as_ref()));
     paths.filter_map(|path| fs::read(path).ok()).map(|bytes| version_of(&bytes)).max()

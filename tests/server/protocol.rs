@@ -147,7 +147,6 @@ fn one_database() {
     client.check(&["CLUSTER", "INFO"], disabled);
     client.check(&["READONLY"], disabled);
     client.check(&["ACL", "WHOAMI"], "$7\r\ndefault\r\n");
-    client.check(&["MODULE", "LIST"], "*0\r\n");
 }
 
 #[test]

@@ -235,6 +235,36 @@ const MESSAGE: [&str; 8] = ["XADD", "stream", "IDMP", "p", "1", "*", "a", "b"];
 const FUTURE_ENTRY: &str = "XADD stream 9999999999999-0 a b";
 const NEEDS_UPGRADE: &str = "-ERR IDMP needs release 0.1.2";
 
+const DOCUMENT: [&str; 4] = ["JSON.SET", "document", "$", "[1]"];
+const JSON_NEEDS_UPGRADE: &str = "-ERR JSON needs release 0.1.2";
+
+#[test]
+fn standby_of_the_previous_release_never_receives_documents() {
+    let Some(program) = previous_release() else { return };
+    let [east, mut west] = [(); 2].map(|()| single(&[]));
+    west.program = program;
+    let mut pair = Pair::following(east, west);
+    let send = |pair: &Pair| answered(&mut pair.regions[EAST].nodes.plain(1), &DOCUMENT);
+    pair.regions[EAST].connect().run(["SET key value"]);
+    pair.assert_equal(WEST);
+    assert!(send(&pair).starts_with(JSON_NEEDS_UPGRADE));
+
+    pair.regions[WEST].nodes.stop(1);
+    pair.until("crabcache standby detach -a east:7001", "");
+    eventually("an accepted document", || send(&pair).starts_with("+OK"));
+    pair.start_node(WEST, 1, &[]);
+    pair.until("crabcache standby follow --discard -a west:7001", "standby");
+    eventually("the refusal", || {
+        pair.regions[WEST].status().to_string().contains("upgrade the standby cluster")
+    });
+
+    pair.regions[WEST].nodes.stop(1);
+    pair.regions[WEST].program = testkit::binary();
+    pair.start_node(WEST, 1, &[]);
+    pair.regions[EAST].connect().run(["JSON.ARRAPPEND document $ 2"]);
+    pair.assert_equal(WEST);
+}
+
 #[test]
 fn standby_of_the_previous_release_never_receives_idempotent_producers() {
     let Some(program) = previous_release() else { return };
@@ -282,13 +312,19 @@ fn cluster_uses_short_effects_only_once_no_node_can_return_to_the_previous_relea
     };
     (1..=2).for_each(|number| upgrade_node(&mut nodes, number));
     let expected = write(&nodes, 0..30);
-    // Idempotent producers wait for the same moment. The previous release refuses them too.
+    // Idempotent producers and documents wait for the same moment. The previous release refuses
+    // them too.
     let mut client = nodes.plain(1);
     let refusals: Vec<_> = (0..30)
         .map(|key| answered(&mut client, &[&["XADD", &key.to_string()], &MESSAGE[2..]].concat()))
         .collect();
     assert!(refusals.iter().all(|line| line.starts_with("-ERR ")));
     assert!(refusals.iter().any(|line| line.starts_with(NEEDS_UPGRADE)));
+    let refusals: Vec<_> = (0..30)
+        .map(|key| answered(&mut client, &["JSON.SET", &key.to_string(), "$", "1"]))
+        .collect();
+    assert!(refusals.iter().all(|line| line.starts_with("-ERR ")));
+    assert!(refusals.iter().any(|line| line.starts_with(JSON_NEEDS_UPGRADE)));
     assert!(!(1..=3).any(|number| has_newest_log(&nodes, number)));
     for number in 1..=2 {
         nodes.stop(number);

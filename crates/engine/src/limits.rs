@@ -263,3 +263,10 @@ pub const PRODUCER_MESSAGES_RECLAIMED_MAX: u64 = 256;
 pub const PRODUCER_RECLAIM_ROUNDS_MAX: usize = 4;
 /// Most producers whose expired messages XINFO STREAM subtracts from its counts.
 pub const PRODUCERS_EXAMINED_MAX: usize = 500;
+
+// JSON documents.
+
+/// Most text that JSON.MGET returns from several documents. Its reply is not written in steps.
+pub const DOCUMENTS_REPLY_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The longest text of a number, and about the size of one result in a reply.
+pub const DOCUMENT_RESULT_BYTES: usize = 24;

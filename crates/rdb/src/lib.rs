@@ -38,6 +38,9 @@ pub use write::{VERSION_DEADLINES, VERSION_PRODUCERS, VERSION_STREAM};
 /// Memory that [`load`] lets a value take. A small payload can expand a thousandfold.
 pub const VALUE_MEMORY_MAX: u64 = 4 << 30;
 
+/// The type of JSON documents, as TYPE and [`kind_of`] name it.
+pub const JSON_TYPE: &str = "ReJSON-RL";
+
 /// Latest version of the format that is read. Numbers from 80 on are Valkey's.
 pub const VERSION_MAX: u16 = 99;
 

@@ -75,11 +75,16 @@ fn parts<R: Read>(
         }
         15 | 19 | 21 => stream::read(input, number, sink),
         26 | 27 if !is_valkey => stream::read(input, number, sink),
-        7 => {
-            let name = module::name(input.number()?);
-            input.note_defect(Error::Module(name));
-            module::skip(input)
-        }
+        7 => match input.number()? {
+            module::JSON_ID => {
+                let text = module::read_json(input)?;
+                input.tolerate(sink(Part::Json(text)))
+            }
+            id => {
+                input.note_defect(Error::Module(module::name(id)));
+                module::skip(input)
+            }
+        },
         ARRAY if !is_valkey => {
             input.note_defect(Error::Type(ARRAY));
             skip_array(input)

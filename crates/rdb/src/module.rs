@@ -1,11 +1,34 @@
-//! Values of modules: only their names are read, and where they end.
+//! Values of modules. JSON documents are read and written. Of all others only the names are read,
+//! and where they end.
 
 use crate::Error;
 use crate::input::Input;
+use crate::write::{put_number, put_string};
 use std::io::Read;
 
 /// Letters of a module's name, six bits each.
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+
+/// The id of `ReJSON-RL` in version 3, whose value is one string with the text.
+pub(crate) const JSON_ID: u64 = 0x45e2_5238_df91_2c03;
+/// The marks before a string and after the last part of a value.
+const STRING: u64 = 5;
+const END: u64 = 0;
+
+/// Reads the text of a JSON document, which follows its id.
+pub(crate) fn read_json<R: Read>(input: &mut Input<R>) -> Result<Vec<u8>, Error> {
+    const CORRUPT: Error = Error::Data("a JSON document is corrupt");
+    let text = if input.number()? == STRING { input.string()? } else { return Err(CORRUPT) };
+    if input.number()? == END { Ok(text) } else { Err(CORRUPT) }
+}
+
+/// Writes a JSON document with its id.
+pub(crate) fn put_json(out: &mut Vec<u8>, text: &[u8]) {
+    put_number(out, JSON_ID);
+    put_number(out, STRING);
+    put_string(out, text);
+    put_number(out, END);
+}
 
 /// The name in a module's id: nine letters above ten bits of a version.
 pub(crate) fn name(id: u64) -> String {
@@ -17,11 +40,11 @@ pub(crate) fn name(id: u64) -> String {
 pub(crate) fn skip<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
     loop {
         match input.number()? {
-            0 => return Ok(()),
+            END => return Ok(()),
             1 | 2 => drop(input.number()?),
             3 => drop(input.array::<4>()?),
             4 => drop(input.array::<8>()?),
-            5 => {
+            STRING => {
                 let string = input.string()?;
                 input.give_back(&string);
             }
@@ -48,5 +71,6 @@ mod tests {
         let place = |letter: u8| LETTERS.iter().position(|l| *l == letter).unwrap() as u64;
         let letters = b"ReJSON-RL".iter().fold(0, |id, letter| id << 6 | place(*letter));
         assert_eq!(name(letters << 10 | 3), "ReJSON-RL");
+        assert_eq!(letters << 10 | 3, super::JSON_ID);
     }
 }

@@ -30,6 +30,8 @@ pub enum Part<'a> {
     Entry(StreamId, &'a [(&'a [u8], &'a [u8])]),
     /// The last part of a stream: its counters and groups, without the entries.
     StreamEnd(Stream),
+    /// The whole text of a JSON document.
+    Json(Vec<u8>),
 }
 
 /// Receives the parts of a value. An error ends the reading.
@@ -55,6 +57,7 @@ impl Collector {
         };
         let collected = value.get_or_insert_with(|| match part {
             Part::String(_) => Value::String(Vec::new()),
+            Part::Json(_) => Value::Json(Vec::new()),
             Part::Element(_) => Value::List(Vec::new()),
             Part::Member(_) => Value::Set(Vec::new()),
             Part::Scored(..) => Value::Sorted(Vec::new()),
@@ -62,7 +65,9 @@ impl Collector {
             Part::Entry(..) | Part::StreamEnd(_) => Value::Stream(Stream::default()),
         });
         match (collected, part) {
-            (Value::String(whole), Part::String(string)) => *whole = string,
+            (Value::String(whole), Part::String(text)) | (Value::Json(whole), Part::Json(text)) => {
+                *whole = text;
+            }
             (Value::List(all), Part::Element(one)) | (Value::Set(all), Part::Member(one)) => {
                 all.push(copy(one)?);
             }
@@ -85,7 +90,7 @@ impl Collector {
     pub(crate) fn finish(self) -> Result<Value, Error> {
         let value = self.value.ok_or(crate::load::EMPTY)?;
         let repeats = match &value {
-            Value::String(_) | Value::List(_) | Value::Stream(_) => false,
+            Value::String(_) | Value::List(_) | Value::Stream(_) | Value::Json(_) => false,
             Value::Set(members) => has_duplicates(members.iter()),
             Value::Sorted(members) => has_duplicates(members.iter().map(|(member, _)| member)),
             Value::Hash(fields) => has_duplicates(fields.iter().map(|field| &field.name)),

@@ -15,6 +15,8 @@ pub enum Value {
     Hash(Vec<Field>),
     /// A stream. It is the only value that may be empty.
     Stream(Stream),
+    /// The text of a JSON document, which is not checked here.
+    Json(Vec<u8>),
 }
 
 impl Value {
@@ -27,6 +29,7 @@ impl Value {
             Value::Sorted(_) => "zset",
             Value::Hash(_) => "hash",
             Value::Stream(_) => "stream",
+            Value::Json(_) => crate::JSON_TYPE,
         }
     }
 
@@ -34,7 +37,7 @@ impl Value {
     /// streams, into one order, so that equal values compare as equal wherever they come from.
     pub fn sort(&mut self) {
         match self {
-            Value::String(_) | Value::List(_) => {}
+            Value::String(_) | Value::List(_) | Value::Json(_) => {}
             Value::Set(members) => members.sort_unstable(),
             Value::Sorted(members) => members.sort_unstable_by(|a, b| a.0.cmp(&b.0)),
             Value::Hash(fields) => fields.sort_unstable_by(|a, b| a.name.cmp(&b.name)),

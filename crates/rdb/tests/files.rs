@@ -21,7 +21,7 @@ fn text(bytes: &[u8]) -> String {
 /// A line for each element, in an order that does not depend on hash tables.
 fn lines(value: &Value) -> Vec<String> {
     let mut lines: Vec<String> = match value {
-        Value::String(string) => return vec![text(string)],
+        Value::String(string) | Value::Json(string) => return vec![text(string)],
         Value::List(elements) => return elements.iter().map(|element| text(element)).collect(),
         Value::Set(members) => members.iter().map(|member| text(member)).collect(),
         Value::Sorted(members) => {

@@ -76,6 +76,7 @@ fn value() -> impl Strategy<Value = Value> {
     let deadline = proptest::option::of(0..1u64 << 48);
     prop_oneof![
         text().prop_map(Value::String),
+        text().prop_map(Value::Json),
         vec(text(), 1..50).prop_map(Value::List),
         btree_set(text(), 1..50).prop_map(|all| Value::Set(all.into_iter().collect())),
         btree_map(text(), score, 1..50).prop_map(|all| Value::Sorted(all.into_iter().collect())),

@@ -18,9 +18,17 @@ impl Collection {
     pub fn new(kind: Kind, seed: u64) -> Collection {
         match kind {
             Kind::Stream => Collection::Large(Large::new(Packed::new(kind), kind, seed)),
-            Kind::List | Kind::Set | Kind::Sorted | Kind::Hash => {
+            Kind::List | Kind::Set | Kind::Sorted | Kind::Hash | Kind::Json => {
                 Collection::Small(Packed::new(kind))
             }
+        }
+    }
+
+    /// A JSON document with this text.
+    pub fn document(text: &[u8], seed: u64) -> Collection {
+        match Packed::of_elements(Kind::Json, std::iter::once(text)) {
+            packed if packed.fits() => Collection::Small(packed),
+            packed => Collection::Large(Large::new(packed, Kind::Json, seed)),
         }
     }
 

@@ -5,13 +5,14 @@ use crate::element::{Field, put_field, score_bytes};
 use crate::limits::{BULK_ELEMENTS_MIN, SPARE_BYTES};
 use crate::run::{put_bytes, put_number, take_bytes, take_number};
 use crate::sequence::Position;
-use crate::{Kind, View, element, stream};
+use crate::{Kind, Replacements, View, element, stream};
 use std::ops::Range;
 
 const PUT: u8 = 1;
 const DROP: u8 = 2;
 const SPLICE: u8 = 3;
 const STREAM: u8 = 4;
+const TEXT: u8 = 5;
 
 /// One change of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +32,8 @@ pub enum Edit<'a> {
     },
     /// A change of a stream, in the encoding of its module.
     Stream(&'a [u8]),
+    /// Replaces ranges of a JSON document's text. If one is beyond its end, nothing changes.
+    Text(Replacements<'a>),
 }
 
 /// Elements behind each other.
@@ -199,6 +202,12 @@ impl Edits {
         put_bytes(&mut self.bytes, change);
     }
 
+    /// Replaces ranges of a JSON document's text. They must be in order and must not overlap.
+    pub fn replace_text<'t>(&mut self, ranges: impl Iterator<Item = (Range<usize>, &'t [u8])>) {
+        self.begin(TEXT);
+        put_bytes(&mut self.bytes, &Replacements::encode(ranges));
+    }
+
     #[inline]
     fn begin(&mut self, edit: u8) {
         // Allocating directly is faster than growing an empty vector.
@@ -221,7 +230,8 @@ pub fn decode<'a>(kind: Kind, bytes: &mut &'a [u8]) -> Result<Option<Edit<'a>>, 
         (STREAM, Kind::Stream) => {
             take_bytes(bytes).filter(|change| stream::is_valid(change)).map(Edit::Stream)
         }
-        (_, Kind::Stream) => None,
+        (TEXT, Kind::Json) => take_bytes(bytes).and_then(Replacements::decode).map(Edit::Text),
+        (_, Kind::Stream | Kind::Json) => None,
         (PUT, _) => take_bytes(bytes).filter(|one| element::is_valid(kind, one)).map(Edit::Put),
         (DROP, Kind::Set | Kind::Sorted | Kind::Hash) => take_bytes(bytes).map(Edit::Drop),
         (SPLICE, Kind::List | Kind::Sorted) => take_splice(kind, bytes),

@@ -12,6 +12,7 @@ use crate::stream::Stream;
 use crate::{Kind, View};
 use deadlines::Deadlines;
 use std::ops::ControlFlow::{self, Continue};
+use std::sync::Arc;
 
 /// A collection that has outgrown the packed form. A clone shares its memory, and a change copies
 /// only the part that it changes.
@@ -37,6 +38,8 @@ enum Form {
     },
     /// Streams.
     Stream(Stream),
+    /// JSON documents, which stay packed at any size. A change copies all of one that is shared.
+    Json(Arc<Packed>),
 }
 
 impl Large {
@@ -50,6 +53,10 @@ impl Large {
                 Form::Sorted { ordered: Sequence::new(Order::Bytes), named: named(kind) }
             }
             Kind::Stream => Form::Stream(Stream::new()),
+            Kind::Json => {
+                let form = Form::Json(Arc::new(packed));
+                return Large { kind, form, deadlines: Deadlines::default() };
+            }
         };
         let mut large = Large { kind, form, deadlines: Deadlines::default() };
         large.put_all(&packed.view().iter().collect::<Vec<_>>());
@@ -70,8 +77,13 @@ impl Large {
     pub fn as_stream(&self) -> Option<&Stream> {
         match &self.form {
             Form::Stream(stream) => Some(stream),
-            Form::Plain(_) | Form::Sorted { .. } => None,
+            Form::Plain(_) | Form::Sorted { .. } | Form::Json(_) => None,
         }
+    }
+
+    /// The text of a document, as its only element.
+    pub(crate) fn document(&self) -> Option<&Packed> {
+        if let Form::Json(document) = &self.form { Some(document) } else { None }
     }
 
     /// The elements by the hashes of their names; none of lists and streams.
@@ -79,7 +91,7 @@ impl Large {
         match &self.form {
             Form::Plain(elements) if self.kind != Kind::List => Some(elements),
             Form::Sorted { named, .. } => Some(named),
-            Form::Plain(_) | Form::Stream(_) => None,
+            Form::Plain(_) | Form::Stream(_) | Form::Json(_) => None,
         }
     }
 
@@ -95,11 +107,11 @@ impl Large {
         &self.deadlines
     }
 
-    /// The elements in order; none of a stream.
+    /// The elements in order; none of a stream or document.
     pub(crate) fn elements(&self) -> Option<&Sequence> {
         match &self.form {
             Form::Plain(elements) | Form::Sorted { ordered: elements, .. } => Some(elements),
-            Form::Stream(_) => None,
+            Form::Stream(_) | Form::Json(_) => None,
         }
     }
 
@@ -112,6 +124,7 @@ impl Large {
                 Form::Plain(elements) => elements.bytes(),
                 Form::Sorted { ordered, named } => ordered.bytes() + named.bytes(),
                 Form::Stream(stream) => stream.bytes(),
+                Form::Json(document) => 2 * size_of::<Packed>() + document.allocated_bytes(),
             }
     }
 
@@ -134,6 +147,7 @@ impl Large {
     #[doc(hidden)]
     pub fn apply_with(&mut self, edit: &Edit<'_>, hint: Hint) {
         match (&mut self.form, *edit) {
+            (Form::Json(document), Edit::Text(_)) => Arc::make_mut(document).apply(edit),
             (Form::Plain(list), Edit::Put(element)) if self.kind == Kind::List => {
                 list.push(element)
             }
@@ -148,7 +162,7 @@ impl Large {
                 bulk::cut_sorted(ordered, named, place(at), place(remove));
             }
             (Form::Stream(stream), Edit::Stream(change)) => stream.apply(change),
-            (Form::Stream(_), _) | (_, Edit::Stream(_)) => {}
+            (Form::Stream(_) | Form::Json(_), _) | (_, Edit::Stream(_) | Edit::Text(_)) => {}
         }
     }
 
@@ -157,7 +171,7 @@ impl Large {
         let (named, ordered) = match &mut self.form {
             Form::Plain(named) => (named, None),
             Form::Sorted { ordered, named } => (named, Some(ordered)),
-            Form::Stream(_) => return,
+            Form::Stream(_) | Form::Json(_) => return,
         };
         let hint = hint.leaf();
         debug_assert!(hint.is_none() || hint == named.search(name).1, "an outdated hint");
@@ -186,7 +200,11 @@ impl Large {
     /// so that a collection near the limit does not change its form all the time.
     #[inline]
     pub fn shrunk(&self) -> Option<Packed> {
-        let elements = self.elements()?;
+        let Some(elements) = self.elements() else {
+            let text = self.document()?.view().get(0)?;
+            let is_small = fits_packed(self.kind, 1, 2 * text.len());
+            return is_small.then(|| Packed::of_elements(self.kind, std::iter::once(text)));
+        };
         let fits = |bytes: usize| fits_packed(self.kind, 2 * elements.len(), 2 * bytes);
         let mut bytes = 0;
         let is_small = fits(0)
@@ -200,7 +218,7 @@ impl Large {
     /// Writes changes that make a part of this collection, from `cursor` on: about `bytes` of them,
     /// in order. An empty collection with all parts applied equals this one. Returns where the next
     /// part begins, if there is one. The first part begins at 0; other cursors belong to this clone
-    /// alone.
+    /// alone. A document has no parts; see [`View::write_run`].
     pub fn export(&self, cursor: u64, bytes: usize, edits: &mut Edits) -> Option<u64> {
         if let Some(stream) = self.as_stream() {
             return stream.export(cursor, bytes, edits);
@@ -234,6 +252,10 @@ impl Large {
             Form::Plain(elements) => [Some(elements), deadlines.as_deref_mut()],
             Form::Sorted { ordered, named } => [Some(ordered), Some(named)],
             Form::Stream(stream) => return stream.compact(from, compactor),
+            Form::Json(document) => {
+                Arc::get_mut(document).into_iter().for_each(|it| it.compact(compactor));
+                return Continue(());
+            }
         };
         for (tree, sequence) in sequences.into_iter().flatten().enumerate().skip(from.tree) {
             let at = if tree == from.tree { from.at } else { 0 };
@@ -253,6 +275,7 @@ impl Large {
                 ordered.free_some(&mut parts) || named.free_some(&mut parts)
             }
             Form::Stream(stream) => stream.free_some(parts),
+            Form::Json(_) => false,
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Collections in memory: lists, sets, sorted sets, hashes and streams. A small one is a run of
-//! packed bytes, a large one has memory of its own. All changes are [`Edits`], which the log and
-//! replicas repeat. Knows no key, lock, command or clock.
+//! Collections in memory: lists, sets, sorted sets, hashes, streams and JSON documents. A small one
+//! is a run of packed bytes, a large one has memory of its own. All changes are [`Edits`], which
+//! the log and replicas repeat. Knows no key, lock, command or clock.
 
 mod collection;
 mod compaction;
@@ -12,6 +12,7 @@ mod rewrite;
 mod run;
 mod sequence;
 pub mod stream;
+mod text;
 mod view;
 
 pub use collection::Collection;
@@ -26,6 +27,7 @@ pub use limits::{PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX};
 #[doc(hidden)]
 pub use rewrite::edit_run;
 pub use run::Packed;
+pub use text::Replacements;
 pub use view::{Back, Iter, View};
 
 /// The type of a collection.
@@ -42,12 +44,14 @@ pub enum Kind {
     Hash = 4,
     /// Entries in the order of their IDs, with consumer groups.
     Stream = 5,
+    /// One element: the text of a JSON document.
+    Json = 6,
 }
 
 impl Kind {
     /// The type with this number.
     pub fn from_number(number: u8) -> Option<Kind> {
-        [Kind::List, Kind::Set, Kind::Sorted, Kind::Hash, Kind::Stream]
+        [Kind::List, Kind::Set, Kind::Sorted, Kind::Hash, Kind::Stream, Kind::Json]
             .into_iter()
             .find(|kind| *kind as u8 == number)
     }
@@ -60,6 +64,7 @@ impl Kind {
             Kind::Sorted => "zset",
             Kind::Hash => "hash",
             Kind::Stream => "stream",
+            Kind::Json => "ReJSON-RL",
         }
     }
 }

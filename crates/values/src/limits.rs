@@ -23,6 +23,9 @@ pub(crate) const SEARCHES_TOGETHER_MAX: usize = 16;
 /// Spare bytes of a temporary buffer, so that a usual change needs no second allocation.
 pub(crate) const SPARE_BYTES: usize = 128;
 
+/// A document that moves to a new buffer gets one spare byte for so many of its own.
+pub(crate) const TEXT_SPARE_PART: usize = 32;
+
 /// Most bytes of short elements in one leaf. With its header, a full leaf takes 1 KiB.
 pub(crate) const LEAF_BYTES_MAX: usize = if cfg!(test) { 64 } else { 1006 };
 /// Most bytes in a leaf whose elements are searched one by one: 512 with its header.

@@ -37,14 +37,14 @@ impl<'e> Rewrite<'e> {
         match *edit {
             Edit::Put(body) => {
                 let removed = match kind {
-                    Kind::List | Kind::Stream => end..end,
+                    Kind::List | Kind::Stream | Kind::Json => end..end,
                     Kind::Set | Kind::Hash | Kind::Sorted => range_of(element::name(kind, body)),
                 };
                 let at = match kind {
                     Kind::Sorted => spans(elements)
                         .find(|span| !element::is_below(span.element, body))
                         .map_or(end, |next| next.from),
-                    Kind::List | Kind::Stream | Kind::Set | Kind::Hash => removed.start,
+                    _ => removed.start,
                 };
                 let len = len + usize::from(removed.is_empty());
                 Rewrite { removed, at, head: Number::new(body.len() as u64), body, len }
@@ -62,7 +62,7 @@ impl<'e> Rewrite<'e> {
                 let len = len - remove + new.len();
                 Rewrite { removed: at..to, at, body: new.bytes(), len, ..nothing }
             }
-            Edit::Stream(_) => nothing,
+            Edit::Stream(_) | Edit::Text(_) => nothing,
         }
     }
 
@@ -101,7 +101,7 @@ fn skip(elements: &[u8], from: usize, count: usize) -> usize {
 
 /// Applies an edit to the run in the first `used` bytes of `buffer`, and returns its new size. It
 /// changes nothing and returns `None` unless that size is one of `sizes`, which must fit into the
-/// buffer, and the result is a small collection with elements.
+/// buffer, and the result is a small collection with elements. It never changes a document.
 #[doc(hidden)]
 #[inline]
 pub fn edit_run(
@@ -110,6 +110,9 @@ pub fn edit_run(
     (edit, hint): (&Edit<'_>, Hint),
     sizes: RangeInclusive<usize>,
 ) -> Option<usize> {
+    if kind == Kind::Json {
+        return None;
+    }
     let mut elements = &buffer[..used];
     let len = take_number(&mut elements)? as usize;
     let head_bytes = used - elements.len();

@@ -4,10 +4,11 @@
 use crate::edits::{Edit, Hint};
 use crate::limits::{
     PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX, PACKED_FEW_BYTES_MAX, PACKED_FEW_ELEMENTS_MAX,
-    SPARE_BYTES,
+    SPARE_BYTES, TEXT_SPARE_PART,
 };
 use crate::rewrite::Rewrite;
-use crate::{Kind, View, element};
+use crate::sequence::block_bytes;
+use crate::{Compactor, Kind, Replacements, View, element};
 use std::ops::{Deref, Range};
 
 /// Longest encoding of a number.
@@ -127,7 +128,9 @@ pub(crate) fn find<'a>(kind: Kind, bytes: &'a [u8], name: &[u8]) -> Option<(usiz
     match kind {
         Kind::Hash => all.find(|(_, span)| is_it(element::field(span.element).name)),
         Kind::Sorted => all.find(|(_, span)| is_it(element::member(span.element).name)),
-        Kind::List | Kind::Set | Kind::Stream => all.find(|(_, span)| is_it(span.element)),
+        Kind::List | Kind::Set | Kind::Stream | Kind::Json => {
+            all.find(|(_, span)| is_it(span.element))
+        }
     }
 }
 
@@ -199,7 +202,7 @@ impl Packed {
                 _ => return false,
             }
         }
-        rest.is_empty()
+        rest.is_empty() && (kind != Kind::Json || len == 1)
     }
 
     /// Whether it may stay packed.
@@ -235,6 +238,9 @@ impl Packed {
 
     /// Applies one change, without a search if the hint has the position of its element.
     pub(crate) fn apply_with(&mut self, edit: &Edit<'_>, hint: Hint) {
+        if let Edit::Text(replacements) = *edit {
+            return self.replace_text(replacements);
+        }
         if self.elements.capacity() == 0 {
             self.elements = Vec::with_capacity(4 * SPARE_BYTES);
         }
@@ -245,5 +251,41 @@ impl Packed {
         rewrite.apply(&mut self.elements, used);
         self.elements.truncate(after);
         self.len = rewrite.len;
+    }
+
+    /// Changes the only element. Any number of ranges take one pass over it.
+    fn replace_text(&mut self, replacements: Replacements<'_>) {
+        let Some(text) = self.view().get(0) else { return };
+        let Some(len) = replacements.len_after(text.len()) else { return };
+        let (head, used) = (Number::new(len as u64), self.elements.len());
+        let (after, mut ranges) = (head.len() + len, replacements.iter());
+        let spare = after / TEXT_SPARE_PART;
+        if let (Some((old, new)), None) = (ranges.next(), ranges.next())
+            && head.len() == used - text.len()
+            && (after..after + 2 * spare + SPARE_BYTES).contains(&self.elements.capacity())
+        {
+            self.elements.resize(used.max(after), 0);
+            self.elements[..head.len()].copy_from_slice(&head);
+            splice(&mut self.elements[head.len()..], used - head.len(), old, [new, &[]]);
+            return self.elements.truncate(after);
+        }
+        let (mut elements, mut at) = (Vec::with_capacity(after + spare), 0);
+        elements.extend_from_slice(&head);
+        for (old, new) in replacements.iter() {
+            elements.extend_from_slice(&text[at..old.start]);
+            elements.extend_from_slice(new);
+            at = old.end;
+        }
+        elements.extend_from_slice(&text[at..]);
+        self.elements = elements;
+    }
+
+    /// The memory of its elements, with what the allocator adds.
+    pub(crate) fn allocated_bytes(&self) -> usize {
+        block_bytes(self.elements.capacity())
+    }
+
+    pub(crate) fn compact(&mut self, compactor: &mut Compactor) {
+        compactor.visit_vec(&mut self.elements);
     }
 }

@@ -4,7 +4,7 @@ use crate::edits::Found;
 use crate::element::{Field, Member, field, is_below, member, name};
 use crate::run::{find, put_number, take_number};
 use crate::sequence::{LeafElements, Leaves, Sequence};
-use crate::{Kind, Large};
+use crate::{Kind, Large, Packed};
 
 /// A collection to be read.
 #[derive(Clone, Copy, Debug)]
@@ -49,9 +49,10 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Appends the packed run of a small collection.
+    /// Appends the packed run of a small collection, or of any document.
     pub fn write_run(self, out: &mut Vec<u8>) {
-        if let Source::Packed { len, elements } = self.source {
+        let view = self.as_large().and_then(Large::document).map_or(self, Packed::view);
+        if let Source::Packed { len, elements } = view.source {
             put_number(out, len as u64);
             out.extend_from_slice(elements);
         }
@@ -66,7 +67,10 @@ impl<'a> View<'a> {
     pub fn len(self) -> usize {
         match self.source {
             Source::Packed { len, .. } => len,
-            Source::Large(large) => large.elements().map_or(0, Sequence::len),
+            Source::Large(large) => match large.elements() {
+                Some(elements) => elements.len(),
+                None => large.document().map_or(0, Packed::len),
+            },
         }
     }
 
@@ -100,7 +104,10 @@ impl<'a> View<'a> {
                     let leaf = leaves.next().unwrap_or_default();
                     (Some(leaves), leaf, skipped)
                 }
-                None => (None, LeafElements::default(), 0),
+                None => match large.document() {
+                    Some(document) => document.view().leaf_from(place),
+                    None => (None, LeafElements::default(), 0),
+                },
             },
         }
     }

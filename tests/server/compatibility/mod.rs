@@ -121,7 +121,8 @@ fn has_token(arguments: &[Argument], token: &str) -> bool {
 #[test]
 fn page_lists_the_commands_that_only_crabcache_has() {
     let own = Table::under("Only in CrabCache");
-    for spec in spec::commands() {
+    // Redis has the JSON commands in a module, which the facts do not cover.
+    for spec in spec::commands().filter(|spec| spec.family != spec::Family::Json) {
         let is_own = facts().all(|fact| fact.command != spec.name);
         assert_eq!(own.has(spec.name), is_own, "{}", spec.name);
     }

@@ -33,7 +33,7 @@ impl Engine {
             log: self.log.clone(),
             watches: self.watches.clone(),
             listeners: self.listeners.clone(),
-            producer_format: self.producer_format.clone(),
+            formats: self.formats.clone(),
         };
         Database::pinned().map(handle).collect()
     }

@@ -13,6 +13,7 @@ mod division;
 mod execute;
 mod export;
 mod extents;
+mod formats;
 mod full;
 mod glob;
 mod guards;
@@ -31,7 +32,6 @@ mod policy;
 mod pool;
 mod prebuilt;
 mod prefetcher;
-mod producer_format;
 mod published;
 mod quotas;
 mod reclaim;
@@ -189,7 +189,7 @@ pub struct Engine {
     log: Arc<LogShared>,
     watches: Arc<watch::Watches>,
     listeners: Arc<listen::Listeners>,
-    producer_format: Arc<producer_format::ProducerFormat>,
+    formats: Arc<formats::Formats>,
 }
 
 /// The node's limits, other than those of the pool.
@@ -230,7 +230,7 @@ impl Engine {
                 ShardCell(Mutex::new(Shard { store }))
             })
             .collect();
-        let SharedParts { arena, extents, listeners, pool, producer_format } = shared;
+        let SharedParts { arena, extents, listeners, pool, formats } = shared;
         let mut engine = Engine {
             database: Database::SPREAD,
             pinned: Box::default(),
@@ -250,7 +250,7 @@ impl Engine {
             log: Arc::new(LogShared::new(layout.all().len())),
             watches: Arc::new(watch::Watches::new(HashSeed::new(options.hash_seed))),
             listeners,
-            producer_format,
+            formats,
         };
         engine.pinned = engine.pinned_handles();
         Database::all()

@@ -325,9 +325,7 @@ impl Engine {
                 // The payload goes into this node's log as it is.
                 self.log.note_short_effect();
             }
-            if let Effect::Change { kind, edits, .. } = effect {
-                self.producer_format.observe(kind, edits);
-            }
+            self.formats.observe(&effect);
             let large = match effect {
                 Effect::Set { value, .. } | Effect::SetWith { value, .. }
                     if value.len() >= SHARED_VALUE_BYTES_MIN =>

@@ -398,6 +398,17 @@ impl<'a> Effect<'a> {
             if values::stream::changes_producers(edits))
     }
 
+    /// Whether it stores or changes a JSON document. That needs message version 19 and file
+    /// version 10.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_document(&self) -> bool {
+        matches!(
+            self,
+            Effect::Put { kind: Kind::Json, .. } | Effect::Change { kind: Kind::Json, .. }
+        )
+    }
+
     /// Reads one effect from the front of `bytes` and advances `bytes` past it.
     ///
     /// # Errors

@@ -441,6 +441,9 @@ impl<'a> KeysOp<'a> {
             }
             KeysOp::Transfer(op) => Keys::Two([op.from, op.to].into_iter()),
             KeysOp::Lcs(op) => Keys::Two([op.a, op.b].into_iter()),
+            KeysOp::Typed(_, SeveralOp::Json(types::json::SeveralJson::Set(triples))) => {
+                Keys::Words { words: triples, step: 3 }
+            }
             KeysOp::Typed(names, _) => Keys::Behind(names),
         }
     }
@@ -550,6 +553,6 @@ pub struct ScanOp<'a> {
     pub pattern: Option<&'a [u8]>,
     /// COUNT, at least 1.
     pub count: u64,
-    /// TYPE, in lower case.
+    /// TYPE, spelled as the command TYPE does.
     pub type_name: Option<&'a [u8]>,
 }

@@ -60,6 +60,11 @@ pub trait ReplyWriter {
     }
     /// A pair of such a map; key and value follow.
     fn keyed_pair(&mut self) {}
+    /// Whether the client expects RESP3. Some JSON commands then return other values.
+    #[doc(hidden)]
+    fn is_resp3(&self) -> bool {
+        false
+    }
     /// How many bytes more a long answer is to take at once: the rest of it is asked for later.
     fn room(&self) -> usize {
         usize::MAX

@@ -148,6 +148,10 @@ impl ReplyWriter for Encoder<'_> {
         }
     }
 
+    fn is_resp3(&self) -> bool {
+        self.version == Version::Resp3
+    }
+
     fn keyed(&mut self, len: usize) {
         match self.version {
             Version::Resp2 => self.array(len),

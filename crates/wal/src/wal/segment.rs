@@ -29,6 +29,8 @@ pub const VERSION_SHORT_EFFECTS: u32 = 8;
 /// The version of all kinds of files that may also contain the idempotent producers of streams. A
 /// node writes it once it has had any. A backup of this version always has an appendix.
 pub const VERSION_PRODUCERS: u32 = 9;
+/// Like [`VERSION_PRODUCERS`], for files that may also contain JSON documents.
+pub const VERSION_DOCUMENTS: u32 = 10;
 /// The first version that may contain the groups of pinned databases.
 pub const VERSION_DATABASES: u32 = 4;
 /// The oldest version that this program reads. Version 2 may contain collections.
@@ -75,7 +77,7 @@ pub enum HeaderError {
     /// The header is valid, but has another version.
     #[error(
         "unsupported format version {0}; this version reads {VERSION_MIN} to \
-         {VERSION_PRODUCERS}"
+         {VERSION_DOCUMENTS}"
     )]
     Version(u32),
     /// The checksum is wrong.
@@ -172,11 +174,13 @@ impl Header {
             return Err(HeaderError::Checksum);
         }
         let of_kind: &[u32] = match kind {
-            FileKind::Segment => &[VERSION_UPSTREAM, VERSION_SHORT_EFFECTS, VERSION_PRODUCERS],
-            FileKind::Snapshot => &[VERSION_UPSTREAM, VERSION_PRODUCERS],
-            FileKind::Backup => &[VERSION_APPENDIX, VERSION_PRODUCERS],
+            FileKind::Segment => &[VERSION_UPSTREAM, VERSION_SHORT_EFFECTS],
+            FileKind::Snapshot => &[VERSION_UPSTREAM],
+            FileKind::Backup => &[VERSION_APPENDIX],
         };
-        if !(VERSION_MIN..=VERSION).contains(&u32_at(8)) && !of_kind.contains(&u32_at(8)) {
+        let of_all =
+            matches!(u32_at(8), VERSION_MIN..=VERSION | VERSION_PRODUCERS..=VERSION_DOCUMENTS);
+        if !of_all && !of_kind.contains(&u32_at(8)) {
             return Err(HeaderError::Version(u32_at(8)));
         }
         let salt = Salt::new(u32_at(12)).ok_or(HeaderError::Checksum)?;
@@ -186,7 +190,9 @@ impl Header {
 
 /// The version that a file of an engine needs now.
 pub(crate) fn version_for(kind: FileKind, engine: &Engine) -> u32 {
-    if engine.has_producers() {
+    if engine.has_documents() {
+        VERSION_DOCUMENTS
+    } else if engine.has_producers() {
         VERSION_PRODUCERS
     } else if kind == FileKind::Segment && engine.has_short_effects() {
         VERSION_SHORT_EFFECTS

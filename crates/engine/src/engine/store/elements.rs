@@ -251,12 +251,8 @@ impl Store {
         let packed = Packed::from_run(kind, run);
         let new = match kind {
             Kind::Stream => Collection::new(kind, self.larges.seed),
-            Kind::List | Kind::Set | Kind::Sorted | Kind::Hash if packed.fits() => {
-                Collection::Small(packed)
-            }
-            Kind::List | Kind::Set | Kind::Sorted | Kind::Hash => {
-                Collection::Large(Large::new(packed, kind, self.larges.seed))
-            }
+            _ if packed.fits() => Collection::Small(packed),
+            _ => Collection::Large(Large::new(packed, kind, self.larges.seed)),
         };
         self.put_collection(key, new, deadline, now)
     }
@@ -272,7 +268,6 @@ impl Store {
         edits: &[u8],
         now: Time,
     ) -> Result<(), Full> {
-        self.producer_format.observe(kind, edits);
         let Some((_, word)) = self.find_live(key, now) else { return Ok(()) };
         match self.segments.item(word.offset()).kind() {
             Some(found) if found == kind => {
@@ -402,7 +397,7 @@ impl Store {
     }
 
     /// Makes space for a value to grow. Nothing is evicted before the shard is unlocked.
-    pub(super) fn make_room_to_grow(
+    pub(in crate::engine) fn make_room_to_grow(
         &mut self,
         key: &Key<'_>,
         bytes: u64,
@@ -509,6 +504,7 @@ pub(in crate::engine) fn added_bytes(kind: Kind, edits: &[u8]) -> u64 {
             Edit::Put(element) => element.len() + 1,
             Edit::Splice { elements, .. } => elements.bytes().len(),
             Edit::Stream(change) => change.len(),
+            Edit::Text(replacements) => replacements.growth(),
             Edit::Drop(_) => 0,
         };
     });

@@ -16,7 +16,11 @@ const PADDED: u8 = 7 << KIND_SHIFT;
 pub(super) const TRAILER_BYTES: usize = 2;
 /// A string that is unchanged since the store remembered its count.
 const COUNTED: u8 = 6 << KIND_SHIFT;
-/// The same mark for a padded string, in its trailer.
+/// JSON documents share the numbers that are otherwise unused with and without [`BIG`]: a stream is
+/// always big, and a counted string never is.
+const SMALL_DOCUMENT: u8 = (Kind::Stream as u8) << KIND_SHIFT;
+const LARGE_DOCUMENT: u8 = COUNTED | BIG;
+/// The mark of [`COUNTED`] for a padded string, in its trailer.
 const TRAILER_COUNTED: u16 = 1 << 15;
 /// The value has memory of its own; its ID (4 bytes) is stored here.
 const BIG: u8 = 0x08;
@@ -95,7 +99,7 @@ impl<'a> Raw<'a> {
 
     /// Whether the string is unchanged since [`mark_counted`].
     pub(super) fn is_counted(&self) -> bool {
-        self.flags & KIND_MASK == COUNTED
+        self.flags & (BIG | KIND_MASK) == COUNTED
             || self.trailer().is_some_and(|trailer| trailer & TRAILER_COUNTED != 0)
     }
 
@@ -108,7 +112,11 @@ impl<'a> Raw<'a> {
     /// Type of the collection; `None` for a string.
     #[inline]
     pub(super) fn kind(&self) -> Option<Kind> {
-        Kind::from_number((self.flags & KIND_MASK) >> KIND_SHIFT)
+        match self.flags & (BIG | KIND_MASK) {
+            COUNTED => None,
+            SMALL_DOCUMENT | LARGE_DOCUMENT => Some(Kind::Json),
+            flags => Kind::from_number(flags >> KIND_SHIFT),
+        }
     }
 
     /// Whether the value results from changing a part of another one.
@@ -193,7 +201,11 @@ impl Draft<'_> {
 
     #[inline]
     fn flags(&self, kind: u8) -> u8 {
-        let of = self.kind.map_or(0, |kind| (kind as u8) << KIND_SHIFT);
+        let of = self.kind.map_or(0, |kind| match kind {
+            Kind::Json if self.big => LARGE_DOCUMENT,
+            Kind::Json => SMALL_DOCUMENT,
+            _ => (kind as u8) << KIND_SHIFT,
+        });
         kind | of | if self.big { BIG } else { 0 } | if self.edited { EDITED } else { 0 }
     }
 

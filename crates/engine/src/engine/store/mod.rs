@@ -59,11 +59,11 @@ pub(super) use roles::Led;
 pub(super) use several::{Needs, SeveralRoom};
 
 use super::extents::Extents;
+use super::formats::Formats;
 use super::journal::Journal;
 use super::layout::{Layout, ShardGroups};
 use super::listen::{Listeners, Names};
 use super::pool::{NO_LIMIT, Pool};
-use super::producer_format::ProducerFormat;
 use super::published::Published;
 use super::sampling::Operation;
 use super::{Change, EngineOptions, HashSeed, Key, Policy, Rows};
@@ -100,20 +100,14 @@ pub(super) struct SharedParts {
     pub(super) extents: Arc<Extents>,
     pub(super) listeners: Arc<Listeners>,
     pub(super) pool: Arc<Pool>,
-    pub(super) producer_format: Arc<ProducerFormat>,
+    pub(super) formats: Arc<Formats>,
 }
 
 impl SharedParts {
     pub(super) fn new(shards: usize, block_bytes: usize) -> SharedParts {
         let (arena, extents) = (Arc::new(Arena::new(block_bytes)), Extents::new());
         let pool = Arc::new(Pool::new(shards, block_bytes, extents.clone()));
-        SharedParts {
-            arena,
-            extents,
-            listeners: Arc::default(),
-            pool,
-            producer_format: Arc::default(),
-        }
+        SharedParts { arena, extents, listeners: Arc::default(), pool, formats: Arc::default() }
     }
 }
 
@@ -182,13 +176,13 @@ pub struct Store {
     /// Names of the events of the change in progress; see [`Store::named`].
     pub(in crate::engine) naming: Names,
     pub(in crate::engine) published: Arc<Published>,
-    pub(in crate::engine) producer_format: Arc<ProducerFormat>,
+    pub(in crate::engine) formats: Arc<Formats>,
 }
 
 impl Store {
     /// Creates an empty store without limits: the shard with this index.
     pub(super) fn new(options: &EngineOptions, shard: usize, shared: SharedParts) -> Store {
-        let SharedParts { arena, extents, listeners, pool, producer_format } = shared;
+        let SharedParts { arena, extents, listeners, pool, formats } = shared;
         let groups = Layout::new(options.shards).groups(shard);
         Store {
             index: Index::new(arena.clone(), groups.len()),
@@ -233,7 +227,7 @@ impl Store {
             listeners,
             naming: &[],
             published: Arc::default(),
-            producer_format,
+            formats,
         }
     }
 

@@ -1,6 +1,7 @@
 //! Classifies commands by what they return and store beyond the size of their arguments. A new
 //! command that can return or copy stored data needs an entry here.
 
+use crate::command::types::json::{JsonCommand, JsonOp, SeveralJson, may_match_several};
 use crate::command::types::streams::{AutoClaimOp, ReadOp};
 use crate::command::types::{
     BitsOp, Combine, ConditionalOp, FieldOp, GeoOp, HashOp, ListsOp, RestoreOp, SerialisedOp,
@@ -8,6 +9,7 @@ use crate::command::types::{
     SortedOp, StreamCommand, StreamOp, Take, TypedOp, WaitOp, field_op,
 };
 use crate::command::{Args, Command, KeyOp, KeysOp, SetOp, SpaceOp};
+use crate::limits::DOCUMENT_RESULT_BYTES;
 use std::collections::HashSet;
 use values::stream::{Id, Stream};
 
@@ -38,6 +40,10 @@ pub(super) enum Stored<'c> {
     Padding(u64),
     /// A second copy of this many bytes of its arguments.
     Duplicate(u64),
+    /// This many bytes for each value that a path matches in its JSON document.
+    PerMatch(&'c [u8], u64),
+    /// The same for each key, path and value of JSON.MSET.
+    Assignments(Args<'c>),
     /// The value of a payload, which may be compressed.
     Restored(RestoreOp<'c>),
     /// The first key's value under the second key, which takes no more memory.
@@ -104,6 +110,24 @@ fn returned_by_typed(op: &TypedOp<'_>) -> Returned {
         | Sorted(SortedOp::Pop { count, .. }) => Returned::Taken(count.unwrap_or(1)),
         Conditional(ConditionalOp::Set { get: true, .. }) => Returned::Taken(1),
         Stream(op) => returned_by_stream(op),
+        TypedOp::Json(op) => returned_by_document(op),
+        _ => Returned::Nothing,
+    }
+}
+
+fn returned_by_document(op: JsonOp<'_>) -> Returned {
+    use JsonCommand::{
+        ArrayIndex, ArrayLen, ArrayPop, Get, Memory, ObjectKeys, ObjectLen, Resp, StringLen, Type,
+    };
+    let (path, rest) = op.path();
+    match (op.command, may_match_several(path)) {
+        (ArrayPop, _) => Returned::Taken(1),
+        (Get, false) if rest.is_empty() => Returned::Read(1),
+        (Resp | ObjectKeys, false) => Returned::Read(ENCODED_FACTOR),
+        (Get | Resp | ObjectKeys, _)
+        | (Type | Memory | StringLen | ArrayLen | ArrayIndex | ObjectLen, true) => {
+            Returned::Read(ANY)
+        }
         _ => Returned::Nothing,
     }
 }
@@ -141,6 +165,9 @@ fn returned_by_several(op: &SeveralOp<'_>) -> Returned {
             take: Take::Values(_, count) | Take::Members(_, count), ..
         }) => Returned::Taken(count),
         SeveralOp::Wait(_) => Returned::Taken(1),
+        SeveralOp::Json(SeveralJson::Get(path)) => {
+            Returned::Read(if may_match_several(path) { ANY } else { 1 })
+        }
         _ => Returned::Nothing,
     }
 }
@@ -176,6 +203,7 @@ pub(super) fn stored<'c>(command: &Command<'c>) -> Stored<'c> {
         Command::Key(_, KeyOp::Typed(TypedOp::Serialised(SerialisedOp::Restore(op)))) => {
             Stored::Restored(op)
         }
+        Command::Key(_, KeyOp::Typed(TypedOp::Json(op))) => stored_by_document(op),
         Command::Key(_, ref op) => match (padded_len(op), duplicated_len(op)) {
             (0, 0) => Stored::Nothing,
             (0, bytes) => Stored::Duplicate(bytes),
@@ -188,6 +216,7 @@ pub(super) fn stored<'c>(command: &Command<'c>) -> Stored<'c> {
             | SeveralOp::Sorted(SeveralSorted::Combine { how, is_stored: true, .. }) => {
                 Stored::Combined(how)
             }
+            SeveralOp::Json(SeveralJson::Set(triples)) => Stored::Assignments(triples),
             SeveralOp::Bits(_) => Stored::Combined(Combine::Union),
             SeveralOp::Sketches(SketchesOp::Merge) => Stored::Sketch,
             SeveralOp::Sorted(SeveralSorted::StoreRange(_)) | SeveralOp::Geo(_) => Stored::Members,
@@ -199,6 +228,25 @@ pub(super) fn stored<'c>(command: &Command<'c>) -> Stored<'c> {
         },
         Command::Keys(_) | Command::Space(_) => Stored::Nothing,
     }
+}
+
+/// What a command stores beyond its arguments, which cover one match of its path.
+pub(super) fn stored_by_document(op: JsonOp<'_>) -> Stored<'_> {
+    use JsonCommand::{Add, ArrayAppend, ArrayInsert, Merge, Multiply, Power, Set, StringAppend};
+    let (path, values) = op.path();
+    let bytes = match op.command {
+        Set | Merge | StringAppend | ArrayAppend | ArrayInsert => {
+            values.iter().map(|value| value.len() + 1).sum()
+        }
+        Add | Multiply | Power => DOCUMENT_RESULT_BYTES,
+        _ => return Stored::Nothing,
+    };
+    if is_pattern(path) { Stored::PerMatch(path, bytes as u64) } else { Stored::Nothing }
+}
+
+/// Whether a path is valid and can match several values.
+pub(super) fn is_pattern(path: &[u8]) -> bool {
+    may_match_several(path) && json::Path::parse(path).is_ok_and(|path| !path.is_static())
 }
 
 /// A command that changes nothing, and returns what this one returns or stores. Only for

@@ -77,8 +77,14 @@ impl Transaction<'_> {
     #[doc(hidden)]
     #[inline]
     pub fn reply_bytes_max(&mut self, key: &Key<'_>, op: &KeyOp<'_>, added_bytes: u64) -> u64 {
-        if let KeyOp::Typed(TypedOp::Serialised(SerialisedOp::Restore(_))) = op {
-            return u64::MAX;
+        match *op {
+            KeyOp::Typed(TypedOp::Serialised(SerialisedOp::Restore(_))) => return u64::MAX,
+            KeyOp::Typed(TypedOp::Json(op))
+                if matches!(costs::stored_by_document(op), Stored::PerMatch(..)) =>
+            {
+                return u64::MAX;
+            }
+            _ => {}
         }
         match rough_factor(costs::returned_by_key(op)) {
             0 => 0,
@@ -221,6 +227,16 @@ impl<'c> Forecaster<'_, '_, 'c> {
             Stored::Padding(len) if len >= self.value_bytes_max() => return,
             Stored::Padding(len) => (first, len.saturating_sub(self.known_size(first)), true),
             Stored::Duplicate(bytes) => (first, bytes, true),
+            Stored::PerMatch(path, bytes) => return self.add_per_match(first, path, bytes),
+            Stored::Assignments(triples) => {
+                for at in (0..triples.len()).step_by(3) {
+                    let [name, path, value] = [0, 1, 2].map(|word| triples.get(at + word));
+                    if costs::is_pattern(path) {
+                        self.add_per_match(name, path, value.len() as u64);
+                    }
+                }
+                return;
+            }
             Stored::Restored(op) => (first, self.unpacked_bytes(first, op.payload), true),
             Stored::Copy => (last, self.size(first), true),
             Stored::Combined(how) => (first, self.combined_bytes(how, &names[1..]), false),
@@ -252,6 +268,22 @@ impl<'c> Forecaster<'_, '_, 'c> {
         let limit = ReplyLimit { bytes: self.transaction.working_bytes(), copies_values: true };
         let pending = self.pending_bytes(source).saturating_mul(values);
         self.transaction.measure(command, limit).saturating_add(pending)
+    }
+
+    /// Adds `bytes` for each value that a path matches in a key's document. In text that cannot be
+    /// examined, any two bytes may be a match.
+    fn add_per_match(&mut self, name: &'c [u8], path: &[u8], bytes: u64) {
+        let (found, unexamined) = if self.measured.is_some() {
+            let view = self.value(name).and_then(ItemValue::elements);
+            (view.map_or(0, |view| types::document_matches(view, path)), self.pending_bytes(name))
+        } else {
+            (self.size(name) / 2, 0)
+        };
+        let [certain, possible] = [found, unexamined / 2]
+            .map(|matches| matches.saturating_mul(bytes).min(self.value_bytes_max()));
+        increase(&mut self.total.certain_bytes, certain);
+        increase(&mut self.total.possible_bytes, possible);
+        self.grow(name, certain);
     }
 
     /// By how much the value of a RESTORE is larger than its payload.

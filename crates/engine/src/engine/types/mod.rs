@@ -4,6 +4,7 @@
 mod bits;
 mod bitwise;
 mod conditional;
+mod documents;
 mod draws;
 mod fields;
 mod geo;
@@ -27,6 +28,7 @@ mod streams;
 mod vector;
 mod waiting;
 
+pub(super) use documents::document_matches;
 pub use rows::Rows;
 pub(super) use serialised::restored_bytes;
 pub use waiting::Waits;
@@ -56,6 +58,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &TypedOp<'_>, out: &mut dyn Reply
         TypedOp::Sketch(op) => sketches::add(at, *op, out),
         TypedOp::Stream(op) => streams::execute(at, op, out),
         TypedOp::Serialised(op) => serialised::execute(at, op, out),
+        TypedOp::Json(op) => documents::execute(at, *op, out),
     };
     if let Err(refusal) = done {
         out.error(refusal.text(|| at.store.out_of_memory()));
@@ -79,6 +82,7 @@ pub(super) fn execute_several(
         SeveralOp::Sketches(op) => sketches::execute_several(locked, *op, out),
         SeveralOp::Sort(op) => sorting::sort(locked, op, out),
         SeveralOp::Streams(op) => streams::read(locked, op, out),
+        SeveralOp::Json(op) => documents::execute_several(locked, *op, out),
     };
     if let Err(refusal) = done {
         out.error(refusal.text(|| locked.at(0).store.out_of_memory()));

@@ -63,6 +63,13 @@ const ARGUMENTS: &[&str] = &[
     "xautoclaim @stream group you 0 0 count 1", "xgroup create @stream other 0",
     "xgroup setid @stream group 0", "xgroup destroy @stream group",
     "xgroup createconsumer @stream group you", "xgroup delconsumer @stream group me",
+
+    "json.set @new $ [1]", "json.set @json $.n 2", "json.set @json $.new 2", "json.del @json $.a",
+    "json.mset @json $.n 2 @json $.b 3 @new $ 1", r#"json.merge @json $ {"n":null,"m":1}"#,
+    "json.forget @json", "json.clear @json $.a", "json.toggle @json $.b", "json.arrpop @json .a 0",
+    "json.numincrby @json $.n 1", "json.nummultby @json $.n 2", "json.numpowby @json $.n 2",
+    r#"json.strappend @json $.s "v""#, "json.arrappend @json $.a 1", "json.arrtrim @json $.a 1 1",
+    "json.arrinsert @json $.a 1 1", "rename @json @new",
 ];
 
 /// These also log each element that they choose, here one.
@@ -115,6 +122,9 @@ fn create(name: &str) -> Vec<String> {
         "short" => vec![format!("set @short {}", &long[..1000])],
         "sparse" => vec![format!("pfadd @sparse{}", all(700, |i| format!(" {i}")))],
         "dense" => vec![format!("pfadd @dense{}", all(3000, |i| format!(" {i}")))],
+        "json" => {
+            vec![format!(r#"json.set @json $ {{"n":3,"b":true,"s":"{long}","a":["{long}",1]}}"#)]
+        }
         "few" => vec!["hset @few doc #1".into()],
         "hash" => vec![
             format!("hset @hash doc {long}{}", all(ELEMENTS, |i| format!(" {i} #{i}"))),

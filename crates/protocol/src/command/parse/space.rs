@@ -70,9 +70,9 @@ pub(in crate::command) fn scan(call: Call<'_>) -> Parsed<'_> {
     on_space(SpaceOp::Scan(op))
 }
 
-/// A type's name in lower case, or the given text if there is no such type.
+/// A type's name as TYPE returns it, or the given text if there is no such type.
 fn type_name(given: &[u8]) -> &[u8] {
-    let names: [&[u8]; 6] = [b"string", b"list", b"set", b"zset", b"hash", b"stream"];
+    let names: [&[u8]; 7] = [b"string", b"list", b"set", b"zset", b"hash", b"stream", b"ReJSON-RL"];
     names.into_iter().find(|name| name.eq_ignore_ascii_case(given)).unwrap_or(given)
 }
 

@@ -448,7 +448,7 @@ fn keys_of<'a>(command: &Command<'a>) -> Vec<&'a [u8]> {
             KeysOp::Rename { from, to, .. } | KeysOp::Copy { from, to, .. } => vec![from, to],
             KeysOp::Transfer(op) => vec![op.from, op.to],
             KeysOp::Lcs(op) => vec![op.a, op.b],
-            KeysOp::Typed(names, _) => names.first.into_iter().chain(names.words.iter()).collect(),
+            KeysOp::Typed(..) => op.keys().collect(),
         },
         Command::Space(_) => Vec::new(),
     }

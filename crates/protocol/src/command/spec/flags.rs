@@ -200,11 +200,13 @@ pub enum Category {
     Transaction,
     /// Scripts and functions.
     Scripting,
+    /// JSON documents.
+    Json,
 }
 
 impl Category {
     /// All categories, in the order of ACL CAT.
-    pub const ALL: [Category; 21] = [
+    pub const ALL: [Category; 22] = [
         Category::Keyspace,
         Category::Read,
         Category::Write,
@@ -226,6 +228,7 @@ impl Category {
         Category::Connection,
         Category::Transaction,
         Category::Scripting,
+        Category::Json,
     ];
 
     /// Name of the category, with the `@` that COMMAND shows.
@@ -252,6 +255,7 @@ impl Category {
             Category::Connection => "@connection",
             Category::Transaction => "@transaction",
             Category::Scripting => "@scripting",
+            Category::Json => "@json",
         }
     }
 

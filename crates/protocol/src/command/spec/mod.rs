@@ -69,11 +69,13 @@ pub enum Family {
     Streams,
     /// Scripts and functions.
     Scripts,
+    /// JSON documents.
+    Json,
 }
 
 impl Family {
     /// All families, in order of declaration.
-    pub const ALL: [Family; 15] = [
+    pub const ALL: [Family; 16] = [
         Family::Get,
         Family::Set,
         Family::Counter,
@@ -89,6 +91,7 @@ impl Family {
         Family::SortedSets,
         Family::Streams,
         Family::Scripts,
+        Family::Json,
     ];
 
     /// Index in [`Family::ALL`].
@@ -115,6 +118,7 @@ impl Family {
             Family::SortedSets => "sorted_set",
             Family::Streams => "stream",
             Family::Scripts => "script",
+            Family::Json => "json",
         }
     }
 }

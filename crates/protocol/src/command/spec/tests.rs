@@ -65,7 +65,7 @@ fn no_other_name_is_found() {
 fn rows_are_sound() {
     for spec in all() {
         let name = spec.name;
-        assert!(name.bytes().all(|b| b.is_ascii_lowercase() || b"|-_".contains(&b)), "{name}");
+        assert!(name.bytes().all(|b| b.is_ascii_lowercase() || b"|-_.".contains(&b)), "{name}");
         assert_ne!(spec.arity, 0, "{name}");
         assert!(!spec.docs.summary.is_empty() && !spec.docs.since.is_empty(), "{name}");
         let both = [Flag::Write, Flag::ReadOnly].into_iter().all(|f| spec.flags.contains(f));

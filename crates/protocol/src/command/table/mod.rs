@@ -17,6 +17,7 @@ mod geo;
 mod groups;
 mod hashes;
 mod hotkeys;
+mod json;
 mod keys;
 mod lists;
 mod migrate;
@@ -73,6 +74,7 @@ const ROWS: &[&[Spec]] = &[
     migrate::ROWS,
     hotkeys::ROWS,
     standby::ROWS,
+    json::ROWS,
 ];
 
 /// Size of the hash table of names: several times the number of commands.

@@ -5,6 +5,8 @@ pub(in crate::command) mod conditional;
 pub(in crate::command) mod field_expiry;
 pub(in crate::command) mod geo;
 pub(in crate::command) mod hashes;
+#[doc(hidden)]
+pub mod json;
 pub(in crate::command) mod lists;
 pub(in crate::command) mod serialised;
 pub(in crate::command) mod sets;
@@ -58,6 +60,9 @@ pub enum TypedOp<'a> {
     Stream(StreamOp<'a>),
     /// A whole value of any type.
     Serialised(SerialisedOp<'a>),
+    /// A JSON document.
+    #[doc(hidden)]
+    Json(json::JsonOp<'a>),
 }
 
 /// An operation on several collections, whose keys are given apart. It is atomic on a node.
@@ -81,6 +86,9 @@ pub enum SeveralOp<'a> {
     Sort(SortOp<'a>),
     /// Streams.
     Streams(SeveralStreams<'a>),
+    /// JSON documents.
+    #[doc(hidden)]
+    Json(json::SeveralJson<'a>),
 }
 
 /// HSCAN, SSCAN and ZSCAN.

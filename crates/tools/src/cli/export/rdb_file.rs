@@ -12,6 +12,8 @@ use std::io::{self, BufWriter};
 
 const FIELD_TTLS: &str = "the fields were exported without them, because Redis and Valkey store \
     them differently: add --for redis or --for valkey";
+const DOCUMENTS: &str = "a server without the JSON module refuses a file with documents; if yours \
+     has it, add --for redis or --for valkey";
 const PRODUCERS: &str = "the entries were exported without them, because only Redis 8.6 and later \
     can load them: add --for redis-8.6";
 const FLAGS: &str = "the values were exported without them, because RDB files have no flags";
@@ -71,6 +73,9 @@ impl<'a> RdbFile<'a> {
             Err(reason) => return Ok(Outcome::Failed(reason.clone())),
             Ok(payload) => payload,
         };
+        if self.flavor == Flavor::Any && rdb::kind_of(payload) == rdb::JSON_TYPE {
+            return Ok(Outcome::Failed(DOCUMENTS.into()));
+        }
         if metadata.flags != 0 {
             self.report.fail(name, "memcached flags", FLAGS);
         }

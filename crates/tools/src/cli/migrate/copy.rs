@@ -149,6 +149,9 @@ impl<'a> Copier<'a> {
         budget: Budget,
     ) -> Result<KeyResult, MigrateError> {
         let (kind, outcome) = self.copy_in_pieces(node, key, size, budget)?;
+        if kind == rdb::JSON_TYPE && size <= budget.dump_bytes {
+            return Ok(self.copy_whole(node, &[key])?.pop().unwrap_or((kind, outcome)));
+        }
         let dump_may_work = match outcome {
             Outcome::Failed(_) => {
                 Kind::named(&kind).is_some() || !self.writer.target.server.is_crabcache

@@ -196,9 +196,7 @@ impl Writer {
                     self.write_once(&[key])?.remove(0)
                 }
                 Ok(reply) => match self.outcome(reply, key.metadata) {
-                    Outcome::Failed(_)
-                        if self.target.server.is_crabcache && kind_of(key).is_none() =>
-                    {
+                    Outcome::Failed(_) if self.target.server.is_crabcache && !is_supported(key) => {
                         Outcome::Failed(UNSUPPORTED_TYPE.into())
                     }
                     outcome => outcome,
@@ -347,4 +345,10 @@ impl Writer {
 
 fn kind_of(key: &StoredKey) -> Option<Kind> {
     Kind::named(&rdb::kind_of(key.payload.as_ref().ok()?))
+}
+
+/// Whether CrabCache has the type of a key's value.
+fn is_supported(key: &StoredKey) -> bool {
+    kind_of(key).is_some()
+        || key.payload.as_ref().is_ok_and(|it| rdb::kind_of(it) == rdb::JSON_TYPE)
 }

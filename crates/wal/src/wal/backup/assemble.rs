@@ -110,9 +110,10 @@ impl<'a> BackupWriter<'a> {
             self.write(&bytes)?;
         }
         self.out.flush().map_err(BackupError::io(self.name))?;
-        let Content { groups, items, absent, has_producers, .. } = self.content;
+        let keys_version = self.content.keys_version();
+        let Content { groups, items, absent, .. } = self.content;
         let (bytes, appendix) = (self.bytes, self.appendix);
-        Ok(BackupFacts { header, bytes, keys_end, groups, items, absent, has_producers, appendix })
+        Ok(BackupFacts { header, bytes, keys_end, groups, items, absent, keys_version, appendix })
     }
 
     fn header(&self) -> Result<Header, BackupError> {

@@ -30,9 +30,9 @@ pub struct BackupFacts {
     pub items: u64,
     /// The groups that were saved as empty because only other nodes of the cluster stored them.
     pub absent: GroupSet,
-    /// Whether any stream has idempotent producers. The header does not always show that, since it
-    /// is written before the keys are read.
-    pub has_producers: bool,
+    /// The version that a snapshot of its keys needs. The header does not always show that, since
+    /// it is written before the keys are read.
+    pub keys_version: u32,
     /// What it holds besides keys.
     pub appendix: Appendix,
 }
@@ -40,8 +40,7 @@ pub struct BackupFacts {
 impl BackupFacts {
     /// The header of a snapshot with this number and the same keys.
     pub(super) fn snapshot_header(&self, number: u64) -> Vec<u8> {
-        let version =
-            if self.has_producers { segment::VERSION_PRODUCERS } else { segment::VERSION };
+        let version = self.keys_version;
         let mut block = vec![0; HEADER_BYTES];
         Header { number, ..self.header }.encode_version(FileKind::Snapshot, version, &mut block);
         block
@@ -116,8 +115,9 @@ pub(super) fn scan<E: From<BackupError>>(
     } else {
         return Err(damaged(keys_end, "there is data after the end marker"));
     };
-    let Content { groups, items, absent, has_producers, .. } = content;
-    Ok(BackupFacts { header, bytes, keys_end, groups, items, absent, has_producers, appendix })
+    let keys_version = content.keys_version();
+    let Content { groups, items, absent, .. } = content;
+    Ok(BackupFacts { header, bytes, keys_end, groups, items, absent, keys_version, appendix })
 }
 
 /// Reads the header and its format version.
@@ -148,7 +148,8 @@ pub(super) struct Content {
     pub(super) groups: u16,
     pub(super) items: u64,
     pub(super) absent: GroupSet,
-    pub(super) has_producers: bool,
+    has_producers: bool,
+    has_documents: bool,
     pub(super) closed: bool,
     /// Whether the current group has data already.
     pub(super) is_within_group: bool,
@@ -157,6 +158,15 @@ pub(super) struct Content {
 }
 
 impl Content {
+    /// See [`BackupFacts::keys_version`].
+    pub(super) fn keys_version(&self) -> u32 {
+        match (self.has_documents, self.has_producers) {
+            (true, _) => segment::VERSION_DOCUMENTS,
+            (false, true) => segment::VERSION_PRODUCERS,
+            (false, false) => segment::VERSION,
+        }
+    }
+
     pub(super) fn new(kind: FileKind, header: &Header, version: u32) -> Content {
         let groups_total =
             if version < segment::VERSION_DATABASES { GROUPS } else { GROUPS_WITH_PINNED };
@@ -224,6 +234,7 @@ impl Content {
                 return Err("a key is stored as a reference to another key");
             }
             self.has_producers |= effect.changes_producers();
+            self.has_documents |= effect.has_document();
             self.living.apply(&effect);
         }
         Ok(())

@@ -50,6 +50,16 @@ impl Builder {
                 self.built = Some(Built::String(string));
                 return Ok(());
             }
+            Part::Json(text) => {
+                let bytes_max = self.memory_max.try_into().unwrap_or(usize::MAX);
+                let value = json::Value::parse(&text, bytes_max).map_err(|error| match error {
+                    json::Error::TooLarge => Error::TooLarge,
+                    _ => Error::Data("the document is not valid JSON"),
+                })?;
+                self.built = Some(Built::Collection(Collection::document(value.text(), self.seed)));
+                self.elements = 1;
+                return Ok(());
+            }
             Part::Element(element) => {
                 edits.add(element);
                 Kind::List

@@ -3,8 +3,8 @@
 mod build;
 mod streams;
 
-use super::{Done, Refusal};
-use crate::command::reply::ReplyWriter;
+use super::{Done, Refusal, documents};
+use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::streams::PRODUCERS_NEED_UPGRADE;
 use crate::command::types::{RestoreOp, SerialisedOp};
 use crate::command::{Time, Value};
@@ -69,6 +69,7 @@ fn value_of(view: View<'_>, now: Time) -> rdb::Value {
             };
             rdb::Value::Hash(live.map(field).collect())
         }
+        Kind::Json => rdb::Value::Json(view.get(0).unwrap_or_default().to_vec()),
         Kind::Stream => {
             let stream = view.as_large().and_then(Large::as_stream);
             rdb::Value::Stream(stream.map(|it| streams::value_of(it, now)).unwrap_or_default())
@@ -101,7 +102,7 @@ fn restore(at: &mut Target<'_>, op: &RestoreOp<'_>, out: &mut dyn ReplyWriter) -
     }
     // While the payload is read, its value is not counted among the data.
     let memory_max = at.store.memory_max().clamp(RESTORE_MEMORY_MIN, RESTORE_MEMORY_MAX);
-    let keeps_producers = at.store.producer_format.is_allowed();
+    let keeps_producers = at.store.formats.producers.is_allowed();
     let built = build(op.payload, memory_max, at.store.elements_seed(), at.now, keeps_producers);
     let built = built.map_err(|error| match error {
         Error::Version(_) | Error::Checksum => Refusal::Other(BAD_CHECKSUM),
@@ -123,9 +124,15 @@ fn restore(at: &mut Target<'_>, op: &RestoreOp<'_>, out: &mut dyn ReplyWriter) -
         Built::Collection(new) => {
             let stream = new.view().as_large().and_then(Large::as_stream);
             if stream.is_some_and(|it| it.producers().is_some())
-                && !at.store.producer_format.admit()
+                && !at.store.formats.producers.admit()
             {
                 return Err(Refusal::Other(PRODUCERS_NEED_UPGRADE));
+            }
+            if new.view().kind() == Kind::Json {
+                documents::admit(at.store)?;
+                if new.view().iter().any(|text| text.len() > at.store.value_bytes_max()) {
+                    return Err(Refusal::Other(errors::TOO_LONG));
+                }
             }
             at.store.put_collection(at.key, new, op.deadline, at.now)?;
         }

@@ -118,7 +118,7 @@ fn forget_expired(at: &mut Target<'_>) -> Result<bool, Refusal> {
 }
 
 fn admit(at: &Target<'_>) -> Outcome {
-    if at.store.producer_format.admit() { Ok(()) } else { Err(PRODUCERS_NEED_UPGRADE.into()) }
+    if at.store.formats.producers.admit() { Ok(()) } else { Err(PRODUCERS_NEED_UPGRADE.into()) }
 }
 
 /// Remembers and counts a message. Expired ones are freed here, faster than new ones arrive.

@@ -1,0 +1,140 @@
+//! The commands that describe the values at a path: their types, lengths, names and sizes.
+
+use super::{Failure, NO_KEY, check_reply, integer, with_dollar, write_len, write_number};
+use crate::command::reply::ReplyWriter;
+use crate::command::types::json::JsonCommand::{
+    self, ArrayIndex, ArrayLen, Memory, ObjectKeys, ObjectLen, Resp, StringLen,
+};
+use crate::command::types::json::JsonOp;
+use crate::engine::execute::Target;
+use json::{Budget, Document, Node, Path, Type, Value};
+use values::Kind;
+
+pub(super) fn inspect(
+    at: &mut Target<'_>,
+    op: JsonOp<'_>,
+    out: &mut dyn ReplyWriter,
+) -> Result<(), Failure> {
+    let (command, (path, rest), budget) = (op.command, op.path(), Budget::default());
+    let is_legacy = Path::is_legacy(path);
+    let Some(text) = at.read(Kind::Json)?.get(0) else { return no_key(command, path, out) };
+    let document = Document::new(text, &budget);
+    let mut nodes = document.select(&Path::parse(path)?)?;
+    let wanted = match command {
+        StringLen => Some(Type::String),
+        ArrayLen | ArrayIndex => Some(Type::Array),
+        ObjectLen | ObjectKeys => Some(Type::Object),
+        _ => None,
+    };
+    let is_wanted = |node: Node| wanted.is_none_or(|wanted| document.type_of(node) == wanted);
+    if is_legacy {
+        nodes.truncate(1);
+        check_legacy(command, path, wanted, nodes.first().map(|node| document.type_of(*node)))?;
+    }
+    check_reply(document, &nodes, matches!(command, Resp | ObjectKeys), out)?;
+    if command == Resp {
+        // A reply cannot fail halfway, so its work is checked first.
+        nodes.iter().try_for_each(|node| document.descend(*node, |_| Ok(())))?;
+    }
+    let mut indices = Vec::new();
+    if command == ArrayIndex {
+        let value = Value::parse(rest.get(0), usize::MAX)?;
+        let bound = |i| if i < rest.len() { integer(rest.get(i)) } else { Ok(0) };
+        let (value, range) = (Document::new(value.text(), &budget), (bound(1)?, bound(2)?));
+        for array in nodes.iter().filter(|node| is_wanted(**node)) {
+            indices.push(document.index_of(*array, value, range)?.map_or(-1, |it| it as i64));
+        }
+    }
+    wrap_type(command, out);
+    match is_legacy {
+        true if nodes.is_empty() => out.null(),
+        true => {}
+        false => out.array(nodes.len()),
+    }
+    let mut indices = indices.into_iter();
+    for node in nodes {
+        match command {
+            _ if !is_wanted(node) => out.null(),
+            ArrayIndex => out.integer(indices.next().unwrap_or(-1)),
+            _ => describe(command, document, node, out),
+        }
+    }
+    Ok(())
+}
+
+/// In RESP3, the reply of JSON.TYPE is within one more array.
+fn wrap_type(command: JsonCommand, out: &mut dyn ReplyWriter) {
+    if command == JsonCommand::Type && out.is_resp3() {
+        out.array(1);
+    }
+}
+
+/// The commands differ in this as they do in RedisJSON.
+fn no_key(command: JsonCommand, path: &[u8], out: &mut dyn ReplyWriter) -> Result<(), Failure> {
+    match (command, Path::is_legacy(path)) {
+        (ArrayIndex, _) => return Err(Failure::missing(path, None)),
+        (ObjectLen, false) => return Err(Failure::missing(path, Some(Type::Object))),
+        (StringLen | ArrayLen | ObjectKeys, false) => return Err(NO_KEY.into()),
+        (Memory, true) => out.integer(0),
+        (Memory, false) => out.array(0),
+        _ => {
+            wrap_type(command, out);
+            out.null();
+        }
+    }
+    Ok(())
+}
+
+/// Checks the type of a legacy path's first match. Where no match is no error, the reply is null.
+fn check_legacy(
+    command: JsonCommand,
+    path: &[u8],
+    wanted: Option<Type>,
+    found: Option<Type>,
+) -> Result<(), Failure> {
+    match (command, wanted, found) {
+        (JsonCommand::Type | ObjectLen | ObjectKeys, _, None) | (_, None, Some(_)) => Ok(()),
+        (ArrayLen, _, None) => Err(Failure::missing(path, None)),
+        (_, _, None) => Err(Failure::missing(&with_dollar(path), None)),
+        _ if wanted == found => Ok(()),
+        (ArrayLen, ..) => Err(Failure::missing(path, wanted)),
+        (ObjectKeys, ..) => Err(Failure::missing(&with_dollar(path), wanted)),
+        (_, Some(wanted), Some(found)) => Err(Failure::wrong_type(wanted, found)),
+    }
+}
+
+fn describe(command: JsonCommand, document: Document<'_>, node: Node, out: &mut dyn ReplyWriter) {
+    let children = document.children(node);
+    match command {
+        JsonCommand::Type => out.bulk(document.type_of(node).name().as_bytes()),
+        Resp => write_tree(document, node, out),
+        Memory => write_len(document.text(node).len(), out),
+        StringLen => write_len(document.string(node).len(), out),
+        ObjectKeys => {
+            out.array(children.clone().count());
+            children.for_each(|member| out.bulk(&document.name(member)));
+        }
+        _ => write_len(children.count(), out),
+    }
+}
+
+/// Writes a value as nested replies. An array or object begins with its opening bracket.
+fn write_tree(document: Document<'_>, node: Node, out: &mut dyn ReplyWriter) {
+    match (document.type_of(node), document.number(node)) {
+        (_, Some(number)) => write_number(number, out),
+        (Type::String, _) => out.bulk(&document.string(node)),
+        (Type::Boolean, _) => out.simple(&String::from_utf8_lossy(document.text(node))),
+        (kind @ (Type::Array | Type::Object), _) => {
+            let (children, has_names) = (document.children(node), kind == Type::Object);
+            out.array(1 + children.clone().count() * (1 + usize::from(has_names)));
+            out.simple(if has_names { "{" } else { "[" });
+            for child in children {
+                if has_names {
+                    out.bulk(&document.name(child));
+                }
+                write_tree(document, child, out);
+            }
+        }
+        (Type::Null | Type::Integer | Type::Number, None) => out.null(),
+    }
+}

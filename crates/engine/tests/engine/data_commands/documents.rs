@@ -1,0 +1,156 @@
+//! JSON documents: where they differ from RedisJSON, and what depends on memory and other nodes.
+
+use super::{check, text};
+use crate::engine_large::{NOW, apply, command, logging, records};
+use cluster::replication::Digester;
+use cluster::slot::{Group, Slot};
+use crabcache_engine::engine::{Engine, EngineOptions, Followed, Policy};
+
+/// An array with a number and a string of this length.
+fn document(len: usize) -> String {
+    format!(r#"[1,"{}"]"#, "x".repeat(len))
+}
+
+#[test]
+fn documents_are_keys_like_any_other() {
+    check(
+        "JSON.SET k $ [1] => OK
+         PEXPIRE k 500
+         JSON.SET k $ [2,3] => OK
+         JSON.ARRAPPEND k $ 4 => [3]
+         COPY k copy => 1
+         RENAME k new => OK
+         JSON.DEL new $[0] => 1
+         JSON.MGET new copy k . => [[3,4] [2,3,4] nil]
+         TYPE new => ReJSON-RL
+         DEL copy
+         SET string 1
+         SCAN 0 COUNT 100000 TYPE rejson-rl => [0 [new]]
+         SORT new => WRONGTYPE Operation against a key holding the wrong kind of value
+         APPEND new 1 => WRONGTYPE Operation against a key holding the wrong kind of value
+         JSON.GET string => WRONGTYPE Operation against a key holding the wrong kind of value
+         + 500
+         JSON.GET new => nil",
+    );
+}
+
+#[test]
+fn failed_command_changes_nothing() {
+    check(
+        "JSON.SET k $ [[1,9223372036854775807],[]]
+         JSON.ARRINSERT k $[*] 1 0 => ERR index out of bounds
+         JSON.NUMINCRBY k $..* 1 => ERR numeric overflow
+         JSON.MSET other $ 1 k $[0] 1 k $[9] 1 => ERR array index out of range
+         JSON.SET k $ 1x => ERR trailing characters at line 1 column 2
+         JSON.SET k $ 1 FPHA FP16 => ERR FPHA is not supported
+         JSON.DEL k $[ => ERR invalid JSON path at offset 2
+         JSON.DEL k $[?(@=~'a')] => ERR the operator =~ is not supported in JSON paths
+         JSON.DEL k $.length() => ERR calling a function is not supported in JSON paths
+         JSON.DEL k $[-3] => 0
+         JSON.MGET k other . => [[[1,9223372036854775807],[]] nil]",
+    );
+}
+
+#[test]
+fn each_value_changes_once_and_assignments_see_earlier_ones() {
+    check(
+        "JSON.MSET k $ {} k $.a [1] k $.b 2 k $.c 3 k $.a[0] 5 => OK
+         JSON.MSET k $.d [] k $.d [7,8] k $.d[1] 9 => OK
+         JSON.NUMINCRBY k $.a[0,0] 1 => [6,6]
+         JSON.DEL k $.b => 1
+         JSON.OBJKEYS k => [a c d]
+         JSON.GET k $.* => [[6],3,[7,9]]",
+    );
+}
+
+#[test]
+fn records_reproduce_documents_of_any_size_and_reveal_the_newer_format() {
+    let options = EngineOptions::default();
+    let (primary, replica, loaded) = (logging(&options), logging(&options), Engine::new(&options));
+    Group::all().for_each(|group| replica.become_replica(group));
+    for line in [
+        "set {a}string 1",
+        &format!("json.set {{a}}k $ {}", document(100)),
+        &format!("json.arrappend {{a}}k $ {}", document(9000)),
+        "json.numincrby {a}k $..* 99",
+        "copy {a}k {a}medium",
+        &format!("json.mset {{a}}k $[1] {} {{a}}huge $ {0}", document(300_000)),
+        "copy {a}k {a}large",
+        "json.del {a}k $[1,2]",
+        "json.clear {a}large $[0]",
+    ] {
+        assert!(!text(&command(&primary, line)).starts_with("ERR"), "{line:.40}");
+        for (header, payload) in records(&primary) {
+            assert_eq!(replica.follow_at(&header, &payload, NOW), Ok(Followed::Applied));
+            apply(&loaded, header.group, &payload);
+        }
+        let state = |engine: &Engine| {
+            let digest = engine.digest(Slot::of(b"a").group(), NOW, &Digester::new(1));
+            (digest.map(|(_, digest)| digest), engine.has_documents())
+        };
+        assert_eq!([state(&replica), state(&loaded)], [state(&primary); 2], "{line:.40}");
+        assert_eq!(primary.has_documents(), !line.starts_with("set"));
+    }
+    let first = command(&loaded, "json.mget {a}k {a}medium {a}large {a}huge [0]");
+    assert_eq!(text(&first), "[100 100 0 1]");
+    let usage =
+        |key| text(&command(&loaded, &format!("memory usage {key}"))).parse::<u64>().unwrap();
+    assert!((1..100).contains(&usage("{a}k")) && (300_000..330_000).contains(&usage("{a}huge")));
+}
+
+#[test]
+fn naming_a_key_again_multiplies_neither_work_nor_records() {
+    let engine = logging(&EngineOptions::default());
+    command(&engine, &format!("json.set k $ {}", document(1 << 20)));
+    command(&engine, &format!("json.set many $ [{}]", ["0"; 100].join(",")));
+    let reply = command(&engine, &format!("json.mget {} $..x", "k ".repeat(1000)));
+    assert_eq!(text(&reply), "ERR the path is too complex");
+    let reply = command(&engine, &format!("json.mset {}", "k $[0] 2 ".repeat(2000)));
+    assert_eq!(text(&reply), "ERR the path is too complex");
+    records(&engine);
+    command(&engine, &format!("json.mset {}", format!("many $[*] {} ", document(1000)).repeat(20)));
+    let logged: usize = records(&engine).iter().map(|(_, payload)| payload.len()).sum();
+    assert!((100_000..300_000).contains(&logged), "{logged}");
+}
+
+#[test]
+fn documents_are_not_stored_while_other_nodes_cannot_read_them() {
+    let engine = Engine::new(&EngineOptions::default());
+    engine.allow_documents(false);
+    for line in ["json.set k $ 1", "json.merge k $ 1", "json.mset k $ 1"] {
+        assert!(text(&command(&engine, line)).contains("finish the upgrade"), "{line}");
+    }
+    let mut restore = crate::engine_ops::words("restore k 0");
+    restore.push(rdb::dump(&rdb::Value::Json(b"1".into())));
+    assert!(text(&crate::engine_ops::run(&engine, &restore, NOW)).contains("finish the upgrade"));
+    assert_eq!((text(&command(&engine, "dbsize")), engine.has_documents()), ("0".into(), false));
+}
+
+#[test]
+fn documents_stay_within_the_memory_limit() {
+    const LIMIT: usize = 8 << 20;
+    for (policy, len) in [Policy::NoEviction, Policy::AllKeysLru]
+        .into_iter()
+        .flat_map(|policy| [3000, 50_000].map(|len| (policy, len)))
+    {
+        let max_memory = Some(LIMIT as u64);
+        let options = EngineOptions { shards: 2, max_memory, policy, ..Default::default() };
+        let (engine, value, mut refused) = (Engine::new(&options), document(len), 0);
+        for i in 0..LIMIT / len {
+            let reply = command(&engine, &format!("json.mset a{i} $ {value} b{i} $ {value}"));
+            if text(&reply).starts_with("OOM") {
+                assert_eq!(text(&command(&engine, &format!("exists a{i} b{i}"))), "0");
+                refused += 1;
+            }
+        }
+        let kept = text(&command(&engine, "dbsize")).parse::<usize>().unwrap() * len;
+        assert!((LIMIT / 2..LIMIT).contains(&kept), "{policy:?}: {kept} bytes in parts of {len}");
+        assert_eq!(refused > 0, policy == Policy::NoEviction);
+        if refused > 0 {
+            let grown = command(&engine, &format!("json.set a0 $[*] {}", document(1 << 20)));
+            assert!(text(&grown).starts_with("OOM"));
+            assert_eq!(text(&command(&engine, "json.del a0 $[1]")), "1");
+            assert_eq!(text(&command(&engine, "json.get a0")), "[1]");
+        }
+    }
+}

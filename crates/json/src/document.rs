@@ -1,0 +1,292 @@
+//! Reads normalised text: finds where values end, and visits the contents of arrays and objects.
+
+use crate::limits::{
+    COPIED_PER_SKIPPED, DEPTH_MAX, MATCHES_MAX, VISIT_BYTES, WORK_BYTES, WORK_PASSES,
+};
+use crate::{Error, Number};
+use std::borrow::Cow;
+use std::cell::Cell;
+
+/// The work that one command may still do. It grows with each document that the command reads.
+#[derive(Debug)]
+pub struct Budget {
+    /// Zero once it is exhausted.
+    bytes: Cell<usize>,
+}
+
+impl Default for Budget {
+    fn default() -> Budget {
+        Budget { bytes: Cell::new(WORK_BYTES) }
+    }
+}
+
+impl Budget {
+    /// Allows the work for a document of this length.
+    pub fn grant(&self, len: usize) {
+        self.bytes.set(self.bytes.get().saturating_add(len * WORK_PASSES));
+    }
+
+    /// Counts a copy of this many bytes.
+    ///
+    /// # Errors
+    /// When the budget is exhausted.
+    pub fn copy(&self, bytes: usize) -> Result<(), Error> {
+        self.spend(bytes / COPIED_PER_SKIPPED);
+        self.check()
+    }
+
+    pub(crate) fn spend(&self, bytes: usize) {
+        self.bytes.set(self.bytes.get().saturating_sub(bytes).saturating_sub(VISIT_BYTES));
+    }
+
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        if self.bytes.get() == 0 { Err(Error::TooComplex) } else { Ok(()) }
+    }
+}
+
+/// The type of a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Type {
+    /// `null`.
+    Null,
+    /// `true` or `false`.
+    Boolean,
+    /// A number without a fraction or an exponent.
+    Integer,
+    /// Any other number.
+    Number,
+    /// A string.
+    String,
+    /// An array.
+    Array,
+    /// An object.
+    Object,
+}
+
+impl Type {
+    /// The name that JSON.TYPE returns.
+    pub fn name(self) -> &'static str {
+        match self {
+            Type::Null => "null",
+            Type::Boolean => "boolean",
+            Type::Integer => "integer",
+            Type::Number => "number",
+            Type::String => "string",
+            Type::Array => "array",
+            Type::Object => "object",
+        }
+    }
+}
+
+/// The position of a value in its document. Nodes sort in the order of the text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Node {
+    /// Where its name begins if it is a member of an object, and otherwise `start`.
+    pub(crate) from: usize,
+    pub(crate) start: usize,
+    pub(crate) end: usize,
+    /// The number of arrays and objects around it.
+    pub(crate) depth: usize,
+}
+
+/// Normalised text that is being read.
+#[derive(Clone, Copy, Debug)]
+pub struct Document<'a> {
+    pub(crate) text: &'a [u8],
+    pub(crate) budget: &'a Budget,
+}
+
+impl<'a> Document<'a> {
+    /// Begins to read the text, and increases the budget in proportion to it.
+    pub fn new(text: &'a [u8], budget: &'a Budget) -> Document<'a> {
+        budget.grant(text.len());
+        Document::within(text, budget)
+    }
+
+    /// Begins to read text for which the budget was already increased.
+    pub fn within(text: &'a [u8], budget: &'a Budget) -> Document<'a> {
+        Document { text, budget }
+    }
+
+    /// The whole document.
+    pub fn root(self) -> Node {
+        Node { from: 0, start: 0, end: self.text.len(), depth: 0 }
+    }
+
+    /// The text of a value.
+    pub fn text(self, node: Node) -> &'a [u8] {
+        &self.text[node.start..node.end]
+    }
+
+    /// The type of a value.
+    pub fn type_of(self, node: Node) -> Type {
+        match self.text(node) {
+            [b'{', .., _] => Type::Object,
+            [b'[', .., _] => Type::Array,
+            [b'"', .., _] => Type::String,
+            [b't' | b'f', ..] => Type::Boolean,
+            text @ [b'-' | b'0'..=b'9', ..] => match text.iter().any(|it| b".e".contains(it)) {
+                true => Type::Number,
+                false => Type::Integer,
+            },
+            _ => Type::Null,
+        }
+    }
+
+    /// The value of a number.
+    pub fn number(self, node: Node) -> Option<Number> {
+        Number::of(self.text(node))
+    }
+
+    /// The contents of a string, as UTF-8.
+    pub fn string(self, node: Node) -> Cow<'a, [u8]> {
+        unescape(self.text(node))
+    }
+
+    /// The name of a member, as UTF-8.
+    pub fn name(self, node: Node) -> Cow<'a, [u8]> {
+        unescape(self.quoted_name(node))
+    }
+
+    /// The name of a member as it is stored. It is empty for other values.
+    pub(crate) fn quoted_name(self, node: Node) -> &'a [u8] {
+        self.text[node.from..node.start].strip_suffix(b":").unwrap_or_default()
+    }
+
+    /// The elements of an array or the members of an object. Other values have none.
+    pub fn children(self, node: Node) -> Children<'a> {
+        let first = self.text(node).first().filter(|_| node.depth < DEPTH_MAX);
+        let end = if matches!(first, Some(b'[' | b'{')) { node.end - 1 } else { 0 };
+        Children {
+            inside: Document { text: &self.text[..end], ..self },
+            at: node.start + 1,
+            has_names: first == Some(&b'{'),
+            depth: node.depth + 1,
+        }
+    }
+
+    /// Whether a value equals one of another document, apart from the order of members.
+    pub(crate) fn equals(self, node: Node, other: Document<'_>, peer: Node) -> bool {
+        let (a, b) = (self.text(node), other.text(peer));
+        // Reordering keeps the length.
+        if a.len() != b.len() || a.first() != b.first() || self.budget.check().is_err() {
+            return false;
+        }
+        self.budget.spend(a.len());
+        if a == b {
+            return true;
+        }
+        if self.type_of(node) == Type::Array {
+            let mut theirs = other.children(peer);
+            let is_same = |a| theirs.next().is_some_and(|b| self.equals(a, other, b));
+            return self.children(node).all(is_same) && theirs.next().is_none();
+        }
+        let sorted = |document: Document<'_>, node| {
+            let mut children: Vec<Node> = document.children(node).take(MATCHES_MAX + 1).collect();
+            if children.len() > MATCHES_MAX {
+                self.budget.spend(usize::MAX);
+            }
+            children.sort_by_key(|child| document.quoted_name(*child));
+            children
+        };
+        let (ours, theirs) = (sorted(self, node), sorted(other, peer));
+        let is_same = |(a, b): (&Node, &Node)| {
+            self.quoted_name(*a) == other.quoted_name(*b) && self.equals(*a, other, *b)
+        };
+        !ours.is_empty() && ours.len() == theirs.len() && ours.iter().zip(&theirs).all(is_same)
+    }
+
+    /// The index of the first element from `start` on, and before `stop`, that equals a value.
+    /// Negative bounds count from the end, and a `stop` of 0 is the end.
+    ///
+    /// # Errors
+    /// When the budget is exhausted.
+    pub fn index_of(
+        self,
+        array: Node,
+        value: Document<'_>,
+        (start, stop): (i64, i64),
+    ) -> Result<Option<usize>, Error> {
+        let len = if (start, stop) == (0, 0) { usize::MAX } else { self.children(array).count() };
+        let start = clamp(start, len).min(len.saturating_sub(1));
+        let stop = if stop == 0 { len } else { clamp(stop, len) };
+        let mut candidates = self.children(array).enumerate().take(stop).skip(start);
+        let found = candidates.find(|(_, element)| self.equals(*element, value, value.root()));
+        self.budget.check().map(|()| found.map(|(index, _)| index))
+    }
+}
+
+/// The place from 0 to `len` that is nearest to an index. A negative index counts from the end.
+pub(crate) fn clamp(index: i64, len: usize) -> usize {
+    let distance = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
+    if index < 0 { len.saturating_sub(distance) } else { distance.min(len) }
+}
+
+/// The elements or members of a value, in order.
+#[derive(Clone, Debug)]
+pub struct Children<'a> {
+    /// The text up to the closing bracket.
+    inside: Document<'a>,
+    at: usize,
+    has_names: bool,
+    depth: usize,
+}
+
+impl Iterator for Children<'_> {
+    type Item = Node;
+
+    fn next(&mut self) -> Option<Node> {
+        let (text, from) = (self.inside.text, self.at);
+        if from >= text.len() {
+            return None;
+        }
+        let start = if self.has_names { text.len().min(string_end(text, from) + 1) } else { from };
+        let end = value_end(text, start);
+        self.inside.budget.spend(end - from);
+        self.at = end + 1;
+        Some(Node { from, start, end, depth: self.depth })
+    }
+}
+
+/// The offset after the string whose opening quote is at `start`.
+pub(crate) fn string_end(text: &[u8], start: usize) -> usize {
+    let mut at = start + 1;
+    while let Some(found) = text.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
+        if text[at + found] == b'"' {
+            return at + found + 1;
+        }
+        at += found + 2;
+    }
+    text.len()
+}
+
+/// The offset after the value that begins at `at`.
+fn value_end(text: &[u8], mut at: usize) -> usize {
+    let scalar_len = |rest: &[u8]| rest.iter().take_while(|byte| **byte != b',').count();
+    match text.get(at) {
+        Some(b'"') => return string_end(text, at),
+        Some(b'[' | b'{') => {}
+        _ => return at + scalar_len(&text[at..]),
+    }
+    let mut depth = 0_usize;
+    // Square and curly brackets differ only in this bit.
+    let is_structure = |byte: &u8| *byte == b'"' || matches!(byte | 0x20, b'{' | b'}');
+    while let Some(found) = text[at..].iter().position(is_structure) {
+        at += found;
+        match text[at] {
+            b'"' => at = string_end(text, at),
+            b'[' | b'{' => (depth, at) = (depth + 1, at + 1),
+            _ if depth == 1 => return at + 1,
+            _ => (depth, at) = (depth - 1, at + 1),
+        }
+    }
+    text.len()
+}
+
+/// The contents of a string with its quotes.
+fn unescape(quoted: &[u8]) -> Cow<'_, [u8]> {
+    match quoted {
+        [_, plain @ .., _] if memchr::memchr(b'\\', plain).is_none() => Cow::Borrowed(plain),
+        _ => serde_json::from_slice::<String>(quoted).unwrap_or_default().into_bytes().into(),
+    }
+}

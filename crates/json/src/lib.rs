@@ -1,0 +1,59 @@
+//! JSON documents as compact, normalised text. A path is evaluated by skipping over the text, and
+//! an edit replaces ranges of it, so no tree is ever built. Knows no key, lock, command or clock.
+//!
+//! Only [`Value::parse`] checks text. Everything else expects its result, and gives meaningless
+//! answers for other bytes, but neither panics nor loops.
+
+mod document;
+mod edit;
+mod format;
+mod limits;
+mod normalise;
+mod number;
+mod path;
+mod select;
+
+pub use document::{Budget, Children, Document, Node, Type};
+pub use edit::{Editor, Splices};
+pub use format::Style;
+pub use normalise::{Value, put_string};
+pub use number::{Arithmetic, Number};
+pub use path::Path;
+
+/// Why a document, a path or an edit is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The text is not JSON. This describes the mistake and its position.
+    #[error("{0}")]
+    Syntax(String),
+    /// The path has a mistake at this offset.
+    #[error("invalid JSON path at offset {0}")]
+    Path(usize),
+    /// The path uses this feature.
+    #[error("{0} is not supported in JSON paths")]
+    Unsupported(&'static str),
+    /// The path is too long, matches too many values or takes too much work.
+    #[error("the path is too complex")]
+    TooComplex,
+    /// The result would be nested too deeply.
+    #[error("recursion limit exceeded")]
+    TooDeep,
+    /// The result would exceed the size that the caller allows.
+    #[error("the document would exceed the maximum value size")]
+    TooLarge,
+    /// A value cannot be created, because the path may match several.
+    #[error("wrong static path")]
+    NotStatic,
+    /// A value cannot be created, because the path ends with an index.
+    #[error("array index out of range")]
+    NoElement,
+    /// An insertion is beyond the ends of its array.
+    #[error("index out of bounds")]
+    OutOfBounds,
+    /// The result of a calculation is not finite.
+    #[error("result is not a number")]
+    NotFinite,
+    /// The result of a calculation with integers needs more than 64 bits.
+    #[error("numeric overflow")]
+    Overflow,
+}
