@@ -9,7 +9,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::mpsc;
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use testkit::certificates::Pki;
 use testkit::ports::free_port;
@@ -136,6 +136,15 @@ fn scan_lists_the_keys_that_pipe_has_loaded() {
         assert_eq!(out, "errors: 0, replies: 1\n");
     }
     node.connect().check(&["GET", "n"], "$1\r\n3\r\n");
+}
+
+#[test]
+fn pipe_fails_if_the_input_ends_within_a_transaction() {
+    let node = Node::start(&[]);
+    let input = "multi\nincr n\nexec\nmulti\nincr n\n";
+    let (code, _, err) = feed(&mut cli(node.address(), &["--pipe"]), input);
+    assert!(code == 1 && err.contains("ends without EXEC"), "{err}");
+    node.connect().check(&["GET", "n"], "$1\r\n1\r\n");
 }
 
 #[test]
@@ -327,6 +336,39 @@ fn redirects_keep_the_state_and_are_bounded() {
     let (code, _, err) = feed(&mut cli(first, &[]), "incr lost\nping");
     assert!(code == 1 && err.contains("may or may not have been executed"), "{err}");
     assert_eq!(seen_first.try_iter().collect::<Vec<_>>(), ["incr lost"]);
+}
+
+/// A node of a cluster that requires a login, and lets only `admin` run CLIENT ROUTING.
+fn cluster_node_with_login() -> (u16, mpsc::Receiver<String>) {
+    let login = Arc::new(Mutex::new(String::new()));
+    scripted(move |command, _| {
+        let mut user = login.lock().expect("a lock");
+        if let Some(name) = command.strip_prefix("auth ") {
+            name.clone_into(&mut user);
+        }
+        match (command, user.as_str()) {
+            (_, "") => "-NOAUTH Authentication required.",
+            ("CLIENT ROUTING FORWARD", "reader pw") => "-NOPERM no permissions",
+            ("HELLO", _) => "*2\r\n$4\r\nmode\r\n$7\r\ncluster",
+            _ => "+OK",
+        }
+        .to_owned()
+    })
+}
+
+#[test]
+fn forwarding_starts_after_a_login_or_stops_the_input() {
+    for option in ["--whole-cluster", "--pipe"] {
+        let (port, seen) = cluster_node_with_login();
+        printed(&mut cli(port, &[option]), "auth admin pw\nflushall\n");
+        let commands: Vec<_> = seen.try_iter().skip(2).collect();
+        assert_eq!(commands, ["auth admin pw", "CLIENT ROUTING FORWARD", "flushall"]);
+
+        let (port, seen) = cluster_node_with_login();
+        let (code, _, err) = feed(&mut cli(port, &[option]), "auth reader pw\nflushall\n");
+        assert!(code == 1 && err.contains("forwarding port"), "{err}");
+        assert!(seen.try_iter().all(|command| command != "flushall"));
+    }
 }
 
 #[test]

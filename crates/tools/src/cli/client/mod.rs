@@ -21,7 +21,7 @@ pub(super) use advice::{Explained, without_auth_arguments};
 pub(super) use endpoint::Endpoint;
 pub(super) use frame::{Frame, ListKind, read as read_frame};
 pub(super) use options::{ConnectOptions, OptionNames, TlsOptions};
-pub(super) use rate::{call_within_rate, throttled_ms};
+pub(super) use rate::{call_within_rate, exchange_within_rate, throttled_ms};
 pub(super) use reply::{Reply, read as read_reply};
 pub(super) use retry::RetryOptions;
 pub(super) use stream::Stream;

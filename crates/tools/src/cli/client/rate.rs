@@ -1,6 +1,6 @@
 //! Waits for the rate limits of a server.
 
-use super::{Client, ClientError, Reply};
+use super::{Client, ClientError, Frame, ListKind, Reply};
 use crate::cli::cluster::wait::pause;
 use crate::clock;
 use crate::command::error_codes::{ErrorClass, retry_after_ms};
@@ -21,6 +21,27 @@ pub(in crate::cli) fn call_within_rate(
                 return Err(ClientError::Refused(text));
             }
             _ => pause(pause_ms),
+        }
+    }
+}
+
+/// Like [`call_within_rate`], for a reply of any size and in either protocol. Skips pushed
+/// messages.
+pub(in crate::cli) fn exchange_within_rate(
+    client: &mut Client,
+    words: &[&[u8]],
+) -> Result<Frame, ClientError> {
+    let until_ms = clock::boot_millis() + MIGRATE_THROTTLED_MS_MAX;
+    loop {
+        let mut frame = client.exchange(words)?;
+        while matches!(frame, Frame::List(ListKind::Push, _)) {
+            frame = client.receive_frame()?;
+        }
+        let Frame::Error(text) = frame else { return Ok(frame) };
+        match throttled_ms(&Reply::Error(text.clone())) {
+            None => return Ok(Frame::Error(text)),
+            Some(_) if clock::boot_millis() >= until_ms => return Err(ClientError::Refused(text)),
+            Some(pause_ms) => pause(pause_ms),
         }
     }
 }

@@ -17,7 +17,7 @@ pub use alternatives::redis_cli_advice;
 pub(super) use options::ShellOptions;
 
 use super::WRONG_USE;
-use super::client::{ClientError, Endpoint, Frame};
+use super::client::{ClientError, Endpoint, Frame, exchange_within_rate};
 use crate::limits::{SHELL_LINE_BYTES_MAX, SHELL_SCAN_COUNT};
 use history::HistoryFile;
 use output::{Format, note};
@@ -57,7 +57,7 @@ fn run_commands(options: &ShellOptions, endpoint: Endpoint) -> Result<ExitCode, 
         until_output_closes(scan(&mut session, options, format))?;
     } else if options.pipe {
         let mut client = session.take_client().map_err(|failure| failure.to_string())?;
-        session.has_error = pipe::run(&mut client)?;
+        session.has_error = pipe::run(&mut client, &session)?;
     } else if !options.command.is_empty() || options.eval.is_some() {
         until_output_closes(repeat(&mut session, &from_arguments(options)?, options))?;
     } else if io::stdin().is_terminal() {
@@ -125,7 +125,7 @@ fn scan(session: &mut Session, options: &ShellOptions, format: Format) -> Result
     let pattern = options.pattern.as_ref().map_or(b"*".as_slice(), |it| it.as_bytes());
     loop {
         let words = [b"SCAN", &cursor[..], b"MATCH", pattern, b"COUNT", count.as_bytes()];
-        let page = match client.exchange(&words).map_err(failure)? {
+        let page = match exchange_within_rate(&mut client, &words).map_err(failure)? {
             Frame::List(_, page) => <[Frame; 2]>::try_from(page).ok(),
             Frame::Error(text) => return Err(failure(ClientError::Refused(text))),
             _ => None,

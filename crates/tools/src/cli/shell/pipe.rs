@@ -2,11 +2,13 @@
 
 use super::output::note;
 use super::request::Request;
-use super::session::describe;
+use super::session::{Session, describe, request_forwarding};
 use crate::cli::client::{Client, ClientError, Frame, ListKind, read_frame};
 use crate::cli::say;
 use crate::limits::{SHELL_LINE_BYTES_MAX, SHELL_PIPELINE_BYTES_MAX};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read};
+
+const NO_EXEC: &str = "the input ends without EXEC, so the last transaction was not executed";
 
 /// The commands that were sent, and their replies.
 #[derive(Default)]
@@ -17,9 +19,9 @@ struct Counts {
 }
 
 /// Sends all commands, or those before an invalid one. Returns whether any reply was an error.
-pub(super) fn run(client: &mut Client) -> Result<bool, String> {
+pub(super) fn run(client: &mut Client, session: &Session) -> Result<bool, String> {
     let mut counts = Counts::default();
-    let sent = send_all(client, &mut counts);
+    let sent = send_all(client, session, &mut counts);
     if sent == Ok(None) {
         say("All data transferred. Waiting for the last reply...");
     }
@@ -40,13 +42,19 @@ pub(super) fn run(client: &mut Client) -> Result<bool, String> {
 }
 
 /// Returns what is wrong with the first command that was not sent, if any.
-fn send_all(client: &mut Client, counts: &mut Counts) -> Result<Option<String>, String> {
+fn send_all(
+    client: &mut Client,
+    session: &Session,
+    counts: &mut Counts,
+) -> Result<Option<String>, String> {
     let mut input = BufReader::with_capacity(SHELL_PIPELINE_BYTES_MAX, io::stdin().lock());
     let mut pipeline_bytes = 0;
+    let (mut is_refused, mut may_be_spread) = (session.is_forwarding_refused, session.is_spread());
+    let (mut is_queueing, mut has_new_scope) = (false, false);
     loop {
         let request = match next_request(&mut input) {
             Ok(Some(request)) => request,
-            Ok(None) => return Ok(None),
+            Ok(None) => return Ok(is_queueing.then(|| NO_EXEC.to_owned())),
             Err(reason) => return Ok(Some(reason)),
         };
         if !request.words.is_empty() {
@@ -58,6 +66,20 @@ fn send_all(client: &mut Client, counts: &mut Counts) -> Result<Option<String>, 
                 // A server that refuses a large value replies before it closes the connection.
                 let _ = receive(client, counts);
                 return Err(describe(error));
+            }
+        }
+        match request.name() {
+            "multi" => is_queueing = true,
+            "exec" | "discard" | "reset" => is_queueing = false,
+            "select" => may_be_spread |= request.has_word(1, "0"),
+            _ => {}
+        }
+        has_new_scope |= request.changes_scope();
+        if is_refused && has_new_scope && !is_queueing {
+            receive(client, counts)?;
+            match request_forwarding(client, may_be_spread) {
+                Ok(is_accepted) => (is_refused, has_new_scope) = (!is_accepted, false),
+                Err(error) => return Ok(Some(format!("not sent: {}", describe(error)))),
             }
         }
         // Commands must not wait here for a slow writer of the input.
@@ -89,7 +111,7 @@ fn receive(client: &mut Client, counts: &mut Counts) -> Result<(), String> {
 fn next_request(input: &mut impl BufRead) -> Result<Option<Request>, String> {
     let unreadable = |error: io::Error| match error.kind() {
         ErrorKind::InvalidData => "invalid RESP: expected an array of bulk strings".to_owned(),
-        ErrorKind::UnexpectedEof => "the input ends within it".to_owned(),
+        ErrorKind::UnexpectedEof => "the input ends within this command".to_owned(),
         _ => format!("cannot read standard input: {error}"),
     };
     let mut input = input.take(SHELL_LINE_BYTES_MAX as u64);
@@ -103,7 +125,7 @@ fn next_request(input: &mut impl BufRead) -> Result<Option<Request>, String> {
         }
     };
     match request {
-        _ if input.limit() == 0 => Err("it is too long".into()),
+        _ if input.limit() == 0 => Err("this command is too long".into()),
         Ok(it) if it.streams() || it.changes_subscriptions() || it.name() == "client|reply" => {
             Err("--pipe needs one reply for each command, so it cannot send this one".into())
         }

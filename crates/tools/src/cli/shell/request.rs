@@ -60,6 +60,11 @@ impl Request {
             || self.name() == "scan" && self.has_word(1, "0")
     }
 
+    /// Whether the command can change the connection's user, database or routing.
+    pub(super) fn changes_scope(&self) -> bool {
+        matches!(self.name(), "auth" | "hello" | "select" | "client|routing" | "reset")
+    }
+
     /// Whether a bulk string in reply is a report of several lines, which is shown without quotes.
     pub(super) fn returns_text(&self) -> bool {
         const REPORTS: &str = "info lolwut client|info client|list cluster|info cluster|nodes \

@@ -7,6 +7,7 @@ use super::request::Request;
 use super::state::State;
 use crate::cli::client::{
     CallError, Client, ClientError, ClientLimits, Endpoint, Frame, ListKind, Url,
+    exchange_within_rate,
 };
 use crate::config::without_brackets;
 use crate::limits::SHELL_REDIRECTS_MAX;
@@ -54,6 +55,10 @@ pub(super) struct Session {
     pub(super) has_error: bool,
     /// Whether the user has been told that a reply covers one node.
     has_noted_scope: bool,
+    /// Whether the server has refused to forward on this connection, as it does before a login.
+    pub(super) is_forwarding_refused: bool,
+    /// Whether HELLO reports cluster mode on this connection; `None` until that is needed.
+    is_cluster_mode: Option<bool>,
 }
 
 /// Where a MOVED or ASK reply points.
@@ -67,15 +72,17 @@ impl Session {
     /// Connects and logs in.
     pub(super) fn open(state: State, format: Format) -> Result<Session, Failure> {
         let first_address = state.endpoint.address.clone();
-        let client = Some(connect(&state.endpoint, &state)?);
+        let (client, is_forwarding_refused) = connect(&state.endpoint, &state)?;
         Ok(Session {
             state,
-            client,
+            client: Some(client),
             first_address,
             format,
             is_interactive: false,
             has_error: false,
             has_noted_scope: false,
+            is_forwarding_refused,
+            is_cluster_mode: None,
         })
     }
 
@@ -178,7 +185,8 @@ impl Session {
     /// Connects to a node, which becomes the current one if that succeeds.
     fn move_to(&mut self, address: String) -> Result<Client, Failure> {
         let endpoint = Endpoint { address, ..self.state.endpoint.clone() };
-        let client = connect(&endpoint, &self.state)?;
+        let (client, is_refused) = connect(&endpoint, &self.state)?;
+        (self.is_forwarding_refused, self.is_cluster_mode) = (is_refused, None);
         self.state.endpoint = endpoint;
         Ok(client)
     }
@@ -225,14 +233,24 @@ impl Session {
             for _ in 2..request.words.len() {
                 self.format.print(&client.receive_frame()?, false)?;
             }
+        } else if request.changes_scope() || request.name() == "exec" {
+            self.is_cluster_mode = None;
+            if self.state.forwards && self.is_forwarding_refused && !self.state.is_queueing() {
+                let accepted = request_forwarding(&mut client, self.is_spread());
+                self.is_forwarding_refused = !accepted.map_err(|it| Failure::Connect(it.into()))?;
+            }
         } else if request.covers_keyspace() && self.may_note_scope() {
-            let hello = Request::new(vec![b"HELLO".to_vec()]);
-            // The command has its reply, whatever happens to this one.
-            let Ok(reply) = self.exchange(&mut client, &hello, false) else {
-                self.disconnect();
-                return Ok(());
-            };
-            if is_cluster_mode(&reply) {
+            if self.is_cluster_mode.is_none() {
+                let hello = Request::new(vec![b"HELLO".to_vec()]);
+                // The command has its reply, whatever happens to this one.
+                let Ok(reply) = self.exchange(&mut client, &hello, false) else {
+                    self.disconnect();
+                    return Ok(());
+                };
+                self.is_cluster_mode =
+                    reply.first_error().is_none().then(|| is_cluster_mode(&reply));
+            }
+            if self.is_cluster_mode == Some(true) {
                 self.has_noted_scope = true;
                 note(ONE_NODE);
             }
@@ -241,11 +259,16 @@ impl Session {
         Ok(())
     }
 
-    /// Only database 0 is spread over nodes. Without a prompt, one note is enough.
+    /// Whether database 0 is selected, which is the only one that is spread over nodes.
+    pub(super) fn is_spread(&self) -> bool {
+        self.state.endpoint.database.unwrap_or(0) == 0
+    }
+
+    /// Without a prompt, one note is enough.
     fn may_note_scope(&self) -> bool {
-        let is_spread = self.state.endpoint.database.unwrap_or(0) == 0;
+        let forwards = self.state.forwards && !self.is_forwarding_refused;
         let is_due = self.is_interactive || !self.has_noted_scope;
-        is_spread && is_due && !self.state.forwards && !self.state.is_queueing()
+        self.is_spread() && is_due && !forwards && !self.state.is_queueing()
     }
 
     /// Prints messages until the connection or the last subscription ends.
@@ -263,30 +286,43 @@ impl Session {
     }
 }
 
-/// Opens a connection with the login, protocol, routing and database of the previous one.
-fn connect(endpoint: &Endpoint, state: &State) -> Result<Client, Failure> {
-    let open = || -> Result<Client, ClientError> {
+/// Opens a connection with the login, protocol, routing and database of the previous one. Also
+/// returns whether the server has refused to forward.
+fn connect(endpoint: &Endpoint, state: &State) -> Result<(Client, bool), Failure> {
+    let open = || -> Result<(Client, bool), ClientError> {
         let mut client = Client::log_in(endpoint, ClientLimits::ADMIN)?;
         if let Some(number) = endpoint.database {
             client.call(&[b"SELECT", number.to_string().as_bytes()])?;
         }
-        if state.forwards
-            && let Frame::Error(text) = client.exchange(&[b"CLIENT", b"ROUTING", b"FORWARD"])?
-            && is_cluster_mode(&client.exchange(&[b"HELLO"])?)
-            && endpoint.database.unwrap_or(0) == 0
-        {
-            let advice = "to reach all nodes without CLIENT ROUTING, connect to a forwarding port";
-            return Err(ClientError::Refused(format!("{text}; {advice}")));
-        }
+        let is_spread = endpoint.database.unwrap_or(0) == 0;
+        let is_refused = state.forwards && !request_forwarding(&mut client, is_spread)?;
         if state.is_resp3
             && let Frame::Error(text) = client.exchange(&[b"HELLO", b"3"])?
         {
             return Err(ClientError::Refused(text));
         }
         client.remove_timeouts()?;
-        Ok(client)
+        Ok((client, is_refused))
     };
     open().map_err(|error| Failure::Connect(error.into()))
+}
+
+/// Sends CLIENT ROUTING FORWARD, and returns whether the server has accepted it. Fails if a refusal
+/// could leave commands on one node of a cluster. After any other refusal, call this again
+/// whenever the user or the database changes.
+pub(super) fn request_forwarding(
+    client: &mut Client,
+    is_spread: bool,
+) -> Result<bool, ClientError> {
+    let reply = exchange_within_rate(client, &[b"CLIENT", b"ROUTING", b"FORWARD"])?;
+    let Frame::Error(text) = reply else { return Ok(true) };
+    let hello = exchange_within_rate(client, &[b"HELLO"])?;
+    let is_mode_hidden = hello.first_error().is_some_and(|it| it.starts_with("NOPERM"));
+    if is_spread && (is_mode_hidden || is_cluster_mode(&hello)) {
+        let advice = "to reach all nodes without CLIENT ROUTING, connect to a forwarding port";
+        return Err(ClientError::Refused(format!("{text}; {advice}")));
+    }
+    Ok(false)
 }
 
 /// Whether a reply to HELLO comes from a node that redirects the commands for other nodes.
