@@ -1,4 +1,4 @@
-//! Finds pinned databases whose clients are mostly connected to another node than the primary.
+//! Finds pinned databases whose clients are mostly connected to a node other than the primary.
 //!
 //! Each node measures its own clients' commands ([`ClientRates`]) and includes them in its report.
 //! The primary compares the reports ([`Misplacement`]). All times are monotonic milliseconds.
@@ -178,7 +178,8 @@ impl Misplacement {
         let databases: Vec<Database> = advised.iter().map(|(database, _)| **database).collect();
         (!advised.is_empty()).then(|| {
             let names = name_databases(&databases);
-            let title = format!("most commands for {names} miss the primary, node {primary}");
+            let title =
+                format!("most commands for {names} are forwarded to the primary, node {primary}");
             let detail: Vec<String> = advised.iter().map(describe).collect();
             Finding::new("misplaced_primary", Some(primary), title)
                 .databases(databases)
@@ -245,9 +246,9 @@ mod tests {
     fn a_majority_is_reported_after_five_minutes() {
         let (mut primary, skewed) = (Primary::new(), reports(&[(16, [100, 800, 100])]));
         assert_eq!(primary.after(300, &skewed), None);
-        let line = "most commands for database 16 miss the primary, node 1: node 2 receives 80 % \
-                    of the commands for database 16 and its followers and forwards 800 per \
-                    second; run `crabcache cluster move --db 16 --to 2`";
+        let line = "most commands for database 16 are forwarded to the primary, node 1: node 2 \
+                    receives 80 % of the commands for database 16 and its followers and forwards \
+                    800 per second; run `crabcache cluster move --db 16 --to 2`";
         assert_eq!(primary.after(20, &skewed).as_deref(), Some(line));
     }
 
