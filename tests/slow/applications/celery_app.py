@@ -21,7 +21,8 @@ else:
 
 WORKER = ["worker", "--concurrency=2", "--loglevel=WARNING"]
 # A worker can crash if it loses its connection while it stores a result.
-record = app.task(name="record", ignore_result=True)(support.record)
+IGNORES_RESULTS = Path(os.environ["JOBS_DIR"], "ignore_results").exists()
+record = app.task(name="record", ignore_result=IGNORES_RESULTS)(support.record)
 
 
 @app.task(name="add")
@@ -59,7 +60,7 @@ def produce():
     directory, count = Path(os.environ["JOBS_DIR"]), 0
     while count < 1_000_000 and not (directory / "hurry").exists():
         try:
-            record.delay(count)
+            record.apply_async((count,), ignore_result=True)
             count += 1
         # After an error reply, kombu may retry on the channel that it has closed.
         except (OperationalError, RedisError, AttributeError):

@@ -75,6 +75,9 @@ mod quiet {
         let mut nodes = Nodes::with_default_timeouts(3, &[]);
         let _haproxy = start_haproxy(&nodes, port, first.dir.path());
         until_direct(&nodes, port, None);
+        for application in &applications {
+            std::fs::write(application.dir.path().join("ignore_results"), "").expect("a file");
+        }
         let mut workers: Vec<_> = applications.iter().map(|one| one.start(&["work"])).collect();
 
         fill(&applications, &nodes, &(0..JOBS));
