@@ -59,6 +59,8 @@ pub const REACHABILITY_PROTOCOL: u16 = 17;
 pub const PRODUCERS_PROTOCOL: u16 = 18;
 /// JSON documents, in replicated records and in copies of groups.
 pub const DOCUMENTS_PROTOCOL: u16 = 19;
+/// Channels for blocked clients, and a size limit for the reply to an MGET on several groups.
+pub const DIRECT_FORWARDING_PROTOCOL: u16 = 20;
 
 /// The version that another running node must support: that of the previous release.
 pub const OLDEST_PEER_PROTOCOL: u16 = STANDBY_PROTOCOL;
@@ -67,7 +69,7 @@ pub const OLDEST_PEER_RELEASE: &str = "0.1.1";
 
 /// The versions of the clusters in which this release can run. A cluster that an earlier release
 /// has stored keeps its version until all its nodes have started again, so this begins at 1.
-pub const PROTOCOLS: Protocols = Protocols { min: 1, max: DOCUMENTS_PROTOCOL };
+pub const PROTOCOLS: Protocols = Protocols { min: 1, max: DIRECT_FORWARDING_PROTOCOL };
 
 #[cfg(test)]
 mod tests {
@@ -97,6 +99,7 @@ mod tests {
         assert_eq!(super::REACHABILITY_PROTOCOL, 17);
         assert_eq!(super::PRODUCERS_PROTOCOL, 18);
         assert_eq!(super::DOCUMENTS_PROTOCOL, 19);
-        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 19));
+        assert_eq!(super::DIRECT_FORWARDING_PROTOCOL, 20);
+        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 20));
     }
 }

@@ -70,7 +70,7 @@ pub use pressure::WriteDelay;
 pub(crate) use primary_waits::Awaited;
 pub(crate) use queue::Queue;
 pub use remote::RemoteReplies;
-pub(crate) use remote::{RemoteRequest, needs_worker};
+pub(crate) use remote::{RemoteRequest, first_name, needs_worker};
 pub(crate) use remote_waiters::RemoteWaiters;
 pub use remote_waiters::{Notice, Registration, RemoteWait};
 pub use replica_ledger::ReplicaLedger;

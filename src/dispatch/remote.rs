@@ -18,13 +18,13 @@ use super::{
 use crate::clock;
 use crate::command::parse::parse;
 use crate::command::reply::ReplyWriter;
-use crate::command::{Arg, Args, Command, SpaceOp, Time};
+use crate::command::{Arg, Args, Command, KeysOp, SpaceOp, Time};
 use crate::engine::{Engine, Prefetcher};
 use crate::limits::{
     BATCH_COMMANDS_MAX, FORWARD_REPLY_BYTES_MAX, FORWARD_SCAN_COUNT_MAX, FORWARD_SPARE_BYTES_MAX,
     SHARED_VALUE_BYTES_MIN, VALUE_BYTES_MAX_RELAXED,
 };
-use crate::resp::{DecodeLimits, Decoder, Output, Step, Version, split_command};
+use crate::resp::{DecodeLimits, Decoder, Output, Step, Version};
 use bytes::Bytes;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
@@ -73,8 +73,12 @@ pub struct RemoteReplies {
 
 /// Whether a request runs a script, so that a worker has to execute it.
 pub(crate) fn needs_worker(commands: &[u8], is_transaction: bool) -> bool {
-    let name = || split_command(commands).and_then(|words| words.first().copied());
-    is_transaction && name().is_some_and(|name| name != b"WATCH" && name != b"EXEC")
+    is_transaction && !matches!(first_name(commands), b"WATCH" | b"EXEC")
+}
+
+/// The name of the first command of a request, which is its third line.
+pub(crate) fn first_name(commands: &[u8]) -> &[u8] {
+    commands.split(|byte| *byte == b'\n').nth(2).unwrap_or_default().trim_ascii_end()
 }
 
 impl From<Retry> for Undone {
@@ -225,11 +229,25 @@ impl Dispatch<'_> {
                 Err(_) if i > 0 => break,
                 Err(retry) => return Err(retry),
             }
+            if out.output().len() > FORWARD_REPLY_BYTES_MAX && i == 0 && self.spans_groups(&plan) {
+                // The sender then asks for one group at a time, so that less is copied at once.
+                return Err(Retry::Unserved);
+            }
             if out.output().len() >= reply_bytes_max || has_woken_clients() {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Whether a plan is of an MGET on keys of several groups.
+    #[cold]
+    fn spans_groups(&self, plan: &Plan<'_>) -> bool {
+        let Plan::Data { command: Command::Keys(op @ KeysOp::MGet(_)), .. } = plan else {
+            return false;
+        };
+        let mut groups = op.keys().map(|key| self.caller.database.group_of(key));
+        groups.next().is_some_and(|first| groups.any(|group| group != first))
     }
 
     fn watch_remotely(&mut self, args: Args<'_>, out: &mut Answer<'_>) -> Result<(), Retry> {

@@ -14,8 +14,7 @@ use cluster::slot::Group;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::task::{Context, Poll};
-use tokio::sync::Notify;
+use std::task::{Context, Poll, Waker};
 use values::Kind;
 
 /// The keys of one group that a blocked client waits for.
@@ -58,7 +57,7 @@ pub enum Notice {
 }
 
 /// The registrations of one other node, by the IDs that it has given them.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct RemoteWaiters {
     registered: BTreeMap<u64, Registered>,
     bytes: usize,
@@ -75,10 +74,10 @@ struct Registered {
 }
 
 /// The clients that were woken and not yet notified.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Woken {
     ids: Mutex<BTreeSet<u64>>,
-    added: Arc<Notify>,
+    added: Waker,
 }
 
 /// What a ticket knows of a client of another node.
@@ -127,14 +126,16 @@ impl RemoteClient {
     fn enqueue(&self, state: &mut State) {
         *state = State::Woken;
         self.woken.ids.lock().insert(self.id);
-        self.woken.added.notify_one();
+        self.woken.added.wake_by_ref();
     }
 }
 
 impl RemoteWaiters {
-    /// Is signalled when [`RemoteWaiters::take_ready`] has something to do.
-    pub(crate) fn signal(&self) -> Arc<Notify> {
-        self.woken.added.clone()
+    /// `waker` is called, possibly under a shard's lock, when [`RemoteWaiters::take_ready`] has
+    /// something to do.
+    pub(crate) fn new(waker: Waker) -> RemoteWaiters {
+        let woken = Arc::new(Woken { ids: Mutex::default(), added: waker });
+        RemoteWaiters { registered: BTreeMap::new(), bytes: 0, woken }
     }
 
     /// Adds a registration or renews it, and returns false if there are too many. The other node
@@ -192,7 +193,7 @@ impl RemoteWaiters {
             from.and_then(|from| self.woken.ids.lock().range(from..).next().copied())
         {
             if ready.len() == BATCH_MAX || is_short_of_time {
-                self.woken.added.notify_one();
+                self.woken.added.wake_by_ref();
                 break;
             }
             from = id.checked_add(1);

@@ -1,19 +1,24 @@
 //! Commands on keys of several groups: splits them, and combines the replies in order. Each part is
 //! atomic, the whole command is not. An MGET of many keys is executed in steps, as fast as the
 //! client reads, so that no node holds all values at once.
+//!
+//! The first attempt has one part for each node. What it leaves undone is split by group, because
+//! the groups of a part may have moved to different nodes.
 
-use super::client::{Course, Exchange, NONSENSE, values};
+use super::client::{Course, Exchange, NONSENSE, RetryDeadline, Unit, values};
 use super::{PARTLY_DONE, Request, error};
 use crate::command::spec::Spec;
+use crate::dispatch::ClusterView;
 use crate::limits::{
-    FORWARD_VALUES_BYTES, FORWARD_VALUES_KEYS_MAX, FORWARD_VALUES_KEYS_MIN,
-    FORWARD_VALUES_KEYS_TOGETHER,
+    FORWARD_CALL_BYTES_MAX, FORWARD_REPLY_BYTES_MAX, FORWARD_VALUES_BYTES, FORWARD_VALUES_KEYS_MAX,
+    FORWARD_VALUES_KEYS_MIN, FORWARD_VALUES_KEYS_TOGETHER,
 };
-use crate::resp::{Forwarding, Scope, number, split_command, value_end};
+use crate::resp::{Forwarding, Scope, number, split_command, value_end, write_command};
 use bytes::Bytes;
-use cluster::database::Database;
+use cluster::features::DIRECT_FORWARDING_PROTOCOL;
 use cluster::slot::Group;
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
 
 /// How the replies of the parts are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +31,44 @@ enum Together {
     Ok,
 }
 
+/// A command on several keys.
+struct KeysCommand<'a> {
+    spec: &'static Spec,
+    /// Its keys, with their values if it has any.
+    words: &'a [&'a [u8]],
+    /// The path of JSON.MGET, which follows the keys in every part.
+    path: &'a [&'a [u8]],
+    /// The number of words for each key.
+    step: usize,
+    /// The group of each key.
+    groups: Vec<Group>,
+}
+
+impl KeysCommand<'_> {
+    /// The same command on only the keys at these positions.
+    fn part(&self, places: &[usize]) -> Vec<&[u8]> {
+        let mut part = Vec::with_capacity(1 + places.len() * self.step);
+        part.push(self.spec.name.as_bytes());
+        for place in places {
+            part.extend_from_slice(&self.words[place * self.step..][..self.step]);
+        }
+        part.extend_from_slice(self.path);
+        part
+    }
+}
+
+/// The result of a command's first attempt.
+#[derive(Default)]
+struct Progress {
+    /// For each part that has a reply, the positions of its keys in the command.
+    places: Vec<Vec<usize>>,
+    replies: Vec<Bytes>,
+    /// The positions of the other keys.
+    left: Vec<usize>,
+    /// The error of a part that can be tried again, in case there is no time for that.
+    failure: Option<String>,
+}
+
 impl Exchange {
     /// Executes MGET, JSON.MGET, MSET, DEL, UNLINK, EXISTS or TOUCH.
     pub(super) async fn on_keys(&self, spec: &'static Spec, whole: &Request) -> Bytes {
@@ -35,23 +78,26 @@ impl Exchange {
             "mset" => (Together::Ok, 2),
             _ => (Together::Sum, 1),
         };
-        let Some((name, keys)) = words.split_first() else { return error(NONSENSE) };
-        // The path of JSON.MGET follows the keys, in each part too.
-        let (keys, path) = keys.split_at(keys.len() - usize::from(spec.name == "json.mget"));
-        let parts = parts(whole.caller.database, keys, step);
-        let mut taken_apart = whole.blank();
-        for (group, places) in &parts {
-            let of_key = |place: &usize| &keys[place * step..(place + 1) * step];
-            let part: Vec<&[u8]> = std::iter::once(name)
-                .chain(places.iter().flat_map(of_key))
-                .chain(path)
-                .copied()
-                .collect();
-            taken_apart.add(spec, Scope::Group(*group), part.into_iter());
+        let Some(words) = words.get(1..) else { return error(NONSENSE) };
+        let (words, path) = words.split_at(words.len() - usize::from(spec.name == "json.mget"));
+        let groups = words.iter().step_by(step).map(|key| whole.caller.database.group_of(key));
+        let command = KeysCommand { spec, words, path, step, groups: groups.collect() };
+        let patience = RetryDeadline::new(whole.caller.id);
+        let Progress { mut places, mut replies, left, failure } =
+            self.by_node(&command, whole).await;
+        if let Some(text) = failure.filter(|_| replies.is_empty())
+            && !self.pause(&patience).await
+        {
+            return error(&text);
         }
-        let answers = self.on_groups(&mut Course::of(taken_apart), usize::MAX).await;
-        let places: Vec<&Vec<usize>> = parts.values().collect();
-        let replies: Vec<Bytes> = values(&answers).collect();
+        if !left.is_empty() {
+            let mut by_group = whole.blank();
+            for (group, part) in parts(left.into_iter(), |place| command.groups[place]) {
+                by_group.add(spec, Scope::Group(group), command.part(&part).into_iter());
+                places.push(part);
+            }
+            replies.extend(values(&self.on_groups(&mut Course::of(by_group), usize::MAX).await));
+        }
         let is_refused =
             |reply: &Bytes| reply.starts_with(b"-") && !reply.starts_with(b"-UNCERTAIN");
         if spec.is_write()
@@ -61,16 +107,67 @@ impl Exchange {
         {
             return error(PARTLY_DONE);
         }
-        put_together(together, keys.len() / step, &places, &replies)
+        put_together(together, command.groups.len(), &places, &replies)
+    }
+
+    /// Sends each node its part of a command, once. Leaves out long parts and nodes that are down.
+    async fn by_node(&self, command: &KeysCommand<'_>, whole: &Request) -> Progress {
+        // Older nodes put no limit on the reply to an MGET.
+        let is_bounded = |view: &Arc<ClusterView>| {
+            command.spec.name != "mget" || view.protocol() >= DIRECT_FORWARDING_PROTOCOL
+        };
+        let view = self.look().filter(is_bounded);
+        let owner = |place: usize| view.as_ref()?.topology().owner(command.groups[place]);
+        let (mut sent, mut units, mut progress) = (Vec::new(), Vec::new(), Progress::default());
+        for (node, places) in parts(0..command.groups.len(), owner) {
+            let words = command.part(&places);
+            if !view.as_ref().zip(node).is_some_and(|(view, node)| view.is_up(node))
+                || places.len() > FORWARD_VALUES_KEYS_TOGETHER
+                || words.iter().map(|word| word.len()).sum::<usize>() > FORWARD_CALL_BYTES_MAX
+            {
+                progress.left.extend(places);
+                continue;
+            }
+            let mut request = Vec::new();
+            write_command(words.into_iter(), &mut request);
+            units.push(Unit {
+                groups: places.iter().map(|place| command.groups[*place]).collect(),
+                on_all_keys: false,
+                request: request.into(),
+                caller: whole.loopback_caller(),
+                client: whole.caller.id,
+                is_transaction: false,
+                reply_bytes_max: FORWARD_REPLY_BYTES_MAX,
+            });
+            sent.push(places);
+        }
+        drop(view);
+        let is_read = !command.spec.is_write();
+        for (places, outcome) in sent.into_iter().zip(self.round(&units).await) {
+            match outcome.or_else(|not_done| not_done.or_error(is_read)) {
+                // A read may exceed a limit on replies that its groups would each keep.
+                Ok(reply) if is_read && reply.starts_with(b"-") => progress.left.extend(places),
+                Ok(reply) => {
+                    progress.places.push(places);
+                    progress.replies.push(reply);
+                }
+                Err(text) => {
+                    progress.left.extend(places);
+                    progress.failure = Some(text);
+                }
+            }
+        }
+        progress
     }
 }
 
-/// For each group, the positions of its keys in the command.
-fn parts(database: Database, keys: &[&[u8]], step: usize) -> BTreeMap<Group, Vec<usize>> {
-    let mut parts: BTreeMap<Group, Vec<usize>> = BTreeMap::new();
-    for (place, key) in keys.iter().step_by(step).enumerate() {
-        parts.entry(database.group_of(key)).or_default().push(place);
-    }
+/// Divides the positions of keys by their node or group, and keeps their order.
+fn parts<K: Ord>(
+    places: impl Iterator<Item = usize>,
+    part_of: impl Fn(usize) -> K,
+) -> BTreeMap<K, Vec<usize>> {
+    let mut parts: BTreeMap<K, Vec<usize>> = BTreeMap::new();
+    places.for_each(|place| parts.entry(part_of(place)).or_default().push(place));
     parts
 }
 
@@ -78,7 +175,7 @@ fn parts(database: Database, keys: &[&[u8]], step: usize) -> BTreeMap<Group, Vec
 fn put_together(
     together: Together,
     keys: usize,
-    places: &[&Vec<usize>],
+    places: &[Vec<usize>],
     replies: &[Bytes],
 ) -> Bytes {
     if let Some(error) = replies.iter().find(|reply| reply.first() == Some(&b'-')) {
@@ -99,18 +196,19 @@ pub(super) fn sum(replies: &[Bytes]) -> Option<Bytes> {
     Some(format!(":{sum}\r\n").into())
 }
 
-fn list(keys: usize, places: &[&Vec<usize>], replies: &[Bytes]) -> Option<Bytes> {
+fn list(keys: usize, places: &[Vec<usize>], replies: &[Bytes]) -> Option<Bytes> {
     let mut values = vec![&b""[..]; keys];
     for (places, reply) in places.iter().zip(replies) {
         let (_, mut at) = number(reply, 0, b'*')?;
-        for place in *places {
+        for place in places {
             let end = value_end(reply, at)?;
             values[*place] = &reply[at..end];
             at = end;
         }
     }
     let head = format!("*{keys}\r\n");
-    Some([head.as_bytes(), &values.concat()].concat().into())
+    values.insert(0, head.as_bytes());
+    Some(values.concat().into())
 }
 
 /// The rest of a reply is missing whose beginning the client has received: no error can be
@@ -252,10 +350,10 @@ mod tests {
     #[test]
     fn answers_come_in_the_order_of_the_keys() {
         let keys: [&[u8]; 4] = [b"foo", b"bar", b"{foo}2", b"nobody"];
-        let parts = parts(cluster::database::Database::SPREAD, &keys, 1);
+        let parts = parts(0..4, |place| cluster::slot::Slot::of(keys[place]).group());
         assert_eq!(parts.len(), 3);
-        let places: Vec<&Vec<usize>> = parts.values().collect();
-        let answer = |places: &&Vec<usize>| {
+        let places: Vec<Vec<usize>> = parts.into_values().collect();
+        let answer = |places: &Vec<usize>| {
             let values: String = places.iter().map(|place| format!(":{place}\r\n")).collect();
             Bytes::from(format!("*{}\r\n{values}", places.len()))
         };

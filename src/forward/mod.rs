@@ -103,6 +103,12 @@ pub trait ClusterAccess: Send + Sync + 'static {
         commands: Vec<u8>,
     ) -> BoxFuture<'_, Executed>;
 
+    /// Executes another node's request with scripts at once; `None` unless this thread is a worker.
+    fn run_script_now(&self, caller: Caller, from: NodeId, commands: &[u8]) -> Option<Executed> {
+        let _ = (caller, from, commands);
+        None
+    }
+
     /// Reports how long forwarded commands, in RESP2, ran on this node, for the slow log.
     /// Returns whether the client's node is to log them.
     fn note_duration(&self, origin: Origin, commands: &[u8], nanos: u64) -> bool {

@@ -18,8 +18,9 @@ use crate::dispatch::{
 use crate::engine::Prefetcher;
 use crate::limits::{
     BATCH_COMMANDS_MAX, FEED_ATTACHED_BYTES_MAX, FEED_ATTACHED_READS_BYTES_MAX,
-    FORWARD_REPLY_BYTES_MAX, FORWARD_SPACES_MAX, FORWARD_TURN_NANOS_MAX, LOG_FULL_FORWARD_MS_MAX,
-    PEER_DATA_MESSAGE_BYTES_MAX, STOPPED_FORWARD_MS_MAX,
+    FORWARD_REPLY_BYTES_MAX, FORWARD_SHORT_SCRIPT_NANOS, FORWARD_SPACES_MAX,
+    FORWARD_TURN_NANOS_MAX, LOG_FULL_FORWARD_MS_MAX, PEER_DATA_MESSAGE_BYTES_MAX,
+    STOPPED_FORWARD_MS_MAX,
 };
 use crate::resp::{Version, likely_key, outcomes, value_end};
 use crate::trace::SpanKind;
@@ -28,6 +29,7 @@ use bytes::{Buf, Bytes};
 use cluster::database::{Database, Numbering};
 use cluster::message::{Forward, Forwarded, Message, Undone};
 use cluster::node::NodeId;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -44,6 +46,8 @@ pub struct ForwardServer {
     /// Limits the commands on all keys that run at the same time.
     all_keys: Semaphore,
     waiters: Arc<WaitServer>,
+    /// A moving average of the time that forwarded scripts take.
+    script_nanos: AtomicU64,
     pub(super) held: HeldBytes,
     pub(super) feeds: OnceLock<Arc<dyn Feeds>>,
 }
@@ -54,7 +58,8 @@ impl ForwardServer {
         let waiters = Arc::new(WaitServer::new(access.clone()));
         let all_keys = Semaphore::new(FORWARD_SPACES_MAX);
         let held = access.node().buffers.for_peers.clone();
-        ForwardServer { access, all_keys, waiters, held, feeds: OnceLock::new() }
+        let (script_nanos, feeds) = Default::default();
+        ForwardServer { access, all_keys, waiters, script_nanos, held, feeds }
     }
 
     /// Lets requests and replies carry reports. Call it before commands are forwarded.
@@ -83,9 +88,11 @@ impl ForwardServer {
     }
 
     /// Serves the requests that other nodes send on lanes. The runtime `background` executes them
-    /// while a lane's worker is blocked, and must outlive the workers.
+    /// while a lane's worker is blocked, and must outlive the workers. Call it within the
+    /// endpoint's runtime.
     pub fn listen(self: &Arc<ForwardServer>, lanes: &peer::Lanes, background: Handle) {
         channels::listen(lanes, self.clone(), background);
+        self.waiters.listen(lanes);
     }
 
     /// Whether no request from a lane waits, and all long replies have been delivered.
@@ -244,14 +251,22 @@ impl ForwardServer {
         Ok(all)
     }
 
-    /// Executes the first commands of a request on this thread, or on a worker if it has scripts.
+    /// Executes the first commands of a request on this thread, unless it needs a worker.
     async fn execute_part(&self, request: RemoteRequest<'_>, sender: Option<NodeId>) -> Executed {
         if !needs_worker(request.commands, request.is_transaction) {
             return self.execute_on_this_thread(request);
         }
-        let executed =
-            self.access.run_script(request.caller, sender, request.commands.to_vec()).await;
-        executed.map(|done| self.note_duration(request, done))
+        let (RemoteRequest { caller, commands, .. }, order) = (request, Ordering::Relaxed);
+        let are_short = self.script_nanos.load(order) < FORWARD_SHORT_SCRIPT_NANOS;
+        let run_now = |from| self.access.run_script_now(caller, from, commands);
+        let done = match sender.filter(|_| are_short).and_then(run_now) {
+            Some(executed) => executed?,
+            None => self.access.run_script(caller, sender, commands.to_vec()).await?,
+        };
+        // An update that another thread overwrites does no harm.
+        let (average, nanos) = (self.script_nanos.load(order), done.nanos);
+        self.script_nanos.store((15 * average + nanos.min(FORWARD_TURN_NANOS_MAX)) / 16, order);
+        Ok(self.note_duration(request, done))
     }
 
     fn execute_on_this_thread(&self, request: RemoteRequest<'_>) -> Executed {

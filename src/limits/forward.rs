@@ -73,6 +73,8 @@ pub const FORWARD_VALUES_KEYS_MAX: usize = 16 * 1024;
 pub const FORWARD_VALUES_BYTES: usize = 1024 * 1024;
 /// Time after which the thread that carries out others' commands does something else first.
 pub const FORWARD_TURN_NANOS_MAX: u64 = 500_000;
+/// Average time of forwarded scripts from which they are spread over the workers.
+pub(crate) const FORWARD_SHORT_SCRIPT_NANOS: u64 = 50_000;
 /// Runs of groups without any key that one SCAN passes over, each of one node.
 pub const FORWARD_SCAN_RUNS_MAX: usize = 64;
 /// Time for which a node keeps a watch for a client of another node.

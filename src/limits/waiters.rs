@@ -19,10 +19,11 @@ pub const BATCH_MAX: usize = 256;
 /// Size at which a call takes no further changes.
 pub const BATCH_BYTES: usize = 64 * 1024;
 /// Longest time for which a primary holds a request for notifications while there are none.
+/// On a channel, this is the interval of such requests.
 pub const HOLD_MS_MAX: u64 = 1000;
-/// Longest wait for the reply to a call.
+/// Longest wait for the reply to a call, or for any message on a channel.
 pub const CALL_MS_MAX: u64 = 3000;
-/// Time without a request for notifications after which a primary drops a node's registrations.
+/// Time after which a primary drops a node's registrations if an expected message is missing.
 pub const SILENCE_MS_MAX: u64 = 1000;
 /// Time after which a notified client that has not reacted loses its place in the queue.
 pub const TURN_MS_MAX: u64 = 500;

@@ -100,6 +100,10 @@ impl ClusterAccess for Shared {
         Box::pin(self.run_forwarded_script(caller, from, commands))
     }
 
+    fn run_script_now(&self, caller: Caller, from: NodeId, commands: &[u8]) -> Option<Executed> {
+        Shared::run_script_on_lane(caller, from, commands)
+    }
+
     fn note_duration(&self, origin: Origin, commands: &[u8], nanos: u64) -> bool {
         self.note_forwarded_duration(origin, commands, nanos)
     }

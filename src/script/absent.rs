@@ -163,6 +163,14 @@ impl Runner {
         true
     }
 
+    /// No script is known.
+    pub(crate) fn pin(&self, _scripting: &Scripting, _hash: &[u8]) -> bool {
+        false
+    }
+
+    /// No script is pinned.
+    pub(crate) fn unpin_all(&self) {}
+
     /// Nothing is required.
     pub fn require<'c>(&self, _: &Scripting, _call: Call<'c>, _needs: &mut Requirements<'c>) {}
 

@@ -35,6 +35,8 @@ pub(super) struct Recent {
     version: u64,
     /// Whether scripts use only the keys that they declare.
     modest: BTreeMap<Sha1, bool>,
+    /// Scripts that are found even after the node has forgotten them.
+    pub(super) pinned: Vec<Rc<Ready>>,
 }
 
 impl Recent {
@@ -51,10 +53,12 @@ impl Recent {
         }
     }
 
-    /// The script with this SHA-1, if the node knows it.
+    /// The script with this SHA-1, if the node knows it or it is pinned.
     pub(super) fn named(&mut self, scripting: &Scripting, name: &[u8]) -> Option<Rc<Ready>> {
+        let is_it = |ready: &&Rc<Ready>| ready.name.as_bytes().eq_ignore_ascii_case(name);
         self.find(scripting, |ready| ready.name.as_bytes() == name)
             .or_else(|| Some(self.add(scripting.named(name)?)))
+            .or_else(|| self.pinned.iter().find(is_it).cloned())
     }
 
     /// A script has used a key that it did not declare.

@@ -140,6 +140,18 @@ impl Runner {
         self.program(scripting, op, args.get(1)).is_ok_and(|program| program.is_modest())
     }
 
+    /// Keeps the script with this hash available until [`Runner::unpin_all`], also if the node
+    /// forgets it meanwhile. Returns false if it is unknown.
+    pub(crate) fn pin(&self, scripting: &Scripting, hash: &[u8]) -> bool {
+        let mut recent = self.recent.borrow_mut();
+        recent.named(scripting, hash).map(|ready| recent.pinned.push(ready)).is_some()
+    }
+
+    /// Releases the pinned scripts.
+    pub(crate) fn unpin_all(&self) {
+        self.recent.borrow_mut().pinned.clear();
+    }
+
     /// Adds what a call needs to the requirements of its transaction.
     pub fn require<'c>(&self, scripting: &Scripting, call: Call<'c>, needs: &mut Requirements<'c>) {
         // A function may be replaced by one that uses other keys before the transaction runs it.

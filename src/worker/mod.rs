@@ -70,11 +70,11 @@ use crate::security::Certificates;
 use crate::spare::Spare;
 use bytes::Bytes;
 use connection::accept;
-use connection::direct::{Direct, SpareRequests};
 use connection::gate::Gate;
 use connection::listener::Acceptor;
 use connection::socket::is_delivered;
 use pipeline::batch::Tools;
+use pipeline::request::{ForwardRequest, SpareRequests};
 use scheduler::connections::Connections;
 use scheduler::event_loop::EventLoop;
 use scheduler::handover::Newcomer;
@@ -256,7 +256,7 @@ pub(crate) struct Worker {
     /// Number of connections that wait for the reply to a forwarded command.
     forwarding: Cell<usize>,
     /// The commands with which the running batch ends, until its connection takes them.
-    staged: Cell<Option<Box<Direct>>>,
+    staged: Cell<Option<Box<ForwardRequest>>>,
     spare_requests: SpareRequests,
     /// Commands until the next one that [`HotKeys`] counts.
     until_hot: Cell<usize>,
@@ -331,6 +331,7 @@ pub fn run(options: WorkerOptions) -> io::Result<()> {
             is_busy: Cell::new(false),
         });
         worker.metrics().beat(clock::monotonic_nanos());
+        pipeline::forwarded_script::attach(&worker);
         let descriptors = listeners.iter().map(|listener| listener.as_fd().as_raw_fd());
         let event_loop = EventLoop::new(&worker, poll, descriptors, ending.clone())?;
         tokio::task::spawn_local(event_loop.run(worker.clone()));

@@ -328,8 +328,13 @@ impl Session {
 
     /// Like [`Session::answer_in_parts`], for a command that waits for something to take. It is
     /// told by `hang_up` to take nothing more, since that would be lost.
-    pub(super) fn answer_taker(&mut self, command: CommandIndex, answer: Later, hang_up: HangUp) {
-        self.answer_in_parts(vec![command], answer);
+    pub(super) fn answer_taker(
+        &mut self,
+        commands: Vec<CommandIndex>,
+        answer: Later,
+        hang_up: HangUp,
+    ) {
+        self.answer_in_parts(commands, answer);
         if let Some(pending) = &mut *self.client.pending.lock() {
             pending.on_hang_up = OnHangUp::Raise(hang_up);
         }

@@ -1,12 +1,14 @@
 //! Clients that are blocked on keys of another node, over real links: the primary notifies them.
 
 use crate::cluster_world::{Value, World, ask, reply};
-use crate::links::{HIGH, LOW, linked};
+use crate::links::{HIGH, LOW, Transport, linked, linked_by};
 use testkit::{Client, eventually};
 
 /// The node of the blocked clients, and the primary of [`HIGH`].
 const NEAR: usize = 0;
 const FAR: usize = 1;
+
+const BOTH: [Transport; 2] = [Transport::Lanes, Transport::Calls];
 
 /// Waits until a node's queues have so many places.
 fn until_queued(world: &World, node: usize, places: usize) {
@@ -29,7 +31,11 @@ fn popped(client: &mut Client) -> String {
 
 #[test]
 fn a_push_wakes_only_the_first_waiter_of_any_node() {
-    let (world, links) = linked(2);
+    BOTH.into_iter().for_each(push_to_many_waiters);
+}
+
+fn push_to_many_waiters(transport: Transport) {
+    let (world, links) = linked_by(2, transport);
     let (mut producer, mut local) = (world.connect(FAR), world.connect(FAR));
     let mut waiters: Vec<_> = (0..8).map(|_| blocked(&world, &["BRPOP", HIGH, "0"])).collect();
     local.send_command(&["BRPOP", HIGH, "0"]);
@@ -97,7 +103,11 @@ fn consumers_of_a_group_take_turns_and_learn_of_its_end() {
 
 #[test]
 fn waiters_follow_their_group_and_outlive_a_link() {
-    let (world, links) = linked(3);
+    BOTH.into_iter().for_each(move_the_group_of_waiters);
+}
+
+fn move_the_group_of_waiters(transport: Transport) {
+    let (world, links) = linked_by(3, transport);
     world.publish(&|_| vec![FAR]);
     let mut waiters = [(); 3].map(|()| blocked(&world, &["BLPOP", HIGH, "0"]));
     links[NEAR].endpoint.disconnect(world.nodes[FAR].id);
@@ -114,7 +124,11 @@ fn waiters_follow_their_group_and_outlive_a_link() {
 
 #[test]
 fn waiters_of_a_dead_node_do_not_block_the_queue() {
-    let (world, mut links) = linked(2);
+    BOTH.into_iter().for_each(stop_the_node_of_waiters);
+}
+
+fn stop_the_node_of_waiters(transport: Transport) {
+    let (world, mut links) = linked_by(2, transport);
     let _dead = [(); 3].map(|()| blocked(&world, &["BLPOP", HIGH, "0"]));
     let mut local = world.connect(FAR);
     local.send_command(&["BLPOP", HIGH, "0"]);
@@ -127,7 +141,7 @@ fn waiters_of_a_dead_node_do_not_block_the_queue() {
 
 #[test]
 fn a_primary_that_refuses_waiters_is_polled() {
-    let (world, links) = linked(2);
+    let (world, links) = linked_by(2, Transport::Calls);
     links[FAR].refuse_waiters();
     let mut waiter = world.nodes[NEAR].connect(1);
     waiter.send_command(&["BLPOP", HIGH, "0"]);

@@ -12,6 +12,7 @@ use crabcache::peer::{
     Address, Answer, Channel, ChannelHandler, Driver, Endpoint, EndpointOptions, Handler, Lanes,
     Plane, Receiver,
 };
+use crabcache::resp::outcomes;
 use crabcache::security::{Authority, Peer};
 use crabcache::worker::Shared;
 use futures_util::future::BoxFuture;
@@ -46,8 +47,14 @@ pub(crate) enum Transport {
 struct Tap {
     /// Requests that were executed or ignored, on either transport.
     requests: AtomicU64,
+    /// The commands of the executed ones.
+    commands: AtomicU64,
     /// Calls with forwarded commands.
     calls: AtomicU64,
+    /// Calls about blocked clients.
+    waiter_calls: AtomicU64,
+    /// Scripts that were passed to a worker through its inbox.
+    queued_scripts: AtomicU64,
     is_silent: AtomicBool,
     refuses_waiters: AtomicBool,
 }
@@ -66,11 +73,19 @@ impl ClusterAccess for CountingNode {
         from: Option<NodeId>,
         commands: Vec<u8>,
     ) -> BoxFuture<'_, Executed> {
+        self.1.queued_scripts.fetch_add(1, Ordering::Relaxed);
         self.0.run_script(caller, from, commands)
     }
 
+    fn run_script_now(&self, caller: Caller, from: NodeId, commands: &[u8]) -> Option<Executed> {
+        self.0.run_script_now(caller, from, commands)
+    }
+
     fn note_duration(&self, origin: Origin, commands: &[u8], nanos: u64) -> bool {
-        self.1.requests.fetch_add(u64::from(origin == Origin::Peer), Ordering::Relaxed);
+        if origin == Origin::Peer {
+            self.1.requests.fetch_add(1, Ordering::Relaxed);
+            self.1.commands.fetch_add(outcomes(commands).count() as u64, Ordering::Relaxed);
+        }
         self.0.note_duration(origin, commands, nanos)
     }
 
@@ -88,6 +103,7 @@ impl Handler for TappedCalls {
     fn on_call(&self, from: &Peer, kind: u8, body: Bytes) -> Answer {
         let TappedCalls(server, tap) = self;
         if kind == CallKind::Waiters.number() {
+            tap.waiter_calls.fetch_add(1, Ordering::Relaxed);
             return match tap.refuses_waiters.load(Ordering::Relaxed) {
                 true => Box::pin(async { None }),
                 false => server.answer_waiters(from.name.node, body),
@@ -185,9 +201,24 @@ impl Link {
         self.tap.requests.load(Ordering::Relaxed)
     }
 
+    /// The number of commands in the requests that this node has executed for others.
+    pub(crate) fn commands(&self) -> u64 {
+        self.tap.commands.load(Ordering::Relaxed)
+    }
+
     /// The number of calls with forwarded commands that the node has received.
     pub(crate) fn calls(&self) -> u64 {
         self.tap.calls.load(Ordering::Relaxed)
+    }
+
+    /// The number of calls about blocked clients that the node has received.
+    pub(crate) fn waiter_calls(&self) -> u64 {
+        self.tap.waiter_calls.load(Ordering::Relaxed)
+    }
+
+    /// The number of scripts that the node has passed from one thread to another.
+    pub(crate) fn queued_scripts(&self) -> u64 {
+        self.tap.queued_scripts.load(Ordering::Relaxed)
     }
 
     /// From now on the node takes requests, on both transports, and neither executes nor answers
@@ -196,7 +227,7 @@ impl Link {
         self.tap.is_silent.store(true, Ordering::Relaxed);
     }
 
-    /// From now on the node refuses to register blocked clients.
+    /// From now on the node refuses the calls that register blocked clients.
     pub(crate) fn refuse_waiters(&self) {
         self.tap.refuses_waiters.store(true, Ordering::Relaxed);
     }
@@ -216,8 +247,13 @@ impl Drop for Link {
 
 /// Nodes that share the groups evenly, and that reach each other as real ones do.
 pub(crate) fn linked(count: usize) -> (World, Vec<Link>) {
+    linked_by(count, Transport::Lanes)
+}
+
+/// Like [`linked`], with this transport.
+pub(crate) fn linked_by(count: usize, transport: Transport) -> (World, Vec<Link>) {
     let world = World::start(count, &[PLAIN]);
-    let links = link(&world, Transport::Lanes);
+    let links = link(&world, transport);
     (world, links)
 }
 

@@ -7,6 +7,7 @@ mod cluster_desk;
 mod cluster_world;
 mod conformance;
 mod forward;
+mod forward_direct;
 mod forward_outages;
 mod forward_replies;
 mod forward_scripts;

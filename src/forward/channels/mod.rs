@@ -17,6 +17,8 @@ pub(super) use server::listen;
 pub const REQUESTS: u8 = 1;
 /// The kind of the channels for long replies.
 const LONG_REPLIES: u8 = 2;
+/// The kind of the channels for the sessions of blocked clients. Replication uses 3 and 4.
+pub(super) const WAITERS: u8 = 5;
 
 /// The same as that of records, so that a flood of one kind cannot starve the other.
-const PRIORITY: i32 = 1;
+pub(super) const PRIORITY: i32 = 1;

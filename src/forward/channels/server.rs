@@ -56,6 +56,8 @@ struct Task {
     requester: Arc<Requester>,
     /// `None` once it has finished.
     request: Mutex<Option<(BoxFuture<'static, ()>, Held)>>,
+    /// The number of polls that were asked for and are not done.
+    polls: AtomicUsize,
 }
 
 /// Accepts the channels of other nodes.
@@ -94,10 +96,20 @@ impl ChannelHandler for Handler {
 }
 
 impl Task {
+    /// A poll may run a long script. A thread that would have to wait for that leaves its own poll
+    /// to the thread that is polling.
     fn poll(self: Arc<Task>) {
+        if self.polls.fetch_add(1, Ordering::SeqCst) > 0 {
+            return;
+        }
         let waker = Waker::from(self.clone());
         let cx = &mut Context::from_waker(&waker);
-        self.request.lock().take_if(|(request, _)| request.as_mut().poll(cx).is_ready());
+        loop {
+            self.request.lock().take_if(|(request, _)| request.as_mut().poll(cx).is_ready());
+            if self.polls.fetch_sub(1, Ordering::SeqCst) == 1 {
+                return;
+            }
+        }
     }
 }
 
@@ -167,7 +179,7 @@ impl Requester {
         } else {
             let held = self.server.held.add(bytes + size_of::<F>());
             let request = Mutex::new(Some((request as BoxFuture<_>, held)));
-            Arc::new(Task { requester: self.clone(), request }).poll();
+            Arc::new(Task { requester: self.clone(), request, polls: 0.into() }).poll();
         }
         SPARE_REQUEST.set(Some(spare));
     }

@@ -2,19 +2,22 @@
 
 use super::wire::{Call, decode_reply};
 use crate::clock;
-use crate::dispatch::{Notice, Registration, RemoteWait};
+use crate::dispatch::{ClusterView, Notice, Registration, RemoteWait};
 use crate::forward::ForwardServer;
+use crate::forward::channels::{PRIORITY, WAITERS};
+use crate::limits::FORWARD_CHANNEL_QUEUE_BYTES_MAX;
 use crate::limits::waiters::{
-    BATCH_BYTES, BATCH_MAX, CALL_MS_MAX, CHECK_MS, FAILED_PAUSE_MS, REFUSED_PAUSE_MS,
+    BATCH_BYTES, BATCH_MAX, CALL_MS_MAX, CHECK_MS, FAILED_PAUSE_MS, HOLD_MS_MAX, REFUSED_PAUSE_MS,
     REGISTERED_BYTES_MAX, REGISTRATION_BYTES_MAX, REGISTRATIONS_MAX,
 };
-use crate::peer::{Endpoint, PeerError};
+use crate::peer::{Channel, ChannelHandler, Driver, Endpoint, PeerError};
 use cluster::call::CallKind;
+use cluster::features::DIRECT_FORWARDING_PROTOCOL;
 use cluster::node::NodeId;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -34,10 +37,14 @@ struct Session {
     primary: NodeId,
     /// Where its calls go; `None` if the primary is this node, as it can be after a failover.
     endpoint: Option<Endpoint>,
+    /// Set before the first registration, unless the session uses calls.
+    channel: OnceLock<Channel>,
     server: Arc<ForwardServer>,
     state: Mutex<State>,
-    /// Signalled when there are unsent changes.
+    /// Signalled when there are changes for a call.
     changed: Notify,
+    /// Signalled when the channel has failed.
+    failed: Notify,
 }
 
 #[derive(Default)]
@@ -46,10 +53,12 @@ struct State {
     bytes: usize,
     /// Number of registrations so far, which is the next ID.
     count: u64,
-    /// Registrations that were added, renewed or removed since the last call to the primary.
+    /// Registrations that were added, renewed or removed since the last message to the primary.
     unsent: BTreeSet<u64>,
     /// Once the session has ended: when the next one may begin, in monotonic nanoseconds.
     reopens: Option<u64>,
+    /// Number of requests on the channel since the primary's last message.
+    unanswered: u64,
 }
 
 struct Waiter {
@@ -82,7 +91,7 @@ impl WaitClient {
     pub(in crate::forward) fn register(&self, wait: &RemoteWait) -> Option<Box<dyn Registration>> {
         let bytes = Some(wait.bytes()).filter(|bytes| *bytes <= REGISTRATION_BYTES_MAX)?;
         let view = self.server.node().views.get()?;
-        let session = self.session(view.topology().owner(wait.group)?, view.me())?;
+        let session = self.session(view.topology().owner(wait.group)?, &view)?;
         let mut state = session.state.lock();
         if state.reopens.is_some()
             || state.waiters.len().max(state.unsent.len()) >= REGISTRATIONS_MAX
@@ -99,13 +108,13 @@ impl WaitClient {
     }
 
     /// The session with a primary, which may have ended a short time ago. `None` without a link.
-    fn session(&self, primary: NodeId, me: NodeId) -> Option<Arc<Session>> {
+    fn session(&self, primary: NodeId, view: &ClusterView) -> Option<Arc<Session>> {
         let (mut sessions, now) = (self.sessions.lock(), clock::monotonic_nanos());
         sessions.retain(|_, session| session.state.lock().reopens.is_none_or(|at| at > now));
         if let Some(session) = sessions.get(&primary) {
             return Some(session.clone());
         }
-        let endpoint = (primary != me).then(|| self.endpoint.clone());
+        let endpoint = (primary != view.me()).then(|| self.endpoint.clone());
         if endpoint.as_ref().is_some_and(|endpoint| endpoint.ready(primary).is_err()) {
             return None;
         }
@@ -113,10 +122,19 @@ impl WaitClient {
             id: clock::random_u64(),
             primary,
             endpoint,
+            channel: OnceLock::new(),
             server: self.server.clone(),
             state: Mutex::default(),
             changed: Notify::new(),
+            failed: Notify::new(),
         });
+        if let Some(lanes) = session.endpoint.as_ref().and_then(Endpoint::lanes)
+            && view.protocol() >= DIRECT_FORWARDING_PROTOCOL
+        {
+            let lane = lanes.current().unwrap_or(0);
+            let channel = lanes.open(lane, primary, WAITERS, session.clone()).ok()?;
+            session.channel.get_or_init(|| channel).set_priority(PRIORITY);
+        }
         sessions.insert(primary, session.clone());
         self.runtime.spawn(session.clone().run());
         Some(session)
@@ -134,16 +152,50 @@ impl Session {
             End::Failed => FAILED_PAUSE_MS,
             End::Refused => REFUSED_PAUSE_MS,
         };
+        self.channel.get().inspect(|channel| channel.close());
         let mut state = self.state.lock();
         state.reopens = Some(clock::monotonic_nanos() + pause_ms * 1_000_000);
         state.waiters.values_mut().for_each(|waiter| waiter.notify(Notice::Lost));
     }
 
     async fn exchange(&self) -> Result<Infallible, End> {
+        if let Some(channel) = self.channel.get() {
+            return self.keep_alive(channel).await;
+        }
         self.call(&Call::Open).await?;
         tokio::select! {
             end = self.send_changes() => end,
             end = self.listen() => end,
+        }
+    }
+
+    /// Exchanges heartbeats on the channel while the session is in use.
+    async fn keep_alive(&self, channel: &Channel) -> Result<Infallible, End> {
+        loop {
+            let count = {
+                let mut state = self.state.lock();
+                state.unanswered += 1;
+                state.count
+            };
+            channel.send(&[&Call::Listen.encode(self.id)]).map_err(|_| End::Failed)?;
+            let failed = timeout(Duration::from_millis(HOLD_MS_MAX), self.failed.notified()).await;
+            let state = self.state.lock();
+            if failed.is_ok() || state.unanswered * HOLD_MS_MAX >= CALL_MS_MAX {
+                return Err(End::Failed);
+            }
+            if state.is_unused_since(count) {
+                return Err(End::Idle);
+            }
+        }
+    }
+
+    /// Sends changes on the channel. Those that do not fit follow when its queue has shrunk.
+    fn send_on(&self, channel: &Channel, state: &mut State) {
+        const QUEUE_BYTES: usize = FORWARD_CHANNEL_QUEUE_BYTES_MAX;
+        while !state.unsent.is_empty() && channel.watch_queue(QUEUE_BYTES) < QUEUE_BYTES {
+            if channel.send(&[&Call::Change(state.take_changes()).encode(self.id)]).is_err() {
+                return self.failed.notify_one();
+            }
         }
     }
 
@@ -164,15 +216,10 @@ impl Session {
             let count = self.state.lock().count;
             let ids = self.call(&Call::Listen).await?;
             let mut state = self.state.lock();
-            let is_unused = state.count == count && state.waiters.is_empty();
-            if ids.is_empty() && is_unused && state.unsent.is_empty() {
+            if ids.is_empty() && state.is_unused_since(count) {
                 return Err(End::Idle);
             }
-            for id in ids {
-                if let Some(waiter) = state.waiters.get_mut(&id) {
-                    waiter.notify(Notice::Ready);
-                }
-            }
+            state.notify_ready(ids);
         }
     }
 
@@ -208,12 +255,42 @@ impl Session {
 
     fn note_change(&self, state: &mut State, id: u64) {
         state.unsent.insert(id);
-        self.changed.notify_one();
+        match self.channel.get() {
+            Some(channel) => self.send_on(channel, state),
+            None => self.changed.notify_one(),
+        }
+    }
+}
+
+impl ChannelHandler for Session {
+    fn on_event(&self, channel: &Channel, _: Driver) {
+        while let Some(message) = channel.next().transpose() {
+            let Some(ids) = message.ok().and_then(|it| decode_reply(&it)) else {
+                return self.failed.notify_one();
+            };
+            let mut state = self.state.lock();
+            state.unanswered = 0;
+            state.notify_ready(ids);
+        }
+        self.send_on(channel, &mut self.state.lock());
     }
 }
 
 impl State {
-    /// The changes for the next call, oldest registrations first.
+    /// Whether no client is registered, and none has been since there were `count` registrations.
+    fn is_unused_since(&self, count: u64) -> bool {
+        self.count == count && self.waiters.is_empty() && self.unsent.is_empty()
+    }
+
+    fn notify_ready(&mut self, ids: Vec<u64>) {
+        for id in ids {
+            if let Some(waiter) = self.waiters.get_mut(&id) {
+                waiter.notify(Notice::Ready);
+            }
+        }
+    }
+
+    /// The changes for the next message, oldest registrations first.
     fn take_changes(&mut self) -> Vec<(u64, Option<RemoteWait>)> {
         let (mut changes, mut bytes) = (Vec::new(), 0);
         while changes.len() < BATCH_MAX

@@ -3,17 +3,23 @@
 
 use super::wire::{Call, encode_reply};
 use crate::clock;
-use crate::dispatch::{NodeContext, RemoteWaiters};
+use crate::dispatch::{NodeContext, RemoteWait, RemoteWaiters};
 use crate::forward::ClusterAccess;
+use crate::forward::channels::{PRIORITY, WAITERS};
 use crate::limits::waiters::{CHECK_MS, HOLD_MS_MAX, LOCKED_RETRY_MS, SILENCE_MS_MAX};
+use crate::limits::{FORWARD_CHANNEL_QUEUE_BYTES_MAX, FORWARD_TURN_NANOS_MAX};
+use crate::peer::{Channel, ChannelHandler, Driver, Lanes};
 use bytes::Bytes;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::Wake;
 use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
@@ -29,11 +35,60 @@ struct Session {
     waiters: Mutex<Option<RemoteWaiters>>,
     /// When the session expires unless notifications are requested, in monotonic nanoseconds.
     expires: AtomicU64,
+    signal: Arc<Signal>,
+}
+
+/// Reports that clients of a session were woken.
+#[derive(Default)]
+struct Signal {
+    /// `None` if the session uses calls.
+    channel: Option<Channel>,
+    /// Whether the channel's handler is going to look at the woken clients anyway.
+    is_due: AtomicBool,
+    /// Wakes the call that waits for notifications.
+    notify: Notify,
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Signal>) {
+        match &self.channel {
+            Some(_) if self.is_due.swap(true, Ordering::SeqCst) => {}
+            Some(channel) => drop(channel.wake()),
+            None => self.notify.notify_one(),
+        }
+    }
+}
+
+/// Serves a session on the thread that drives its channel. It never waits for a shard.
+struct Handler {
+    access: Arc<dyn ClusterAccess>,
+    session: Arc<Session>,
+}
+
+impl ChannelHandler for Handler {
+    fn on_event(&self, channel: &Channel, _: Driver) {
+        if self.session.turn(self.access.node(), channel).is_none() {
+            channel.close();
+            self.session.expire_in(0);
+        }
+    }
 }
 
 impl WaitServer {
     pub(in crate::forward) fn new(access: Arc<dyn ClusterAccess>) -> WaitServer {
         WaitServer { access, sessions: Mutex::default() }
+    }
+
+    /// Accepts the channels of other nodes. Call it within a runtime that never waits for a shard.
+    pub(in crate::forward) fn listen(self: &Arc<WaitServer>, lanes: &Lanes) {
+        let (server, runtime) = (self.clone(), Handle::current());
+        let accept = move |channel: &Channel| -> Arc<dyn ChannelHandler> {
+            let _runtime = runtime.enter();
+            channel.set_priority(PRIORITY);
+            let session = server.open(channel.node(), clock::random_u64(), Some(channel.clone()));
+            Arc::new(Handler { access: server.access.clone(), session })
+        };
+        lanes.listen(WAITERS, Box::new(accept));
     }
 
     /// Answers a call; `None` if it is invalid.
@@ -51,15 +106,12 @@ impl WaitServer {
         let node = self.access.node();
         let session = self.sessions.lock().get(&from).filter(|session| session.id == id).cloned();
         match call {
-            Call::Open => self.open(from, id),
+            Call::Open => drop(self.open(from, id, None)),
             Call::Listen => return session?.listen(node).await,
             Call::Change(changes) => {
                 let session = session?;
-                for (id, wait) in changes {
-                    match wait {
-                        Some(wait) => session.waiters()?.register(node, id, wait).then_some(())?,
-                        None => session.waiters()?.remove(node, id),
-                    }
+                for change in changes {
+                    apply(&mut *session.waiters()?, node, change)?;
                     tokio::task::consume_budget().await;
                 }
             }
@@ -67,12 +119,19 @@ impl WaitServer {
         Some(Vec::new())
     }
 
-    fn open(self: &Arc<WaitServer>, from: NodeId, id: u64) {
-        let waiters = Mutex::new(Some(RemoteWaiters::default()));
-        let session = Arc::new(Session { id, waiters, expires: AtomicU64::new(0) });
+    fn open(
+        self: &Arc<WaitServer>,
+        from: NodeId,
+        id: u64,
+        channel: Option<Channel>,
+    ) -> Arc<Session> {
+        let signal = Arc::new(Signal { channel, ..Signal::default() });
+        let waiters = Mutex::new(Some(RemoteWaiters::new(signal.clone().into())));
+        let session = Arc::new(Session { id, waiters, expires: AtomicU64::new(0), signal });
         session.expire_in(SILENCE_MS_MAX);
         self.sessions.lock().insert(from, session.clone());
-        tokio::spawn(self.clone().maintain(from, session));
+        tokio::spawn(self.clone().maintain(from, session.clone()));
+        session
     }
 
     /// Removes unresponsive clients from the queues, and cleans up when the session ends.
@@ -103,12 +162,26 @@ impl WaitServer {
             }
         }
         let Some(mut waiters) = session.waiters.lock().take() else { return };
-        waiters.signal().notify_one();
+        session.signal.notify.notify_one();
+        session.signal.channel.iter().for_each(Channel::close);
         while let Some(id) = waiters.last() {
             waiters.remove(node, id);
             tokio::task::consume_budget().await;
         }
     }
+}
+
+/// Adds, renews or removes a registration; `None` if there are too many.
+fn apply(
+    waiters: &mut RemoteWaiters,
+    node: &NodeContext,
+    (id, wait): (u64, Option<RemoteWait>),
+) -> Option<()> {
+    match wait {
+        Some(wait) => waiters.register(node, id, wait).then_some(())?,
+        None => waiters.remove(node, id),
+    }
+    Some(())
 }
 
 fn led_groups(node: &NodeContext) -> GroupSet {
@@ -124,6 +197,42 @@ impl Session {
         self.expires.store(clock::monotonic_nanos() + millis * 1_000_000, Ordering::Relaxed);
     }
 
+    /// Applies the changes that have arrived on the channel, and sends the notifications that are
+    /// due. `None` if the session has to end.
+    fn turn(&self, node: &NodeContext, channel: &Channel) -> Option<()> {
+        // The lock also keeps the messages in order if two threads drive the channel.
+        let (mut waiters, began) = (self.waiters()?, clock::monotonic_nanos());
+        self.signal.is_due.store(true, Ordering::SeqCst);
+        let mut is_asked = false;
+        while let Some(message) = channel.next().ok()? {
+            self.expire_in(HOLD_MS_MAX + SILENCE_MS_MAX);
+            match Call::decode(message)?.1 {
+                Call::Change(all) => {
+                    all.into_iter().try_for_each(|it| apply(&mut waiters, node, it))?
+                }
+                Call::Open | Call::Listen => is_asked = true,
+            }
+            if clock::monotonic_nanos() - began > FORWARD_TURN_NANOS_MAX {
+                channel.wake_after(Duration::ZERO);
+                break;
+            }
+        }
+        self.signal.is_due.store(false, Ordering::SeqCst);
+        let ready = waiters.take_ready(&node.engine);
+        if !ready.is_empty() {
+            // A dead node must not keep the turn for long, and a running one reacts at once.
+            self.expires.fetch_min(began + SILENCE_MS_MAX * 1_000_000, Ordering::Relaxed);
+        }
+        if is_asked || !ready.is_empty() {
+            (channel.queued_bytes() < FORWARD_CHANNEL_QUEUE_BYTES_MAX).then_some(())?;
+            channel.send(&[&encode_reply(Some(ready))]).ok()?;
+        }
+        if waiters.has_woken() {
+            channel.wake_after(Duration::from_millis(LOCKED_RETRY_MS));
+        }
+        Some(())
+    }
+
     /// Waits for a limited time until there are clients to be notified.
     async fn listen(&self, node: &NodeContext) -> Option<Vec<u64>> {
         self.expire_in(HOLD_MS_MAX + SILENCE_MS_MAX);
@@ -133,7 +242,7 @@ impl Session {
     }
 
     async fn ready(&self, node: &NodeContext) -> Option<Vec<u64>> {
-        let signal = self.waiters()?.signal();
+        let signal = &self.signal.notify;
         loop {
             let ready = self.waiters()?.take_ready(&node.engine);
             if !ready.is_empty() {

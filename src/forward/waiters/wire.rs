@@ -9,6 +9,9 @@
 //! wants    1 list, 2 sorted set, 3 stream, or 4 | number u64 for a consumer group
 //! reply    1 | id u64*                      the notified clients; empty if the session has ended
 //! ```
+//!
+//! A channel carries the same messages. Opening it opens a session, and the primary sends
+//! notifications without a request. Such a request is answered at once, and serves as a heartbeat.
 
 use crate::dispatch::{RemoteWait, Wants};
 use crate::forward::server::take;

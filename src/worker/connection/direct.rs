@@ -1,30 +1,23 @@
-//! Forwards commands for one other node without a future: the connection stays in the worker's
-//! table, and gets a turn when the replies have arrived. Anything unusual, such as an error or a
-//! late reply, continues as an ordinary wait in `wait`.
+//! Forwards a request for one other node without a future: the connection stays in the worker's
+//! table, and gets a turn when the replies have arrived. Anything unusual, such as an error, a
+//! late reply or a blocking command that has found nothing, continues as a wait in `wait`.
 
 use super::Connection;
+use super::send::Sender;
 use super::wait::{Forwarding as Counted, Waiting};
-use crate::dispatch::{Caller, DirectReplies, RequestTag, command_index};
-use crate::limits::{FORWARD_SPARE_BYTES_MAX, FORWARD_SPARES_MAX};
-use crate::resp::{Forwarding, Version};
+use crate::dispatch::{DirectReplies, RequestTag};
+use crate::worker::pipeline::forwarded_wait::is_nothing;
 use crate::worker::pipeline::pause::Pause;
-use crate::worker::scheduler::connections::MovableBell;
+use crate::worker::pipeline::request::{ForwardRequest, Purpose};
+use crate::worker::pipeline::script_hashes::supply_sources;
 use crate::worker::{Desk, Others, Worker};
-use std::cell::RefCell;
+use bytes::Bytes;
+use futures_util::stream;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
-use std::sync::Arc;
 
-/// Forwarded commands of a connection.
-pub(crate) struct Direct {
-    pub(crate) caller: Caller,
-    pub(crate) commands: Forwarding,
-    bell: Arc<MovableBell>,
-    /// `None` while the connection's earlier replies are held.
-    sent: Option<Sent>,
-}
-
-struct Sent {
+/// A request on its way. Dropping it discards the replies.
+pub(crate) struct Sent {
     /// `None` once the forwarder has taken it back.
     tag: Option<RequestTag>,
     worker: Rc<Worker>,
@@ -39,97 +32,103 @@ impl Drop for Sent {
     }
 }
 
-/// The memory of a worker's earlier requests, which later ones reuse.
-#[derive(Default)]
-#[expect(clippy::vec_box, reason = "the boxes are what is reused")]
-pub(crate) struct SpareRequests(RefCell<Vec<Box<Direct>>>);
-
-impl Worker {
-    /// An empty request of this caller.
-    pub(crate) fn new_request(&self, caller: Caller) -> Box<Direct> {
-        let mut direct = self.spare_requests.0.borrow_mut().pop().unwrap_or_else(|| {
-            let (commands, bell) = (no_commands(), self.connections.movable_bell());
-            Box::new(Direct { caller, commands, bell, sent: None })
-        });
-        direct.caller = caller;
-        (direct.commands.version, direct.commands.readonly) = (caller.version, caller.readonly);
-        direct
-    }
-
-    pub(crate) fn recycle(&self, mut direct: Box<Direct>) {
-        direct.sent = None;
-        direct.commands.commands.clear();
-        direct.commands.requests.clear();
-        let mut spare = self.spare_requests.0.borrow_mut();
-        if spare.len() < FORWARD_SPARES_MAX
-            && direct.commands.requests.capacity() <= FORWARD_SPARE_BYTES_MAX
-        {
-            spare.push(direct);
-        }
-    }
-
-    /// Takes the commands of a request, and recycles the rest.
-    pub(crate) fn unpack(&self, mut direct: Box<Direct>) -> Forwarding {
-        let commands = std::mem::replace(&mut direct.commands, no_commands());
-        self.recycle(direct);
-        commands
-    }
-}
-
-fn no_commands() -> Forwarding {
-    Forwarding::new(Version::Resp2, false)
-}
-
 impl Connection {
-    /// Sends the commands for which execution has paused, and returns what to wait for.
-    pub(super) fn send_direct(&mut self) -> Pause {
-        let Some(mut direct) = self.state.direct.take() else { return Pause::Reply };
+    /// Sends the request for which execution has paused, if any, and returns what to wait for.
+    pub(super) fn send_direct(&mut self, pause: Pause) -> Pause {
+        let Some(mut request) = self.state.direct.take() else { return pause };
         let forwarder = self.worker.shared.others.direct.get();
         // An ordinary wait keeps sending earlier replies.
         let tag = forwarder.filter(|_| !self.sender.is_behind()).and_then(|forwarder| {
-            forwarder.send(direct.caller, &direct.commands, direct.bell.waker_for(self.index()))
+            forwarder.send(request.caller, &request.commands, request.bell.waker_for(self.index()))
         });
         if tag.is_none() {
-            return self.wait_as_usual(direct);
+            return self.wait_as_usual(request);
         }
-        let counted = (Waiting::new(self, true), Counted::new(&self.worker));
-        direct.sent = Some(Sent { tag, worker: self.worker.clone(), _counted: counted });
-        self.state.direct = Some(direct);
+        let is_blocking = matches!(request.purpose, Purpose::Blocking(_));
+        if is_blocking {
+            self.stop_timer();
+        }
+        let counted = (Waiting::new(self, !is_blocking), Counted::new(&self.worker));
+        request.sent = Some(Sent { tag, worker: self.worker.clone(), _counted: counted });
+        self.state.direct = Some(request);
         Pause::Event
     }
 
-    /// Continues once the replies to the forwarded commands have been passed to the client.
+    /// Sends a transaction, and keeps the replies to MULTI and its queued commands until the reply
+    /// to EXEC arrives or is late, so that one write sends them all. `None` if nothing was done,
+    /// because there are other replies too.
+    #[cold]
+    pub(super) fn send_transaction(&mut self, desk: &mut Desk) -> Option<Pause> {
+        let mut lines = desk.out.as_one()?.split_inclusive(|byte| *byte == b'\n');
+        if self.state.direct.is_none() || !lines.all(|it| matches!(it, b"+OK\r\n" | b"+QUEUED\r\n"))
+        {
+            return None;
+        }
+        let pause = self.send_direct(Pause::Answer);
+        self.sender.hold(&mut desk.out, &self.state);
+        Sender::release(&self.state);
+        self.note_buffers();
+        Some(pause)
+    }
+
+    /// Continues once the replies to the request have arrived. Returns whether they are for a
+    /// command that is executed again now.
     pub(super) fn receive_direct(
         &mut self,
         desk: &mut Desk,
         worker: &Worker,
-    ) -> ControlFlow<Pause> {
-        let Some(mut direct) = self.state.direct.take_if(|direct| direct.sent.is_some()) else {
-            return Continue(());
+    ) -> ControlFlow<Pause, bool> {
+        let Some(mut request) = self.state.direct.take_if(|request| request.sent.is_some()) else {
+            return Continue(false);
         };
-        let tag = direct.sent.as_ref().and_then(|sent| sent.tag);
+        let tag = request.sent.as_ref().and_then(|sent| sent.tag);
         let replies = match tag.zip(worker.shared.others.direct.get()) {
             Some((tag, forwarder)) if !worker.shared.status.flags().may_close_connections() => {
-                forwarder.receive(tag, direct.commands.commands.len())
+                forwarder.receive(tag, request.commands.commands.len())
             }
             _ => DirectReplies::Unusual,
         };
         match replies {
             DirectReplies::Pending => {
-                self.state.direct = Some(direct);
+                self.state.direct = Some(request);
                 Break(Pause::Event)
             }
-            DirectReplies::Unusual => Break(self.wait_as_usual(direct)),
+            DirectReplies::Unusual => Break(self.wait_as_usual(request)),
             DirectReplies::Ready(replies) => {
-                direct.sent.iter_mut().for_each(|sent| sent.tag = None);
-                worker.shared.note_forwarded_writes(&direct.caller, &direct.commands);
-                worker.recycle(direct);
+                request.sent.iter_mut().for_each(|sent| sent.tag = None);
+                worker.shared.note_forwarded_writes(&request.caller, &request.commands);
+                self.use_replies(desk, worker, request, replies)
+            }
+        }
+    }
+
+    #[inline]
+    fn use_replies(
+        &mut self,
+        desk: &mut Desk,
+        worker: &Worker,
+        request: Box<ForwardRequest>,
+        replies: Bytes,
+    ) -> ControlFlow<Pause, bool> {
+        match &request.purpose {
+            Purpose::Transaction(reply) => {
+                let _ = reply.set(replies);
+                worker.recycle(request);
+                self.wake();
+                Continue(true)
+            }
+            Purpose::Blocking(_) if is_nothing(&replies) => {
+                let nothing = stream::iter([replies]);
+                Break(request.wait_as_usual(worker, &mut self.state.session, |_| Box::pin(nothing)))
+            }
+            Purpose::Client | Purpose::Blocking(_) => {
+                worker.recycle(request);
                 self.stop_timer();
                 // The latter two update their state also when there is no further command.
                 self.ready |=
                     !self.rest.is_empty() || self.state.is_memcached || self.state.is_limited;
                 match self.answer_with(desk, worker, |out| out.raw(&replies)) {
-                    Ok(()) => Continue(()),
+                    Ok(()) => Continue(false),
                     Err(_) => Break(Pause::Gone),
                 }
             }
@@ -137,17 +136,18 @@ impl Connection {
     }
 
     #[cold]
-    fn wait_as_usual(&mut self, mut direct: Box<Direct>) -> Pause {
-        let tag = direct.sent.take().and_then(|mut sent| sent.tag.take());
-        let (caller, commands) = (direct.caller, self.worker.unpack(direct));
-        let Others { forwarder, direct, .. } = &self.worker.shared.others;
-        let indexes = commands.commands.iter().map(|it| command_index(it.spec)).collect();
-        let replies = match (tag.zip(direct.get()), forwarder.get()) {
-            (Some((tag, direct)), _) => direct.resume(tag, caller, commands),
-            (None, Some(forwarder)) => forwarder.forward(caller, commands),
-            (None, None) => return Pause::Gone,
+    fn wait_as_usual(&mut self, mut request: Box<ForwardRequest>) -> Pause {
+        let (shared, caller) = (&self.worker.shared, request.caller);
+        let Others { forwarder, direct, .. } = &shared.others;
+        let Some((forwarder, direct)) = forwarder.get().zip(direct.get()) else {
+            return Pause::Gone;
         };
-        self.state.session.answer_in_parts(indexes, replies);
-        Pause::Reply
+        let tag = request.sent.take().and_then(|mut sent| sent.tag.take());
+        request.wait_as_usual(&self.worker, &mut self.state.session, |commands| {
+            supply_sources(shared, caller, commands, |commands| match tag {
+                Some(tag) => direct.resume(tag, caller, commands),
+                None => forwarder.forward(caller, commands),
+            })
+        })
     }
 }

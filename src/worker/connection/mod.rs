@@ -269,7 +269,7 @@ impl Connection {
             self.unpark(&mut desk, &worker)?;
         }
         if self.state.direct.is_some() {
-            self.receive_direct(&mut desk, &worker)?;
+            collects_replies |= self.receive_direct(&mut desk, &worker)?;
         }
         for _ in 0..limits::TURN_READS_MAX {
             if worker.shared.log.is_some() || self.held.is_some() {
@@ -311,6 +311,12 @@ impl Connection {
             self.sender.hold(&mut desk.out, &self.state);
             Sender::release(&self.state);
             return Break(Pause::Woken);
+        }
+        if next == Next::Pause(Pause::Answer)
+            && !self.sender.is_behind()
+            && let Some(pause) = self.send_transaction(desk)
+        {
+            return Break(pause);
         }
         let sent = match self.sender.is_behind() {
             true => self.sender.flush(&mut self.socket, &self.state, worker),
@@ -500,7 +506,7 @@ impl Connection {
                 self.ready = true;
                 Continue(())
             }
-            Next::Pause(Pause::Reply) => Break(self.send_direct()),
+            Next::Pause(pause @ (Pause::Reply | Pause::Answer)) => Break(self.send_direct(pause)),
             Next::Pause(pause) => Break(pause),
         }
     }

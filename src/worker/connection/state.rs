@@ -8,6 +8,7 @@ use crate::resp::{DecodeLimits, Decoder};
 use crate::worker::Worker;
 use crate::worker::pipeline::no_primary::Patience;
 use crate::worker::pipeline::postponed::Postponed;
+use crate::worker::pipeline::request::ForwardRequest;
 use crate::worker::pipeline::throttled::RateLimits;
 use crate::worker::session::{Replies, Session};
 use std::rc::Rc;
@@ -21,7 +22,7 @@ pub(crate) struct ConnectionState {
     /// decoded again.
     pub(crate) postponed: Option<Box<Postponed>>,
     /// Commands that are forwarded without a future.
-    pub(crate) direct: Option<Box<super::direct::Direct>>,
+    pub(crate) direct: Option<Box<ForwardRequest>>,
     /// How long commands wait for a primary.
     pub(crate) patience: Patience,
     /// The last observed flags of [`NodeStatus`](crate::dispatch::NodeStatus).

@@ -57,6 +57,7 @@ fn execute_one(
     if before == Replies::SkipNext {
         state.session.replies = Replies::On;
     }
+    batch.last.is_silent = before != Replies::On;
     let mark = batch.answer.output().mark();
     let is_queued = state.session.is_queueing() && transaction::is_queued(plan);
     let pause = if is_queued {

@@ -41,6 +41,8 @@ pub(crate) struct Progress {
     pub(crate) may_be_whole: bool,
     /// Whether it waits for keys of another node.
     pub(crate) waits_elsewhere: bool,
+    /// Whether the client may have turned its reply off.
+    pub(crate) is_silent: bool,
     /// Whether EXEC executes it.
     pub(crate) is_in_exec: bool,
     /// Whether it or an earlier one is a script.

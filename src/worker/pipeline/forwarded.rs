@@ -3,8 +3,9 @@
 
 use super::batch::Commands;
 use super::execute::Batch;
-use super::forwarded_wait;
+use super::forwarded_wait::BlockedCommand;
 use super::pause::Pause;
+use super::request::{ForwardRequest, Purpose};
 use super::{script_hashes, slow, tracked};
 use crate::audit::Via;
 use crate::command::session::SessionOp;
@@ -13,7 +14,7 @@ use crate::command::{Arg, Args};
 use crate::dispatch::{Elsewhere, Plan, command_index, is_flush};
 use crate::limits::{FORWARD_VALUES_KEYS_MIN, PEER_DATA_MESSAGE_BYTES_MAX};
 use crate::messages::Tracked;
-use crate::resp::{Forwarding, HangUp, Routed, Scope, split_command};
+use crate::resp::{Forwarding, Scope, split_command};
 use crate::worker::Audited;
 use crate::worker::session::Session;
 use bytes::Bytes;
@@ -54,9 +55,9 @@ impl Batch<'_> {
                 {
                     return Some(Pause::Reply);
                 }
-                let mut forwarding = Forwarding::new(session.version, session.readonly);
-                forwarding.add(spec, *scope, args.iter());
-                if self.forward(session, forwarding) {
+                let mut request = self.new_request();
+                request.commands.add(spec, *scope, args.iter());
+                if self.forward(session, request) {
                     if let Some(flush) = self.forwarded_flush(session, spec, Via::Resp) {
                         flush.end_later(session);
                     }
@@ -104,25 +105,32 @@ impl Batch<'_> {
         args: Args<'_>,
         scope: Scope,
     ) -> bool {
-        let hang_up = HangUp::default();
-        let mut blank = Forwarding::new(session.version, session.readonly);
-        blank.hang_up = Some(hang_up.clone());
         let (shared, caller) = (&self.worker.shared, self.dispatch.caller);
-        let answer = forwarded_wait::answer(shared, caller, (spec, args), scope, blank);
-        let Some(answer) = answer else { return false };
-        let answer = tracked::unkept(session, spec, args, answer);
-        let answer = slow::note_when_served(
-            (self.worker, session),
-            self.dispatch.began,
-            (spec, args),
-            answer,
-        );
+        let Some(waiting) = BlockedCommand::new(shared, caller, (spec, args), scope) else {
+            return false;
+        };
         self.last.waits_elsewhere = true;
         self.count(spec);
         if spec.is_write() {
             session.note_writes(concerned(session.database, scope, spec, args));
         }
-        session.answer_taker(command_index(spec), answer, hang_up);
+        let slow = slow::entry_if_slow((self.worker, session), self.dispatch.began, (spec, args));
+        if matches!(scope, Scope::Group(_))
+            && slow.is_none()
+            && waiting.begins_with_command()
+            && self.may_send_direct(session)
+        {
+            let mut request = self.new_request();
+            request.commands.add(spec, scope, args.iter());
+            request.commands.hang_up = Some(waiting.hang_up());
+            request.purpose = Purpose::Blocking(Box::new(waiting));
+            self.worker.staged.set(Some(request));
+            return true;
+        }
+        let hang_up = waiting.hang_up();
+        let answer = tracked::unkept(session, spec, args, waiting.replies(None));
+        let answer = slow::note_when_served(&self.worker.shared, slow, answer);
+        session.answer_taker(vec![command_index(spec)], answer, hang_up);
         true
     }
 
@@ -139,7 +147,7 @@ impl Batch<'_> {
         if forwarded(&plans[0]).is_none() {
             return 0;
         }
-        let mut request = self.worker.new_request(self.dispatch.caller);
+        let mut request = self.new_request();
         let forwarding = &mut request.commands;
         for (i, plan) in plans.iter().enumerate() {
             // The values of many keys are fetched in steps, apart from everything else.
@@ -173,61 +181,66 @@ impl Batch<'_> {
             forwarding.add(spec, Scope::Group(group), commands.args(i).iter());
         }
         let count = forwarding.commands.len();
-        let shared = &self.worker.shared;
-        let is_plain = session.tracked.is_none() && !shared.tracer.is_on();
         if count == 0 {
             self.worker.recycle(request);
-        } else if is_plain && shared.others.direct.get().is_some() {
-            self.count_forwarded(forwarding);
-            self.worker.staged.set(Some(request));
-        } else if !self.forward(session, self.worker.unpack(request)) {
+        } else if !self.forward(session, request) {
             return 0;
         }
         count
     }
 
-    fn count_forwarded(&mut self, forwarding: &Forwarding) {
-        forwarding.commands.iter().for_each(|command| self.count(command.spec));
-        self.worker.metrics().commands_forwarded.add(forwarding.commands.len() as u64);
+    /// An empty request of the batch's client.
+    pub(super) fn new_request(&self) -> Box<ForwardRequest> {
+        self.worker.new_request(self.dispatch.caller)
     }
 
-    /// Forwards the commands, and returns whether the node can.
-    pub(crate) fn forward(&mut self, session: &mut Session, forwarding: Forwarding) -> bool {
-        let read = session
-            .tracked
-            .as_deref()
-            .map(|tracked| registered(tracked, session.database, &forwarding));
-        self.forward_reading(session, forwarding, read.unwrap_or_default())
-    }
-
-    /// Like [`Batch::forward`], once these tracked keys are registered at their nodes.
-    pub(crate) fn forward_reading(
-        &mut self,
-        session: &mut Session,
-        forwarding: Forwarding,
-        read: Vec<Bytes>,
-    ) -> bool {
+    /// Counts and forwards commands whose replies go to the client. Returns whether the node can.
+    pub(super) fn forward(&mut self, session: &mut Session, request: Box<ForwardRequest>) -> bool {
         if self.worker.shared.others.forwarder.get().is_none() {
             return false;
         }
-        self.count_forwarded(&forwarding);
-        let index = |command: &Routed| command_index(command.spec);
-        let commands = forwarding.commands.iter().map(index).collect();
-        let tracked = self.worker.shared.others.track(session.database, read);
-        let answer = script_hashes::forward(
-            &self.worker.shared,
-            &session.client,
-            self.dispatch.caller,
-            forwarding,
-        );
-        session.answer_in_parts(
-            commands,
-            match tracked {
-                Some(tracked) => Box::pin(tracked.map(|()| answer).flatten_stream()),
-                None => answer,
-            },
-        );
+        let commands = &request.commands;
+        commands.commands.iter().for_each(|command| self.count(command.spec));
+        // The primary reports the keys that a script reads.
+        let tracked = session.tracked.as_deref().filter(|_| !commands.is_transaction);
+        let read = tracked.map(|tracked| registered(tracked, session.database, commands));
+        self.send(session, request, read.unwrap_or_default());
         true
+    }
+
+    /// Sends a request, once the keys that a tracking client reads are registered at their nodes.
+    pub(super) fn send(
+        &self,
+        session: &mut Session,
+        mut request: Box<ForwardRequest>,
+        read: Vec<Bytes>,
+    ) {
+        let (shared, caller) = (&self.worker.shared, self.dispatch.caller);
+        self.worker.metrics().commands_forwarded.add(request.commands.commands.len() as u64);
+        // The audit log learns of a flush's outcome through the future.
+        let has_flush = request.commands.commands.iter().any(|command| is_flush(command.spec));
+        if self.may_send_direct(session) && !has_flush {
+            request.caller = caller;
+            return self.worker.staged.set(Some(request));
+        }
+        let tracked = shared.others.track(session.database, read);
+        let client = session.client.clone();
+        request.wait_as_usual(self.worker, session, |forwarding| {
+            let replies = script_hashes::forward(shared, &client, caller, forwarding);
+            match tracked {
+                Some(tracked) => Box::pin(tracked.map(|()| replies).flatten_stream()),
+                None => replies,
+            }
+        });
+    }
+
+    /// Whether nothing has to follow the client's request through a future.
+    fn may_send_direct(&self, session: &Session) -> bool {
+        let shared = &self.worker.shared;
+        session.tracked.is_none()
+            && !self.last.is_silent
+            && !shared.tracer.is_on()
+            && shared.others.direct.get().is_some()
     }
 }
 

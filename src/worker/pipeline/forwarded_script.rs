@@ -1,5 +1,6 @@
 //! Forwarded requests with scripts. Only workers have a script runtime, so one of them executes
-//! such a request between two turns of its connections.
+//! such a request between two turns of its connections: usually the one that has received it on its
+//! lane, or else any serving one.
 
 use super::script_hashes;
 use crate::acl::{Context, Denial};
@@ -8,7 +9,7 @@ use crate::command::spec::{self, Flag, Spec};
 use crate::command::{Args, Time};
 use crate::dispatch::{
     Answer, Caller, ClientSession, EXEC, RemoteReplies, RemoteRequest, ReplyCondition,
-    SessionCommand, primary_wait_ms,
+    SessionCommand, first_name, primary_wait_ms,
 };
 use crate::messages::Tracked;
 use crate::worker::clients::Client;
@@ -18,17 +19,36 @@ use crate::worker::{Shared, Worker};
 use cluster::message::Undone;
 use cluster::node::NodeId;
 use cluster::slot::Group;
+use std::cell::RefCell;
 use std::net::SocketAddr;
+use std::rc::{Rc, Weak};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 type Outcome = Result<RemoteReplies, Undone>;
 
-/// A script, a function or a transaction with scripts, on its way to a worker.
-#[derive(Debug)]
-pub(crate) struct ForwardedScript {
+thread_local! {
+    /// The worker of this thread, and its runtime.
+    static WORKER: RefCell<Option<(Weak<Worker>, Handle)>> = const { RefCell::new(None) };
+}
+
+/// Lets this thread's worker run the scripts that arrive on its lanes. Call it within its runtime.
+pub(crate) fn attach(worker: &Rc<Worker>) {
+    WORKER.set(Some((Rc::downgrade(worker), Handle::current())));
+}
+
+/// The client of a forwarded script.
+#[derive(Clone, Copy, Debug)]
+struct ScriptSender {
     caller: Caller,
     /// The node of the client, unless that is this one.
     from: Option<NodeId>,
+}
+
+/// A script, a function or a transaction with scripts, on its way to a worker.
+#[derive(Debug)]
+pub(crate) struct ForwardedScript {
+    sender: ScriptSender,
     /// The commands in RESP2.
     commands: Vec<u8>,
     /// When it arrived, in monotonic nanoseconds.
@@ -37,6 +57,21 @@ pub(crate) struct ForwardedScript {
 }
 
 impl Shared {
+    /// Executes another node's request with scripts at once; `None` unless this thread is a worker.
+    /// Do not call it during the turn of a connection.
+    pub(crate) fn run_script_on_lane(
+        caller: Caller,
+        from: NodeId,
+        commands: &[u8],
+    ) -> Option<Outcome> {
+        WORKER.with_borrow(|worker| {
+            let (worker, runtime) = worker.as_ref()?;
+            // A lane's requests run within another runtime, but a long script spawns local tasks.
+            let _runtime = runtime.enter();
+            Some(ScriptSender { caller, from: Some(from) }.execute(&*worker.upgrade()?, commands))
+        })
+    }
+
     /// Has a worker execute a forwarded request with scripts.
     ///
     /// # Errors
@@ -48,7 +83,8 @@ impl Shared {
         commands: Vec<u8>,
     ) -> Outcome {
         let ((done, outcome), since) = (oneshot::channel(), clock::monotonic_nanos());
-        let script = ForwardedScript { caller, from, commands, since, done };
+        let script =
+            ForwardedScript { sender: ScriptSender { caller, from }, commands, since, done };
         let active = self.load.active().max(1) as u64;
         let worker = (clock::random_u64() % active) as usize;
         self.inboxes.send(worker, Newcomer::Script(script)).map_err(|_| Undone::Refused)?;
@@ -62,38 +98,41 @@ impl ForwardedScript {
     pub(crate) fn run(self, worker: &Worker) {
         let waited_ms = clock::monotonic_nanos().saturating_sub(self.since) / 1_000_000;
         let is_current = waited_ms < primary_wait_ms();
-        let outcome = if is_current { self.execute(worker) } else { Err(Undone::Refused) };
+        let outcome = match is_current {
+            true => self.sender.execute(worker, &self.commands),
+            false => Err(Undone::Refused),
+        };
         let _ = self.done.send(outcome);
     }
+}
 
-    fn execute(&self, worker: &Worker) -> Outcome {
-        let commands = match script_hashes::resolve(&worker.shared.scripting, &self.commands) {
-            Ok(commands) => commands,
+impl ScriptSender {
+    fn execute(&self, worker: &Worker, request: &[u8]) -> Outcome {
+        let outcome = match script_hashes::pin(worker, request) {
+            Ok(commands) => self.execute_commands(worker, commands),
             Err(replies) => {
                 let condition = ReplyCondition::new(clock::monotonic_nanos());
-                return Ok(RemoteReplies {
-                    replies,
-                    condition,
-                    wakeup: None,
-                    nanos: 0,
-                    is_slow: false,
-                });
+                Ok(RemoteReplies { replies, condition, wakeup: None, nanos: 0, is_slow: false })
             }
         };
-        let (caller, commands) = (self.caller, &commands[..]);
+        worker.scripts.unpin_all();
+        outcome
+    }
+
+    fn execute_commands(&self, worker: &Worker, commands: &[u8]) -> Outcome {
+        let caller = self.caller;
         // Scripts may call commands about the connection, such as PUBLISH and TIME.
         let mut session = Session::new(Client::of_other_node(worker.index), 0, &worker.shared);
         (session.readonly, session.version) = (caller.readonly, caller.version);
         (session.database, session.numbering) = (caller.database, caller.numbering);
         session.client.set_user(worker.shared.acl.user(caller.user));
-        // For ACL LOG. The name is on the third line; a transaction has none that the table knows.
-        let name = commands.split(|byte| *byte == b'\n').nth(2).unwrap_or_default();
+        // For ACL LOG. A transaction has no name that the table knows.
         session
             .client
-            .set_last_command(spec::lookup(name.trim_ascii_end()).map_or(EXEC, |it| it.id));
+            .set_last_command(spec::lookup(first_name(commands)).map_or(EXEC, |it| it.id));
         let request = RemoteRequest::transaction(caller, commands);
         let local = worker.client(&mut session);
-        let mut client = ScriptClient { local, script: self, worker, last_error: None };
+        let mut client = ScriptClient { local, sender: self, worker, last_error: None };
         let done = request.execute(&worker.shared, Some(worker.parts()), &mut client);
         // The client's node counts the error that a script returns.
         let returned = done.as_ref().ok().and_then(|done| done.replies.strip_prefix(b"-"));
@@ -108,7 +147,7 @@ impl ForwardedScript {
 /// Stands in for the client of a forwarded script, and sends the reports that it has requested.
 struct ScriptClient<'a> {
     local: LocalClient<'a>,
-    script: &'a ForwardedScript,
+    sender: &'a ScriptSender,
     worker: &'a Worker,
     /// The error of the last failed command, if it has not been counted.
     last_error: Option<String>,
@@ -133,8 +172,8 @@ impl ClientSession for ScriptClient<'_> {
 
     fn note_call(&self, spec: &Spec, args: Args<'_>) {
         let (Caller { id, database, reports, .. }, shared) =
-            (&self.script.caller, &self.worker.shared);
-        let remote = || self.script.from.zip(shared.others.messenger.get());
+            (&self.sender.caller, &self.worker.shared);
+        let remote = || self.sender.from.zip(shared.others.messenger.get());
         if reports.calls
             && let Some((node, messenger)) = remote()
         {
@@ -152,14 +191,14 @@ impl ClientSession for ScriptClient<'_> {
     }
 
     fn count_call(&mut self, spec: &Spec, nanos: u64, has_failed: bool) {
-        if self.script.from.is_some() {
+        if self.sender.from.is_some() {
             self.worker.shared.metrics.script_calls.lock().command(spec.name, nanos, has_failed);
         }
     }
 
     fn count_error(&mut self, text: &str) {
         self.count_last_error();
-        self.last_error = self.script.from.map(|_| text.into());
+        self.last_error = self.sender.from.map(|_| text.into());
     }
 
     fn note_write(&mut self, group: Group) {

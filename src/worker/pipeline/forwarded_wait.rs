@@ -11,7 +11,7 @@ use crate::command::reply::ReplyWriter;
 use crate::command::{Args, spec};
 use crate::dispatch::{Caller, Notice, Registration, RemoteWait, Shedding, Waiter, Wants, encoded};
 use crate::limits::{HELD_MS_MAX, SHED_STEP_MS, WAIT_AGAIN_MS_MAX, WAIT_AGAIN_MS_MIN, WAIT_MS_MAX};
-use crate::resp::{Forwarding, Scope};
+use crate::resp::{Forwarding, HangUp, Scope};
 use crate::worker::Later;
 use crate::worker::Shared;
 use bytes::Bytes;
@@ -25,7 +25,9 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// A command that waits.
-struct Waiting {
+pub(crate) struct BlockedCommand {
+    sender: Sender,
+    hang_up: HangUp,
     spec: &'static spec::Spec,
     /// What is sent in turn until something is found: the command, or its parts for several groups.
     requests: Vec<Request>,
@@ -103,38 +105,56 @@ impl Request {
     }
 }
 
-/// The reply to a command that waits; `None` if it does not.
-pub(crate) fn answer(
-    shared: &Arc<Shared>,
-    caller: Caller,
-    (spec, args): (&'static spec::Spec, Args<'_>),
-    scope: Scope,
-    blank: Forwarding,
-) -> Option<Later> {
-    let wait = Wait::of(args)?;
-    let requests = match scope {
-        Scope::Keys => Request::of_keys(args, &wait.names, wait.wants),
-        Scope::Group(group) => vec![Request::new(args.iter(), (group, &wait.names), wait.wants)],
-        Scope::Everywhere => return None,
-    };
-    let (client, keys) = (Waiter::Forwarding(caller.id), wait.keys(caller.database));
-    let blocked = Blocked::begin(shared, client, keys, wait.timeout_ms);
-    let waiting = Waiting { spec, requests, ends: wait.ends, blocked };
-    let sender = Sender { shared: shared.clone(), caller };
-    let all = stream::once(waiting.found(sender, blank))
-        .flat_map(|(first, rest)| stream::iter(first).chain(rest));
-    Some(Box::pin(all))
-}
-
 /// Whether a blocking command with this reply has found nothing.
-pub(super) fn is_nothing(reply: &[u8]) -> bool {
+pub(crate) fn is_nothing(reply: &[u8]) -> bool {
     matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
 }
 
-impl Waiting {
+impl BlockedCommand {
+    /// Begins the wait of a command; `None` if it does not wait.
+    pub(super) fn new(
+        shared: &Arc<Shared>,
+        caller: Caller,
+        (spec, args): (&'static spec::Spec, Args<'_>),
+        scope: Scope,
+    ) -> Option<BlockedCommand> {
+        let wait = Wait::of(args)?;
+        let requests = match scope {
+            Scope::Keys => Request::of_keys(args, &wait.names, wait.wants),
+            Scope::Group(group) => {
+                vec![Request::new(args.iter(), (group, &wait.names), wait.wants)]
+            }
+            Scope::Everywhere => return None,
+        };
+        let (client, keys) = (Waiter::Forwarding(caller.id), wait.keys(caller.database));
+        let blocked = Blocked::begin(shared, client, keys, wait.timeout_ms);
+        let (sender, hang_up) = (Sender { shared: shared.clone(), caller }, HangUp::default());
+        Some(BlockedCommand { sender, hang_up, spec, requests, ends: wait.ends, blocked })
+    }
+
+    /// Raise it when the client hangs up.
+    pub(super) fn hang_up(&self) -> HangUp {
+        self.hang_up.clone()
+    }
+
+    /// For a command on one slot, whether it may be sent now and unchanged.
+    pub(super) fn begins_with_command(&self) -> bool {
+        self.ends.is_empty() && !self.sender.gets_no_jobs()
+    }
+
+    /// The reply to the command. `sent` yields the reply to its first request, if the caller has
+    /// made that request.
+    pub(super) fn replies(self, sent: Option<Later>) -> Later {
+        let first_and_rest = stream::once(self.found(sent));
+        Box::pin(first_and_rest.flat_map(|(first, rest)| stream::iter(first).chain(rest)))
+    }
+
     /// Sends the command until the reply is something, or the wait is over. There is no reply if
     /// the client has hung up.
-    async fn found(mut self, sender: Sender, blank: Forwarding) -> (Option<Bytes>, Later) {
+    async fn found(mut self, mut sent: Option<Later>) -> (Option<Bytes>, Later) {
+        let sender = self.sender.clone();
+        let blank = Forwarding::new(sender.caller.version, sender.caller.readonly);
+        let blank = Forwarding { hang_up: Some(self.hang_up()), ..blank };
         for (id, key) in std::mem::take(&mut self.ends) {
             self.requests[0].words[id] = self.end_of(&sender, &blank, key).await;
         }
@@ -145,7 +165,7 @@ impl Waiting {
             // After a change of the users the command is sent at once, so that it is checked again.
             is_again &= std::mem::replace(&mut users, sender.shared.acl.generation()) == users;
             'requests: for i in 0..self.requests.len() {
-                while sender.gets_no_jobs() {
+                while sent.is_none() && sender.gets_no_jobs() {
                     // Its turn passes to the clients of other nodes.
                     self.requests[i].registration = None;
                     match self.cut_short(&blank) {
@@ -167,7 +187,8 @@ impl Waiting {
                 }
                 let request = &self.requests[i];
                 let words = request.words.iter().map(|word| &word[..]);
-                let mut later = sender.send(&blank, (self.spec, request.scope()), words);
+                let send = || sender.send(&blank, (self.spec, request.scope()), words);
+                let mut later = sent.take().unwrap_or_else(send);
                 let first = sender.first_part(&mut later).await;
                 if !first.as_deref().is_some_and(is_nothing) {
                     return (first, later);
@@ -235,6 +256,7 @@ impl Waiting {
 }
 
 /// Forwards requests for one client.
+#[derive(Clone)]
 struct Sender {
     shared: Arc<Shared>,
     caller: Caller,

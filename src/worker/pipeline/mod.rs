@@ -15,6 +15,7 @@ pub(crate) mod no_primary;
 pub(crate) mod pause;
 pub(crate) mod postponed;
 pub(crate) mod prefetch;
+pub(crate) mod request;
 pub(crate) mod script;
 pub(crate) mod script_hashes;
 pub(crate) mod slow;

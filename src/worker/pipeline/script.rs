@@ -3,11 +3,11 @@
 use super::execute::Batch;
 use super::forwarded::{NO_FORWARDER, REQUEST_BYTES_MAX};
 use super::pause::Pause;
-use super::tracked;
+use super::{script_hashes, tracked};
 use crate::command::Args;
 use crate::command::session::RunOp;
 use crate::command::spec::Spec;
-use crate::resp::{Forwarding, Scope, write_command};
+use crate::resp::{Scope, write_command};
 use crate::script::Scripting;
 use crate::worker::session::Session;
 use cluster::slot::Group;
@@ -24,21 +24,19 @@ impl Batch<'_> {
         (op, args): (RunOp, Args<'_>),
         scope: Scope,
     ) -> Option<Pause> {
-        let mut request = Vec::new();
-        write_script(&self.worker.shared.scripting, op, args, &mut request);
-        if request.len() > REQUEST_BYTES_MAX {
+        let (scripting, mut request) = (&self.worker.shared.scripting, self.new_request());
+        let bytes = &mut request.commands.requests;
+        script_hashes::write_header(scripting, std::iter::once(args), bytes);
+        write_script(scripting, op, args, bytes);
+        if bytes.len() > REQUEST_BYTES_MAX {
             self.refuse(spec, TOO_LONG);
             return None;
         }
         self.show_forwarded(session, spec, args);
         tracked::request_reports(&mut self.dispatch, session, false);
         session.forget_caching();
-        let forwarding = Forwarding::new(session.version, session.readonly);
-        if !self.forward_reading(
-            session,
-            forwarding.of_transaction(spec, scope, request),
-            Vec::new(),
-        ) {
+        request.route_as_one(spec, scope);
+        if !self.forward(session, request) {
             self.refuse(spec, NO_FORWARDER);
             return None;
         }

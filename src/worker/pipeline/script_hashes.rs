@@ -1,28 +1,86 @@
 //! Forwards EVALSHA without the script's source, and sends the source if the primary lacks it.
 //!
-//! The request begins with `BYHASH token hash…`. Before it executes anything, the primary
-//! replaces each EVALSHA of these hashes by an EVAL, so that a transaction cannot lose a script
-//! halfway. If it lacks one, it replies `-NOSCRIPT token`, and the sender makes the same
-//! replacement. A script can return a NOSCRIPT error after it has written, but it cannot know the
-//! token.
+//! The request begins with `BYHASH token hash…`. Before it executes anything, the primary pins the
+//! compiled scripts with these hashes, so that a transaction cannot lose a script halfway. If it
+//! lacks one, it replies `-NOSCRIPT token`, and the sender replaces each EVALSHA by an EVAL. A
+//! script can return a NOSCRIPT error after it has written, but it cannot know the token.
 
 use super::forwarded::REQUEST_BYTES_MAX;
 use super::script::TOO_LONG;
 use crate::clock;
+use crate::command::Args;
 use crate::command::session::RunOp;
-use crate::dispatch::Caller;
+use crate::dispatch::{Caller, first_name};
 use crate::resp::{Forwarding, split_command, value_end, write_command};
 use crate::script::Scripting;
-use crate::worker::{Client, Later, Shared, traced};
+use crate::worker::{Client, Later, Shared, Worker, traced};
 use futures_util::{StreamExt, stream};
-use std::borrow::Cow;
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const BY_HASH: &[u8] = b"BYHASH";
+/// The error if this node has forgotten a script by the time the primary asks for its source.
+const FORGOTTEN: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
-/// The sources of scripts, by their hashes as the request spells them.
-type Sources = BTreeMap<Vec<u8>, Arc<[u8]>>;
+/// Begins the request for these commands, if they name scripts that this node knows by hash.
+pub(super) fn write_header<'a>(
+    scripting: &Scripting,
+    commands: impl Iterator<Item = Args<'a>>,
+    request: &mut Vec<u8>,
+) {
+    let hash = |args: Args<'a>| source_command(args.get(0)).and(args.iter().nth(1));
+    let mut hashes: SmallVec<[&[u8]; 4]> = commands.filter_map(hash).collect();
+    hashes.sort_unstable();
+    hashes.dedup();
+    hashes.retain(|hash| scripting.source(RunOp::EvalSha, hash).is_some());
+    if !hashes.is_empty() {
+        let mut digits = itoa::Buffer::new();
+        let mut words = SmallVec::<[&[u8]; 6]>::new();
+        words.extend([BY_HASH, digits.format(clock::random_u64()).as_bytes()]);
+        words.extend(hashes);
+        write_command(words.iter().copied(), request);
+    }
+}
+
+/// The start of a request that names scripts by hash.
+struct Header<'r> {
+    token: &'r [u8],
+    hashes: Vec<&'r [u8]>,
+    /// The rest of the request.
+    commands: &'r [u8],
+}
+
+impl Header<'_> {
+    fn of(request: &[u8]) -> Option<Header<'_>> {
+        (first_name(request) == BY_HASH).then_some(())?;
+        let (bytes, mut hashes) = commands(request).next()?;
+        let token = *hashes.get(1)?;
+        hashes.drain(..2);
+        Some(Header { token, hashes, commands: &request[bytes.len()..] })
+    }
+
+    /// The commands with sources in place of these hashes. The error is the text of a reply.
+    fn with_sources(&self, scripting: &Scripting) -> Result<Vec<u8>, &'static str> {
+        let source = |hash| Some((hash, scripting.source(RunOp::EvalSha, hash)?));
+        let sources: Option<BTreeMap<_, _>> = self.hashes.iter().copied().map(source).collect();
+        let (sources, mut out) = (sources.ok_or(FORGOTTEN)?, Vec::new());
+        for (bytes, mut words) in commands(self.commands) {
+            let name = words.first().and_then(|name| source_command(name));
+            match name.zip(words.get(1).and_then(|hash| sources.get(hash))) {
+                Some((name, source)) => {
+                    (words[0], words[1]) = (name, source);
+                    write_command(words.into_iter(), &mut out);
+                }
+                None => out.extend_from_slice(bytes),
+            }
+            if out.len() > REQUEST_BYTES_MAX {
+                return Err(TOO_LONG);
+            }
+        }
+        Ok(out)
+    }
+}
 
 /// Forwards any commands. The primary can run all scripts among them that this node knows.
 pub(super) fn forward(
@@ -32,52 +90,44 @@ pub(super) fn forward(
     forwarding: Forwarding,
 ) -> Later {
     let span = shared.trace_forward(client, &mut caller, &forwarding);
-    traced::until_replied(span, send_by_hash(shared, caller, forwarding))
+    let replies = supply_sources(shared, caller, forwarding, |it| send(shared, caller, it));
+    traced::until_replied(span, replies)
 }
 
-fn send_by_hash(shared: &Arc<Shared>, caller: Caller, forwarding: Forwarding) -> Later {
-    let sources = match forwarding.is_transaction {
-        true => known_sources(&shared.scripting, &forwarding.requests),
-        false => Sources::new(),
-    };
-    if sources.is_empty() {
-        return send(shared, caller, forwarding);
+/// The replies to a request, which `first` sends. It is sent again with the sources of its scripts
+/// if the primary lacks any.
+pub(crate) fn supply_sources(
+    shared: &Arc<Shared>,
+    caller: Caller,
+    forwarding: Forwarding,
+    first: impl FnOnce(Forwarding) -> Later,
+) -> Later {
+    if !forwarding.is_transaction || first_name(&forwarding.requests) != BY_HASH {
+        return first(forwarding);
     }
-    let (token, mut request) = (clock::random_u64().to_string(), Vec::new());
-    let mut header = vec![BY_HASH, token.as_bytes()];
-    header.extend(sources.keys().map(Vec::as_slice));
-    write_command(header.into_iter(), &mut request);
-    request.extend_from_slice(&forwarding.requests);
-    if request.len() > REQUEST_BYTES_MAX {
-        return too_long();
-    }
-    let mut attempt = send(shared, caller, with_request(forwarding.clone(), request));
-    let shared = shared.clone();
+    let (mut attempt, shared) = (first(forwarding.clone()), shared.clone());
     let replies = async move {
-        match attempt.next().await {
-            Some(reply) if reply == missing(token.as_bytes()) => {
-                send_with_sources(&shared, caller, forwarding, &sources)
-            }
-            first => Box::pin(stream::iter(first).chain(attempt)),
+        let reply = attempt.next().await;
+        let is_missing = |it: &Header<'_>| reply.as_deref() == Some(&missing(it.token)[..]);
+        let Some(header) = Header::of(&forwarding.requests).filter(is_missing) else {
+            return Box::pin(stream::iter(reply).chain(attempt)) as Later;
+        };
+        match header.with_sources(&shared.scripting) {
+            Ok(request) => send(&shared, caller, with_request(forwarding, request)),
+            Err(text) => Box::pin(stream::iter([format!("-{text}\r\n").into()])),
         }
     };
     Box::pin(stream::once(replies).flatten())
 }
 
-/// The commands that the primary executes for a request.
+/// Pins the scripts that a request names by hash, and returns its commands.
 ///
 /// # Errors
-/// The reply, if it lacks a script.
-pub(super) fn resolve<'r>(
-    scripting: &Scripting,
-    request: &'r [u8],
-) -> Result<Cow<'r, [u8]>, Vec<u8>> {
-    let (first, words) = commands(request).next().unwrap_or_default();
-    let [BY_HASH, token, hashes @ ..] = &words[..] else { return Ok(Cow::Borrowed(request)) };
-    let source = |hash: &&[u8]| Some((hash.to_vec(), scripting.source(RunOp::EvalSha, hash)?));
-    let sources: Option<Sources> = hashes.iter().map(source).collect();
-    let resolved = sources.and_then(|sources| with_sources(&request[first.len()..], &sources));
-    resolved.map(Cow::Owned).ok_or_else(|| missing(token))
+/// The reply, if this node lacks a script.
+pub(super) fn pin<'r>(worker: &Worker, request: &'r [u8]) -> Result<&'r [u8], Vec<u8>> {
+    let Some(Header { token, hashes, commands }) = Header::of(request) else { return Ok(request) };
+    let has_all = hashes.iter().all(|hash| worker.scripts.pin(&worker.shared.scripting, hash));
+    if has_all { Ok(commands) } else { Err(missing(token)) }
 }
 
 fn missing(token: &[u8]) -> Vec<u8> {
@@ -91,22 +141,6 @@ fn send(shared: &Shared, caller: Caller, forwarding: Forwarding) -> Later {
     }
 }
 
-fn send_with_sources(
-    shared: &Shared,
-    caller: Caller,
-    forwarding: Forwarding,
-    sources: &Sources,
-) -> Later {
-    match with_sources(&forwarding.requests, sources) {
-        Some(request) => send(shared, caller, with_request(forwarding, request)),
-        None => too_long(),
-    }
-}
-
-fn too_long() -> Later {
-    Box::pin(stream::iter([format!("-{TOO_LONG}\r\n").into()]))
-}
-
 /// Replaces the bytes of a script or transaction.
 fn with_request(mut forwarding: Forwarding, request: Vec<u8>) -> Forwarding {
     forwarding.commands.iter_mut().for_each(|only| only.end = request.len());
@@ -114,38 +148,11 @@ fn with_request(mut forwarding: Forwarding, request: Vec<u8>) -> Forwarding {
     forwarding
 }
 
-/// The scripts that a request names by their hashes, as far as this node knows them.
-fn known_sources(scripting: &Scripting, request: &[u8]) -> Sources {
-    let source = |(_, words): (_, Vec<&[u8]>)| {
-        let (_, hash) = by_hash(&words)?;
-        Some((hash.to_vec(), scripting.source(RunOp::EvalSha, hash)?))
-    };
-    commands(request).filter_map(source).collect()
-}
-
-/// Replaces the hashes of these scripts by their sources; `None` if the result is too long.
-fn with_sources(request: &[u8], sources: &Sources) -> Option<Vec<u8>> {
-    let mut out = Vec::with_capacity(request.len());
-    for (bytes, mut words) in commands(request) {
-        match by_hash(&words).and_then(|(name, hash)| Some((name, sources.get(hash)?))) {
-            Some((name, source)) => {
-                (words[0], words[1]) = (name, source);
-                write_command(words.into_iter(), &mut out);
-            }
-            None => out.extend_from_slice(bytes),
-        }
-        if out.len() > REQUEST_BYTES_MAX {
-            return None;
-        }
-    }
-    Some(out)
-}
-
-/// If a command names a script by its hash: the command that takes the source, and the hash.
-fn by_hash<'w>(words: &[&'w [u8]]) -> Option<(&'static [u8], &'w [u8])> {
-    match words {
-        [name, hash, ..] if name.eq_ignore_ascii_case(b"EVALSHA") => Some((b"EVAL", hash)),
-        [name, hash, ..] if name.eq_ignore_ascii_case(b"EVALSHA_RO") => Some((b"EVAL_RO", hash)),
+/// For a command that names a script by its hash, the command that takes the source instead.
+fn source_command(name: &[u8]) -> Option<&'static [u8]> {
+    match name {
+        _ if name.eq_ignore_ascii_case(b"EVALSHA") => Some(b"EVAL"),
+        _ if name.eq_ignore_ascii_case(b"EVALSHA_RO") => Some(b"EVAL_RO"),
         _ => None,
     }
 }

@@ -14,6 +14,7 @@ use crate::worker::slowlog::{SlowEntry, SlowRoute, shortened};
 use crate::worker::{Later, Shared, Worker};
 use cluster::node::NodeId;
 use futures_util::StreamExt;
+use std::sync::Arc;
 
 /// Records the command of a batch that probably took longest: one that is known to be slow, or else
 /// the first.
@@ -39,20 +40,27 @@ pub(crate) fn note<'a>(
     worker.shared.slowlog.push(entry(session, now, nanos, spec, args(i)));
 }
 
-/// Returns the reply to a forwarded blocking command. If the command has been slow on this node
-/// since `began`, it is recorded once it is served, as a local one is.
-pub(crate) fn note_when_served(
+/// The entry for a forwarded blocking command, if it has been slow on this node since `began`.
+pub(crate) fn entry_if_slow(
     (worker, session): (&Worker, &Session),
     began: u64,
     (spec, args): (&Spec, Args<'_>),
+) -> Option<SlowEntry> {
+    let nanos = clock::monotonic_nanos().saturating_sub(began);
+    let is_slow = nanos > worker.shared.status.settings().slow_nanos;
+    is_slow.then(|| entry(session, Time(0), nanos, spec, args))
+}
+
+/// Returns the reply to such a command. Like a local one, it is recorded when it is served.
+pub(crate) fn note_when_served(
+    shared: &Arc<Shared>,
+    mut slow: Option<SlowEntry>,
     reply: Later,
 ) -> Later {
-    let nanos = clock::monotonic_nanos().saturating_sub(began);
-    if nanos <= worker.shared.status.settings().slow_nanos {
+    if slow.is_none() {
         return reply;
     }
-    let (shared, mut slow) =
-        (worker.shared.clone(), Some(entry(session, Time(0), nanos, spec, args)));
+    let shared = shared.clone();
     Box::pin(reply.inspect(move |part| {
         if let Some(slow) = slow.take().filter(|_| !forwarded_wait::is_nothing(part)) {
             shared.slowlog.push(SlowEntry { unix_seconds: clock::now().0 / 1000, ..slow });

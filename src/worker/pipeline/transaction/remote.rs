@@ -11,11 +11,12 @@ use crate::command::reply::ReplyWriter;
 use crate::command::session::{RunOp, ScriptOp, SessionOp};
 use crate::command::spec::{self, CommandId, Spec};
 use crate::dispatch::{Queue, outcome_of};
-use crate::resp::{Forwarding, Scope, number, outcomes, value_end, write_command};
+use crate::resp::{Scope, number, outcomes, value_end, write_command};
 use crate::script::Scripting;
 use crate::worker::pipeline::execute::Batch;
 use crate::worker::pipeline::forwarded::{NO_FORWARDER, REQUEST_BYTES_MAX};
 use crate::worker::pipeline::pause::Pause;
+use crate::worker::pipeline::request::{ForwardRequest, Purpose};
 use crate::worker::pipeline::script::write_script;
 use crate::worker::pipeline::{script_hashes, tracked};
 use crate::worker::session::Session;
@@ -23,40 +24,41 @@ use bytes::Bytes;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
-use futures_util::{StreamExt, future, stream};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 const TOO_LONG: &str = "ERR transaction is too long to be forwarded";
 const LOST: &str = "UNCERTAIN The transaction may or may not have been executed";
 
 impl Transaction {
-    /// EXEC for another node, with the commands on data and scripts; `None` if they are too long.
-    fn request(&self, scripting: &Scripting) -> Option<Vec<u8>> {
+    /// Writes EXEC for another node, with the commands on data and scripts; `None` if they are too
+    /// long.
+    fn write_request(&self, scripting: &Scripting, request: &mut Vec<u8>) -> Option<()> {
         let queue = self.queue.as_ref()?;
         let tickets: Vec<String> = self.keys.tickets.iter().map(i64::to_string).collect();
         let name = if queue.has_scripts { "EXECSCRIPTS" } else { "EXEC" };
         let words = words(name, tickets.iter().map(String::as_bytes));
-        let mut request = Vec::new();
-        write_command(words.into_iter(), &mut request);
-        for args in queue.commands().filter(|args| queue.travels(*args)) {
+        script_hashes::write_header(scripting, queue.commands(), request);
+        write_command(words.into_iter(), request);
+        for args in queue.commands() {
             match parse::parse(args, Time(0), 0) {
+                Ok(Request { action: Action::Session(op), .. }) if !queue.runs_at_keys(op) => {}
                 Ok(Request { action: Action::Session(SessionOp::Run(op)), .. }) => {
-                    write_script(scripting, op, args, &mut request);
+                    write_script(scripting, op, args, request);
                 }
                 Ok(Request {
                     action: Action::Session(SessionOp::Script(ScriptOp::Load)), ..
                 }) => {
                     // The client may name it later, on whatever node.
                     let _ = scripting.source(RunOp::Eval, args.get(2));
-                    write_command(args.iter(), &mut request);
+                    write_command(args.iter(), request);
                 }
-                Ok(_) | Err(_) => write_command(args.iter(), &mut request),
+                Ok(_) | Err(_) => write_command(args.iter(), request),
             }
             if request.len() > REQUEST_BYTES_MAX {
                 return None;
             }
         }
-        Some(request)
+        Some(())
     }
 }
 
@@ -69,8 +71,8 @@ impl Batch<'_> {
         names: &[&[u8]],
         group: Group,
     ) -> Option<Pause> {
-        let (words, mut request) = (words("WATCH", names.iter().copied()), Vec::new());
-        write_command(words.into_iter(), &mut request);
+        let (words, mut request) = (words("WATCH", names.iter().copied()), self.new_request());
+        write_command(words.into_iter(), &mut request.commands.requests);
         self.ask(session, spec, (group, Vec::new()), request, false)
     }
 
@@ -101,11 +103,12 @@ impl Batch<'_> {
         let transaction = session.transaction.as_ref()?;
         let queue = transaction.queue.as_ref()?;
         let (writes, has_scripts) = (queue.writes, queue.has_scripts);
-        let Some(request) = transaction.request(&self.worker.shared.scripting) else {
+        let (scripting, mut request) = (&self.worker.shared.scripting, self.new_request());
+        if transaction.write_request(scripting, &mut request.commands.requests).is_none() {
             session.end_transaction();
             self.refuse(spec, TOO_LONG);
             return None;
-        };
+        }
         // A CLIENT CACHING among the commands is executed after them.
         let anyway = queue.changes_tracking;
         if has_scripts {
@@ -137,7 +140,7 @@ impl Batch<'_> {
         session: &mut Session,
         spec: &'static Spec,
         (group, read): (Group, Vec<Bytes>),
-        request: Vec<u8>,
+        mut request: Box<ForwardRequest>,
         writes: bool,
     ) -> Option<Pause> {
         const GET: CommandId = spec::id_of("get");
@@ -147,29 +150,10 @@ impl Batch<'_> {
             self.refuse(spec, NO_FORWARDER);
             return None;
         }
-        let row = spec::by_id(if writes { SET } else { GET });
-        let forwarding = Forwarding::new(session.version, session.readonly);
-        let forwarding = forwarding.of_transaction(row, Scope::Group(group), request);
-        let registered = self.worker.shared.others.track(session.database, read);
-        let asked = script_hashes::forward(
-            &self.worker.shared,
-            &session.client,
-            self.dispatch.caller,
-            forwarding,
-        );
-        let reply = Arc::new(OnceLock::new());
-        let kept = reply.clone();
-        let keep = stream::once(async move {
-            if let Some(registered) = registered {
-                registered.await;
-            }
-            let parts: Vec<Bytes> = asked.collect().await;
-            let _ = kept.set(Bytes::from(parts.concat()));
-        });
-        let nothing = keep.filter_map(|()| future::ready(None));
-        session.answer_in_parts(Vec::new(), Box::pin(nothing));
-        session.transaction.get_or_insert_default().asked = Some(reply);
-        self.worker.metrics().commands_forwarded.add(1);
+        request.route_as_one(spec::by_id(if writes { SET } else { GET }), Scope::Group(group));
+        let reply = session.transaction.get_or_insert_default().asked.insert(Arc::default());
+        request.purpose = Purpose::Transaction(reply.clone());
+        self.send(session, request, read);
         Some(Pause::Answer)
     }
 

@@ -1,0 +1,118 @@
+//! A connection's request to other nodes, and what becomes of its replies. A worker reuses the
+//! memory of its requests.
+
+use super::forwarded_wait::BlockedCommand;
+use super::pause::Pause;
+use crate::command::spec::Spec;
+use crate::dispatch::{Caller, command_index};
+use crate::limits::{FORWARD_SPARE_BYTES_MAX, FORWARD_SPARES_MAX};
+use crate::resp::{Forwarding, Routed, Scope, Version};
+use crate::worker::connection::direct::Sent;
+use crate::worker::scheduler::connections::MovableBell;
+use crate::worker::{Later, Session, Worker};
+use bytes::Bytes;
+use futures_util::{StreamExt, future, stream};
+use std::cell::RefCell;
+use std::sync::{Arc, OnceLock};
+
+/// Forwarded commands of a connection.
+pub(crate) struct ForwardRequest {
+    pub(crate) caller: Caller,
+    pub(crate) commands: Forwarding,
+    pub(crate) purpose: Purpose,
+    pub(crate) bell: Arc<MovableBell>,
+    /// Set once it was sent without a future.
+    pub(crate) sent: Option<Sent>,
+}
+
+/// What the replies to a request are for.
+#[derive(Default)]
+pub(crate) enum Purpose {
+    /// They go to the client.
+    #[default]
+    Client,
+    /// The reply is stored here for WATCH or EXEC, which is then executed again.
+    Transaction(Arc<OnceLock<Bytes>>),
+    /// The reply goes to the client if the command has found something. Otherwise the client waits.
+    Blocking(Box<BlockedCommand>),
+}
+
+impl ForwardRequest {
+    /// Marks the request as a script or transaction, which travels as one command. Its `spec` must
+    /// be that of a write if it may write.
+    pub(super) fn route_as_one(&mut self, spec: &'static Spec, scope: Scope) {
+        self.commands.is_transaction = true;
+        self.commands.commands.push(Routed { spec, scope, end: self.commands.requests.len() });
+    }
+
+    /// Makes the session wait for the replies that `send` returns. Returns the pause for that.
+    pub(crate) fn wait_as_usual(
+        mut self: Box<ForwardRequest>,
+        worker: &Worker,
+        session: &mut Session,
+        send: impl FnOnce(Forwarding) -> Later,
+    ) -> Pause {
+        let commands = std::mem::replace(&mut self.commands, no_commands());
+        let purpose = std::mem::take(&mut self.purpose);
+        worker.recycle(self);
+        let indexes = commands.commands.iter().map(|it| command_index(it.spec)).collect();
+        let replies = send(commands);
+        match purpose {
+            Purpose::Client => session.answer_in_parts(indexes, replies),
+            Purpose::Blocking(waiting) => {
+                let hang_up = waiting.hang_up();
+                session.answer_taker(indexes, waiting.replies(Some(replies)), hang_up);
+            }
+            Purpose::Transaction(reply) => {
+                let keep = stream::once(async move {
+                    let parts: Vec<Bytes> = replies.collect().await;
+                    let _ = reply.set(Bytes::from(parts.concat()));
+                });
+                let nothing = keep.filter_map(|()| future::ready(None));
+                session.answer_in_parts(Vec::new(), Box::pin(nothing));
+                return Pause::Answer;
+            }
+        }
+        Pause::Reply
+    }
+}
+
+/// The memory of a worker's earlier requests, which later ones reuse.
+#[derive(Default)]
+#[expect(clippy::vec_box, reason = "the boxes are what is reused")]
+pub(crate) struct SpareRequests(RefCell<Vec<Box<ForwardRequest>>>);
+
+impl Worker {
+    /// An empty request of this caller.
+    pub(crate) fn new_request(&self, caller: Caller) -> Box<ForwardRequest> {
+        let mut request = self.spare_requests.0.borrow_mut().pop().unwrap_or_else(|| {
+            let (commands, bell) = (no_commands(), self.connections.movable_bell());
+            Box::new(ForwardRequest {
+                caller,
+                commands,
+                purpose: Purpose::Client,
+                bell,
+                sent: None,
+            })
+        });
+        request.caller = caller;
+        (request.commands.version, request.commands.readonly) = (caller.version, caller.readonly);
+        request
+    }
+
+    pub(crate) fn recycle(&self, mut request: Box<ForwardRequest>) {
+        (request.sent, request.purpose) = (None, Purpose::Client);
+        let Forwarding { commands, requests, is_transaction, hang_up, .. } = &mut request.commands;
+        commands.clear();
+        requests.clear();
+        (*is_transaction, *hang_up) = (false, None);
+        let mut spare = self.spare_requests.0.borrow_mut();
+        if spare.len() < FORWARD_SPARES_MAX && requests.capacity() <= FORWARD_SPARE_BYTES_MAX {
+            spare.push(request);
+        }
+    }
+}
+
+fn no_commands() -> Forwarding {
+    Forwarding::new(Version::Resp2, false)
+}
