@@ -119,8 +119,6 @@ fn refusals_say_what_to_do() {
     assert!(
         desk.refused(&["drain", "9"]).contains("unknown node 9; the cluster's nodes are 1, 2\n")
     );
-    let portless = desk.refused(&["status", "--address", "127.0.0.1"]);
-    assert!(portless.contains("127.0.0.1 has no port: give --address HOST:PORT"), "{portless}");
     let few = desk.refused(&["remove", "2"]);
     assert!(
         few.contains("only 1 would be left for replication factor 2") && few.contains("--force"),

@@ -5,6 +5,7 @@
 
 mod advice;
 mod endpoint;
+mod fallback;
 mod frame;
 mod options;
 mod pinned;

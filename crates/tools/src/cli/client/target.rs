@@ -2,12 +2,14 @@
 
 use super::url::with_local_host;
 use super::{
-    Client, ClientError, ClientLimits, ConnectOptions, Endpoint, Explained, OptionNames, Url,
+    Client, ClientError, ClientLimits, ConnectOptions, Endpoint, Explained, OptionNames, Tls,
+    TlsOptions, Url,
 };
 use crate::command::error_codes::ErrorClass;
 use crate::config::Secret;
 use clap::Args;
 use std::io;
+use std::path::Path;
 use std::sync::OnceLock;
 
 /// The node to contact if none is named.
@@ -26,7 +28,7 @@ pub(in crate::cli) struct ServerOptions {
 
 impl ServerOptions {
     pub(in crate::cli) fn target(&self) -> Target {
-        Target::new(&address_or_default(self.address.as_deref()), &self.connect)
+        Target { server: self.clone(), json: true, endpoint: OnceLock::new() }
     }
 }
 
@@ -96,7 +98,8 @@ impl From<ClientError> for CallError {
 
 impl Target {
     /// The node at this address or URL.
-    pub(in crate::cli) fn new(address: &str, connect: &ConnectOptions) -> Target {
+    #[cfg(test)]
+    fn new(address: &str, connect: &ConnectOptions) -> Target {
         let (address, connect) = (Some(address.to_owned()), connect.clone());
         Target { server: ServerOptions { address, connect }, json: true, endpoint: OnceLock::new() }
     }
@@ -112,7 +115,8 @@ impl Target {
     pub(in crate::cli) fn endpoint(&self) -> Result<&Endpoint, CallError> {
         let endpoint = self.endpoint.get_or_init(|| {
             let url = Url::of_option(&address_or_default(self.server.address.as_deref()))?;
-            Endpoint::new(url, &self.server.connect, OptionNames::USUAL)
+            let endpoint = Endpoint::new(url, &self.server.connect, OptionNames::USUAL)?;
+            Ok(endpoint.or_fallback(self.server.address.is_some()))
         });
         endpoint.as_ref().map_err(|reason| CallError::Other(reason.clone()))
     }
@@ -143,6 +147,15 @@ impl Target {
     pub(in crate::cli) fn at(&self, address: &str) -> Target {
         let other = self.endpoint().map(|own| Endpoint { address: address.into(), ..own.clone() });
         Target { endpoint: other.map_err(|error| error.to_string()).into(), ..self.clone() }
+    }
+
+    /// The same node over TLS, verified only by the CA in this file.
+    pub(in crate::cli) fn trusting(&self, ca: &Path) -> Result<Target, CallError> {
+        let given = self.server.connect.tls.clone();
+        let options = TlsOptions { cacert: Some(ca.into()), server_cert: None, ..given };
+        let tls = Some(Tls::load(&options, OptionNames::USUAL).map_err(CallError::Other)?);
+        let endpoint = Ok(Endpoint { tls, ..self.endpoint()?.clone() });
+        Ok(Target { endpoint: endpoint.into(), ..self.clone() })
     }
 
     /// The token that was given, unless it is the password of another user than `default`.

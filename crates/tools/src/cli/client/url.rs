@@ -74,9 +74,6 @@ impl Url {
     /// Parses the `--address` of a command that selects no database.
     pub(in crate::cli) fn of_option(text: &str) -> Result<Url, String> {
         match Url::parse(text).map_err(|reason| format!("--address: {reason}"))? {
-            Url { host, port: None, .. } if !is_socket_path(&host) => {
-                Err(format!("{host} has no port: give --address HOST:PORT, such as {host}:7001"))
-            }
             Url { database: Some(1..), .. } => {
                 Err("--address: this command selects no database: remove it from the URL".into())
             }
@@ -142,11 +139,10 @@ mod tests {
     }
 
     #[test]
-    fn address_option_needs_a_port_and_no_database() {
+    fn address_option_takes_a_bare_host_but_no_database() {
         assert_eq!(Url::of_option("7002").unwrap().host, "127.0.0.1");
-        for (text, reason) in [("a:secret@cache", "has no port"), ("rediss://c/1", "no database")] {
-            let error = Url::of_option(text).err().unwrap();
-            assert!(error.contains(reason) && !error.contains("secret"), "{error}");
-        }
+        assert_eq!(Url::of_option("cache").unwrap().host, "cache");
+        let error = Url::of_option("rediss://a:secret@c/1").err().unwrap();
+        assert!(error.contains("no database") && !error.contains("secret"), "{error}");
     }
 }

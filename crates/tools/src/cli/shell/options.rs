@@ -122,7 +122,8 @@ impl ShellOptions {
         if self.askpass {
             url.password = Some(password::ask()?);
         }
-        Endpoint::new(url, &self.connect, OptionNames::USUAL)
+        let endpoint = Endpoint::new(url, &self.connect, OptionNames::USUAL)?;
+        Ok(endpoint.or_fallback(address.is_some() || self.port.is_some()))
     }
 
     pub(super) fn is_resp3(&self) -> bool {
