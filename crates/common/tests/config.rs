@@ -209,7 +209,7 @@ fn a_mistake_is_told_with_its_line_and_what_was_expected() {
         (
             "[memory]\nmax_memory = 1.5\n",
             "node.toml:2: memory.max_memory is 1.5, expected \"auto\", \"none\", or a size of at \
-             least 1MiB such as \"512MiB\"",
+             least 1MiB such as \"512MiB\", \"1.5GiB\" or \"75%\"",
         ),
         (
             "[server]\npartial_timeout = 30\n",

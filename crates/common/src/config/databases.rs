@@ -1,6 +1,6 @@
 //! Section `databases`: the eviction policy and the memory quota of each pinned database.
 
-use super::value::{Expected, Kind, Raw, Setting, format_size, parse_size};
+use super::value::{Expected, Kind, Raw, Setting, format_size};
 use super::{Config, Memory, Service};
 use crate::engine::{Engine, Policy, QUOTA_BYTES_MIN};
 use ::cluster::database::{Database, DatabaseSet, PINNED_DATABASES};
@@ -116,7 +116,7 @@ impl Kind<BTreeMap<Database, u64>> for ByDatabase {
     fn read(raw: &Raw, (): ()) -> Result<BTreeMap<Database, u64>, Expected> {
         let sizes = format!("a size of at least {}", format_size(QUOTA_BYTES_MIN));
         entries(raw, "1=2GiB", &sizes, |size| {
-            parse_size(size).filter(|bytes| *bytes >= QUOTA_BYTES_MIN)
+            super::fraction::size(size).filter(|bytes| *bytes >= QUOTA_BYTES_MIN)
         })
     }
 

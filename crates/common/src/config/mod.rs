@@ -6,6 +6,7 @@ mod audit;
 mod cluster;
 mod databases;
 mod error;
+mod fraction;
 mod guard;
 mod insight;
 mod keys;

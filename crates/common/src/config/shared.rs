@@ -41,13 +41,18 @@ pub fn nearest(name: &str) -> Option<&'static str> {
 pub fn parse(key: &'static Key, name: &str, value: &str) -> Result<String, String> {
     let invalid = |expected: String| format!("{name} is {value:?}, expected {expected}");
     let mut config = Config::default();
-    if redis::own_name(name).is_some() && !name.eq_ignore_ascii_case(key.name) {
+    let is_fraction = key.name == "memory.max_memory" && value.contains(['.', '%']);
+    if redis::own_name(name).is_some() && !name.eq_ignore_ascii_case(key.name) && !is_fraction {
         redis::set(&mut config, &[(name.as_bytes(), value.as_bytes())]).map_err(|error| {
             let reason = error.split_once(" - ").map_or(error.as_str(), |(_, reason)| reason);
             format!("{name} is {value:?}: {reason}")
         })?;
     } else {
         key.set(&mut config, &Raw::Text(value.into())).map_err(invalid)?;
+    }
+    // Each node applies a percentage to its own memory.
+    if is_fraction && value.contains('%') {
+        return Ok(value.split_whitespace().collect());
     }
     let stored = text(key, &config);
     // Redis's `maxmemory` accepts limits that a node cannot start with.

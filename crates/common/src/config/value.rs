@@ -1,7 +1,7 @@
 //! Parses and formats values: numbers, sizes, times, words and lists, from TOML or plain text.
 //! Knows no key; `keys` assigns a type to each.
 
-use super::{Format, Level, MaxMemory, Secret, Validation};
+use super::{Format, Level, MaxMemory, Secret, Validation, fraction};
 use crate::engine::Policy;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -213,7 +213,7 @@ impl<T: Copy + TryFrom<u64> + TryInto<u64>> Kind<T> for Size {
     type Bound = RangeInclusive<u64>;
 
     fn read(raw: &Raw, bound: Self::Bound) -> Result<T, Expected> {
-        within(raw.number(parse_size), &bound, || {
+        within(raw.number(fraction::size), &bound, || {
             let (low, high) = (format_size(*bound.start()), format_size(*bound.end()));
             format!("a size from {low} to {high}, such as \"512MiB\", \"64kb\" or 1048576")
         })
@@ -347,9 +347,12 @@ impl Kind<MaxMemory> for Size {
         match word.as_deref() {
             Some("auto") => Ok(MaxMemory::Auto),
             Some("none") => Ok(MaxMemory::Unbounded),
-            _ => within(raw.number(parse_size), &bound, || {
+            _ => within(raw.number(fraction::memory), &bound, || {
                 let least = format_size(*bound.start());
-                format!("\"auto\", \"none\", or a size of at least {least} such as \"512MiB\"")
+                format!(
+                    "\"auto\", \"none\", or a size of at least {least} such as \"512MiB\", \
+                     \"1.5GiB\" or \"75%\""
+                )
             })
             .map(MaxMemory::Bytes),
         }

@@ -33,7 +33,8 @@ enum Command {
     },
     /// Change settings on all present and future nodes.
     Set {
-        /// Settings such as memory.policy=noeviction or moves_max=32. Redis's names work too.
+        /// Settings such as memory.policy=noeviction or moves_max=32. Redis's names work too, as
+        /// does its form NAME VALUE.
         #[arg(required = true, value_name = "NAME=VALUE")]
         pairs: Vec<String>,
         #[command(flatten)]
@@ -64,15 +65,23 @@ pub(super) fn run(options: &ConfigOptions) -> CallResult {
     match &options.command {
         None => get(None, &options.target),
         Some(Command::Get { names, target }) => get(Some(names), target),
-        Some(Command::Set { pairs, change }) => {
-            let wrong = |pair| CallError::Other(format!("{pair}: expected NAME=VALUE"));
-            let pairs = pairs.iter().map(|pair| pair.split_once('=').ok_or_else(|| wrong(pair)));
-            change.send(&pairs.collect::<Result<Vec<_>, _>>()?)
-        }
+        Some(Command::Set { pairs, change }) => change.send(&names_and_values(pairs)?),
         Some(Command::Unset { names, change }) => {
             change.send(&Vec::from_iter(names.iter().map(|name| ("unset", name.as_str()))))
         }
     }
+}
+
+/// Reads settings as `NAME=VALUE`, or as two words like CONFIG SET.
+fn names_and_values(words: &[String]) -> Result<Vec<(&str, &str)>, CallError> {
+    let (mut words, mut pairs) = (words.iter().map(String::as_str), Vec::new());
+    while let Some(word) = words.next() {
+        // A forgotten value must not be replaced by the next setting.
+        let is_value = |it: &&str| it.split_once('=').is_none_or(|it| shared::find(it.0).is_none());
+        let pair = word.split_once('=').or_else(|| Some((word, words.next().filter(is_value)?)));
+        pairs.push(pair.ok_or_else(|| CallError::Other(format!("{word}: expected NAME=VALUE")))?);
+    }
+    Ok(pairs)
 }
 
 impl Change {
