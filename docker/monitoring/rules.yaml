@@ -168,7 +168,7 @@ groups:
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.instance }} ignores its configured password", playbook: "password_ignored"}
       - alert: CrabCertificateExpires
-        expr: crabcache_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: crabcache_certificate_expiry_timestamp_seconds - time() < 14 * 86400 or on (instance) max by (instance) (crabcache_finding{code="certificate_expires"}) > 0
         for: 1h
         labels: {severity: ticket}
         annotations: {summary: "The {{ $labels.purpose }} certificate of {{ $labels.instance }} expires within 14 days", playbook: "CrabCertificateExpires"}

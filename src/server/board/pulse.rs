@@ -149,6 +149,7 @@ impl Server {
         }
         let signs = Signs {
             node: self.number(),
+            now_seconds: clock::now().0 / 1000,
             facts: &facts,
             history: &inner.history,
             stalled: self.shared.metrics.stalled(facts.monotonic_nanos, WORKER_STALL_MS_MAX).len(),

@@ -16,6 +16,8 @@ const _: () = assert!(POINTS_PER_DAY_POINT * DAY_POINTS_MAX * 10 == 86_400);
 
 // From when on something is a finding.
 
+/// A certificate that expires within this many days. The alert rules use the same number.
+pub const CERTIFICATE_DAYS_MIN: u64 = 14;
 /// A client with most of the commands, if the 99th percentile is this many times its median.
 pub const NOISY_P99_FACTOR: f32 = 5.0;
 /// Points that this median needs.

@@ -33,7 +33,7 @@ impl Level {
 pub const REPLICAS_DO_NOT_FIT: &str = "replicas_do_not_fit";
 
 /// All codes, each with its level. Causes come before the symptoms that they explain.
-pub const CODES: [(&str, Level); 51] = [
+pub const CODES: [(&str, Level); 52] = [
     ("no_cluster", Level::Bad),
     ("no_majority", Level::Bad),
     ("node_impaired", Level::Bad),
@@ -64,6 +64,7 @@ pub const CODES: [(&str, Level); 51] = [
     ("disk_slow", Level::Attention),
     ("snapshot_failed", Level::Attention),
     ("certificate_invalid", Level::Attention),
+    ("certificate_expires", Level::Attention),
     ("password_ignored", Level::Attention),
     ("clients_nearly_full", Level::Attention),
     ("files_nearly_full", Level::Attention),

@@ -3,8 +3,8 @@
 use super::finding::node_name;
 use super::{Finding, History, Series};
 use crate::limits::board::{
-    DISK_SLOW_MS, MEMORY_GROUP_PERCENT_MAX, NEARLY_FULL_PERCENT, SLOW_P99_US, UNREPLICATED_MS_MAX,
-    WRITE_AGE_MS_MAX,
+    CERTIFICATE_DAYS_MIN, DISK_SLOW_MS, MEMORY_GROUP_PERCENT_MAX, NEARLY_FULL_PERCENT, SLOW_P99_US,
+    UNREPLICATED_MS_MAX, WRITE_AGE_MS_MAX,
 };
 use crate::metrics::NodeFacts;
 
@@ -13,6 +13,8 @@ use crate::metrics::NodeFacts;
 pub struct Signs<'a> {
     /// Its number; `None` without a cluster.
     pub node: Option<u64>,
+    /// The time, in seconds since the Unix epoch.
+    pub now_seconds: u64,
     /// Its facts.
     pub facts: &'a NodeFacts,
     /// Its numbers over time.
@@ -66,6 +68,7 @@ impl Signs<'_> {
             self.log_failing(),
             self.snapshot_failed(),
             self.certificate_invalid(),
+            self.certificate_expires(),
             self.password_ignored(),
             self.writes_stalled(),
             self.disk_slow(),
@@ -117,6 +120,27 @@ impl Signs<'_> {
     fn certificate_invalid(&self) -> Option<Finding> {
         let reason = self.facts.access.certificate_error.as_deref()?;
         Some(self.finding("certificate_invalid", "cannot reload a certificate").detail(reason))
+    }
+
+    fn certificate_expires(&self) -> Option<Finding> {
+        const DAY: u64 = 24 * 3600;
+        let access = &self.facts.access;
+        let certificates = [
+            ("tls.cert", access.client_expiry),
+            ("cluster.cert", access.node_expiry),
+            ("a CA in tls.ca or cluster.ca", access.ca_expiry),
+        ];
+        let describe = |(name, expiry): (&str, Option<u64>)| {
+            let left = expiry?.saturating_sub(self.now_seconds);
+            (left < CERTIFICATE_DAYS_MIN * DAY).then(|| match left {
+                0 => format!("{name} has expired"),
+                _ if left < 2 * DAY => format!("{name} expires in {}", span(left)),
+                _ => format!("{name} expires in {} days", left / DAY),
+            })
+        };
+        let due: Vec<String> = certificates.into_iter().filter_map(describe).collect();
+        let found = || self.finding("certificate_expires", "needs a new certificate");
+        (!due.is_empty()).then(|| found().detail(due.join(", ")))
     }
 
     fn password_ignored(&self) -> Option<Finding> {
@@ -230,6 +254,7 @@ mod tests {
         let (node, files) = (Some(3), (10, 1000));
         let mut signs = Signs {
             node,
+            now_seconds: 0,
             facts,
             history,
             stalled: 0,
