@@ -5,6 +5,7 @@
 #
 # BINARY=FILE packages an existing binary. OUT=DIR (default target/packages), REVISION=N and
 # MAINTAINER='NAME <ADDRESS>' are optional. Needs dpkg-dev for the .deb and rpmbuild for the .rpm.
+# DEB_COMPRESSION=zstd is faster than the default, xz, but needs Debian 12 or later.
 set -euo pipefail
 umask 022
 
@@ -38,6 +39,7 @@ stage() {
     install -Dm 644 -t etc/crabcache "$here/crabcache.toml"
     install -Dm 644 -t "$1" "$root"/config/systemd/*
     install -Dm 644 "$here/sysctl.conf" usr/lib/sysctl.d/30-crabcache.conf
+    install -Dm 644 "$root/docker/monitoring/rules.yaml" usr/share/crabcache/crabcache-alerts.yaml
     install -Dm 644 -t usr/share/doc/crabcache "$root/NOTICE"
     install -Dm 644 -t usr/share/doc/crabcache/examples "$root"/config/{crabcache.toml,load-balancers/*}
     mkdir -p usr/share/{bash-completion/completions,fish/vendor_completions.d} "$2"
@@ -74,7 +76,7 @@ deb() {
     control=${control/@MAINTAINER@/"$maintainer"}
     control=${control/@SIZE@/"$(du -sk | cut -f 1)"}
     echo "${control/@LIBRARIES@/"${libraries#*=}"}" > DEBIAN/control
-    dpkg-deb --root-owner-group -Zxz -z1 --build . "$out"
+    dpkg-deb --root-owner-group -Z"${DEB_COMPRESSION:-xz}" -z1 --build . "$out"
 }
 
 rpm() {

@@ -42,6 +42,7 @@ fi
 /usr/lib/systemd/system/crabcache-backup.service
 /usr/lib/systemd/system/crabcache-backup.timer
 /usr/share/bash-completion/completions/crabcache
+/usr/share/crabcache
 /usr/share/fish/vendor_completions.d/crabcache.fish
 /usr/share/zsh/site-functions/_crabcache
 /usr/share/man/man1/*

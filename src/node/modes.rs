@@ -21,6 +21,10 @@ pub(super) fn restore(config: &mut Config) -> Result<StoredCopy, NodeError> {
         return Ok(StoredCopy::default());
     }
     config.memory.synchronous = read(&dir);
+    // `cluster init` and `add` cannot write to a data directory on another host, so they put the
+    // first copy beside the node's certificate.
+    let initial = config.cluster.cert.parent().filter(|_| !dir.join(shared::COPY).exists());
+    let dir = initial.map_or(dir, Path::to_owned);
     let copy = StoredCopy::read(&dir).map_err(|reason| NodeError::Data(dir, reason))?;
     shared::apply(config, &copy.values, |_| false);
     // Each shard needs an item. A limit that this node could not refuse must not stop it.

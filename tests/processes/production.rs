@@ -1,9 +1,11 @@
-//! `crabcache cluster init`, and the commands of docs/start/production.md.
+//! `crabcache cluster init` and the commands that maintain its files, without systemd.
+//! `tests/deploy/test_production.py` follows docs/start/production.md on hosts with the packages.
 
 use ::redis::{Commands, Connection, RedisResult, TlsCertificates};
 use crabcache::config::shared::{self, StoredCopy};
-use crabcache::config::{Config, KEYS, Key, Setting};
+use crabcache::config::{Config, KEYS, Key, Setting, machine};
 use crabcache::security::check_listeners;
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -37,6 +39,36 @@ impl Site {
 
     fn try_run(&self, script: &str) -> Output {
         self.shell(script).output().expect("a shell")
+    }
+
+    /// Runs a command of the admin that must fail for this reason, and change no file.
+    #[track_caller]
+    fn refused(&self, command: &str, reason: &str) {
+        let contents = || {
+            let paths = entries(&self.path("cluster")).into_iter();
+            BTreeMap::from_iter(paths.map(|path| (path.clone(), fs::read(path).ok())))
+        };
+        let before = contents();
+        let output = self.try_run(&format!(". cluster/admin.env\n{command}"));
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains(reason), "{command}: {error}");
+        assert!(contents() == before, "{command} has changed files");
+    }
+
+    /// Starts a cluster of one node that has a copy of its directory in `host`. The program
+    /// `./deploy` updates that copy.
+    fn start_single(&self, options: &str) -> Running {
+        let base = free_base();
+        self.run(&format!(
+            "crabcache cluster init --hosts localhost --tls --port-base {base} {options} \
+             --set server.workers=1 --set maxmemory=64mb --set data.dir=data
+             cp -r cluster/node-1 host"
+        ));
+        let node = self.start(".", "crabcache server --config host/crabcache.toml");
+        let script = format!("#!/bin/sh\ncp \"$1\"/* host && kill -HUP {}", node.0.id());
+        self.run(&format!("echo '{script}' > deploy; chmod +x deploy"));
+        self.operate("crabcache cluster config get maxmemory | grep '64MiB  *cluster'");
+        node
     }
 
     #[track_caller]
@@ -90,16 +122,13 @@ impl Site {
     }
 }
 
-/// The shell blocks of the page, for hosts that are all this machine.
-fn documented(base: u16) -> [String; 4] {
+/// The page's first command, for hosts that are all this machine and have no systemd.
+fn documented_init(base: u16) -> String {
     let page = include_str!("../../docs/start/production.md");
-    let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
+    let block = page.split("```sh\n").nth(1).and_then(|rest| rest.split("```").next());
     let hosts = format!("localhost,localhost,localhost --port-base {base} --set server.workers=1");
-    let local = |block: &str| {
-        let block = block.replace("cache1,cache2,cache3", &hosts).replace("cache4", "localhost");
-        block.replace("4GiB", "64MiB")
-    };
-    Vec::from_iter(blocks.map(local)).try_into().expect("four blocks")
+    let block = block.expect("a command").replace("cache1,cache2,cache3 --systemd", &hosts);
+    block.replace("4GiB", "64MiB")
 }
 
 /// All files and directories below `dir`.
@@ -109,15 +138,14 @@ fn entries(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn page_leads_to_a_cluster_that_keeps_its_jobs() {
+fn init_leads_to_a_cluster_that_keeps_its_jobs() {
     let (_slots, site, base) = (Slots::one(), Site::new(), free_base());
-    let [init, start, create_user, add] = documented(base);
-    assert_eq!((start.lines().count(), create_user.lines().count()), (3, 2));
-    site.run(&init);
-    let deploy = |(number, line)| site.deploy(&format!("cluster/node-{number}"), number, line);
-    let mut nodes: Vec<Running> = (1..).zip(start.lines()).map(deploy).collect();
+    site.run(&documented_init(base));
+    let start = |number| format!("crabcache server --config node-{number}/crabcache.toml");
+    let deploy = |number| site.deploy(&format!("cluster/node-{number}"), number, &start(number));
+    let mut nodes: Vec<Running> = (1..=3).map(deploy).collect();
     site.operate("crabcache cluster status");
-    site.run(&create_user);
+    site.operate("crabcache cli -e ACL SETUSER app on \">$APP_PASSWORD\" '~*' +@all");
 
     let app = format!("app:{APP_PASSWORD}@");
     let length = |login: &str, port| site.connect(login, port)?.llen::<_, u64>("jobs");
@@ -127,18 +155,18 @@ fn page_leads_to_a_cluster_that_keeps_its_jobs() {
 
     // The added node has the cluster's policy, and follows later changes of shared settings.
     site.operate(&format!("crabcache cluster {}", HURRY.join(" ")));
+    let add = "crabcache cluster add --ca cluster/ca --host localhost";
     let script = format!(". cluster/admin.env\nexec >added 2>&1\nexec {add}");
     let mut adding = Running::start(&mut site.shell(&script));
     let added = || fs::read_to_string(site.path("added")).unwrap_or_default();
     assert!(within_patience(|| added().contains("start it:")), "{}", added());
-    let fourth = start.lines().next().expect("a command").replace("node-1", "node-4");
-    nodes.push(site.deploy("node-4", 4, &fourth));
+    nodes.push(site.deploy("node-4", 4, &start(4)));
     assert!(adding.0.wait().expect("it ends").success(), "{}", added());
     site.operate("crabcache cluster config set memory.max_memory=80MiB");
     for (name, value) in [
         ("databases.policy", "16=noeviction"),
         ("memory.max_memory", "80MiB"),
-        ("wal.policy", "async"),
+        ("wal.policy", "sync"),
         ("server.workers", "1"),
     ] {
         let get = format!("crabcache cli -a rediss://localhost:{} CONFIG GET {name}", base + 4);
@@ -248,7 +276,11 @@ fn init_refuses_bad_input_and_leaves_nothing_behind() {
         ("a --set server.requirepass=hunter2", "ACL SETUSER"),
         ("a,a --set server.port=6379", "cannot have the same server.port"),
         ("a,a --set data.dir=/data", "cannot have the same data.dir"),
-        ("a --set data.dir=/data --set maxmemory=1gb", "cluster config set"),
+        ("a --set data.dir= --set maxmemory=1gb", "cluster config set"),
+        ("a,a --systemd", "a host for each node"),
+        ("a --systemd --set http.port=0", "needs http.port"),
+        ("a --tls-days 90", "need --tls"),
+        ("a --tls --tls-days 0", "--tls-days"),
         ("a,b --set cluster.sync_databases=16", "at least 3 nodes"),
     ] {
         let output = site.try_run(&format!("crabcache cluster init --hosts {options}"));
@@ -261,6 +293,105 @@ fn init_refuses_bad_input_and_leaves_nothing_behind() {
     let output = site.try_run("trap '' XFSZ; ulimit -f 0; crabcache cluster init --hosts a");
     assert!(String::from_utf8_lossy(&output.stderr).contains("too large"), "{output:?}");
     assert_eq!(entries(site.0.path()), [site.path("empty")]);
+}
+
+#[test]
+fn init_warns_about_clusters_that_need_an_operator_after_a_failure() {
+    for (options, warning) in [
+        ("a,b", "only one of two nodes votes"),
+        ("a,b,c --set replication=sync --set wal.policy=async", "stay down after a power cut"),
+    ] {
+        let told = Site::new().run(&format!("crabcache cluster init --hosts {options}"));
+        assert!(told.contains(warning), "{told}");
+    }
+}
+
+#[test]
+fn certificates_are_renewed_and_their_ca_is_replaced_in_order() {
+    let (_slots, site) = (Slots::one(), Site::new());
+    let _node = site.start_single("--tls-days 5 --tls-names balancer");
+    site.operate("crabcache cluster status | grep 'tls.cert expires in 4 days'");
+    let renew = "crabcache cluster ca renew --dir cluster/ca cluster/node-1";
+    site.run("crabcache cluster init --hosts localhost --tls --out other");
+    site.refused(&format!("{renew} other/node-1"), "has no node.crt of the cluster");
+    site.run(&format!("{renew} --tls-days 820 --deploy ./deploy"));
+    site.operate("crabcache cluster status --sni balancer > status; ! grep expires status");
+
+    let step = |it| format!("crabcache cluster ca rotate-tls {it} --dir cluster/ca cluster/node-1");
+    site.run("cp cluster/tls-ca.crt old.crt; rm cluster/ca/tls-ca.key");
+    site.refused(&step("switch"), "the first step is `start`");
+    site.run(&step("start"));
+    site.refused(&step("start --deploy false"), "run the same command again");
+    site.refused(&step("finish"), "next step is `switch`");
+    site.run(&step("switch"));
+    site.refused(&step("start"), "next step is `finish`");
+    site.refused(&step("finish --timeout 0"), "cannot verify node 1");
+    site.run(&step("switch --deploy ./deploy"));
+    site.operate(&step("finish"));
+    assert_eq!(site.run("grep -c BEGIN cluster/tls-ca.crt"), "1\n");
+    site.operate("crabcache cli --sni balancer PING");
+    site.refused("crabcache cli --cacert old.crt PING", "certificate");
+    for (text, reason) in [("days = 0", "days must be"), ("day = 1", "unknown field")] {
+        fs::write(site.path("cluster/ca/tls.toml"), text).expect("a file");
+        site.refused(renew, reason);
+    }
+}
+
+#[test]
+fn old_password_works_until_its_rotation_is_complete() {
+    let (_slots, site) = (Slots::one(), Site::new());
+    let _node = site.start_single("--systemd --set cluster.leave_wait=1s");
+    site.run("cp cluster/admin.password old; crabcache cluster init --hosts localhost --out other");
+    let rotate = "crabcache cluster rotate-password admin";
+    site.refused(&format!("{rotate} --dir other"), "a different cluster");
+    site.refused("crabcache cluster replace 1", "node 1 is up");
+    site.refused("crabcache cluster replace 9", "not a member");
+    site.refused("crabcache cluster add --ca cluster/ca", "already runs node 1");
+    site.operate(&format!("{rotate} --deploy false 2>&1 | grep 'same command again'"));
+    site.operate("crabcache cli -e --token-file old PING");
+    let told = site.operate(rotate);
+    site.refused("crabcache cli -e --token-file old PING", "WRONGPASS");
+    site.operate("crabcache cluster refresh");
+    assert!(!told.contains(site.run("cat cluster/admin.password").trim()));
+    let hash = site.run("tr -d '\\n' < cluster/admin.password | sha256sum");
+    assert!(site.run("cat cluster/node-1/crabcache.toml").contains(&hash[..64]));
+}
+
+#[test]
+fn commands_fall_back_only_from_a_listed_node_of_the_environment() {
+    let (_slots, site) = (Slots::one(), Site::new());
+    let _node = site.start_single("");
+    // It accepts connections and never replies, like a node that hangs.
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let down = listener.local_addr().expect("an address");
+    let unlisted = format!("CRABCACHE_ADDRESS={down}");
+    let listed = format!("{unlisted} CRABCACHE_NODES={down},$CRABCACHE_NODES");
+    site.operate(&format!("{listed} crabcache cluster status"));
+    drop(listener);
+    assert_eq!(site.operate(&format!("{listed} crabcache cli PING")), "PONG\n");
+    site.refused(&format!("{listed} crabcache cluster status -a {down}"), "cannot reach");
+    site.refused(&format!("{unlisted} crabcache cluster status"), "cannot reach");
+}
+
+#[test]
+fn sizes_may_be_fractions_or_percentages() {
+    let (_slots, site) = (Slots::one(), Site::new());
+    let _node = site.start_single("");
+    let share = ((machine::memory_bytes().expect("a size") * 3 / 4) >> 20) << 20;
+    let set = "crabcache cluster config set";
+    for (words, bytes) in [
+        ("maxmemory 2gb", 2 << 30),
+        ("memory.max_memory=1.5GiB", 3 << 29),
+        ("maxmemory 75%", share),
+    ] {
+        site.operate(&format!("{set} {words} databases.max_memory 1=4.5MiB"));
+        site.operate(&format!("crabcache cli CONFIG GET maxmemory | grep -x {bytes}"));
+    }
+    site.operate("crabcache cluster config get maxmemory | grep '75%  *cluster'");
+    for wrong in ["0%", "100.5%", "%", "+5%", "1.GiB", "1.2.3GiB", "9999999.5", "99999999.9TiB"] {
+        site.refused(&format!("{set} memory.max_memory={wrong}"), "\"1.5GiB\" or \"75%\"");
+    }
+    site.refused(&format!("{set} insight.prefixes maxmemory=1gb"), "expected NAME=VALUE");
 }
 
 /// The settings in which a node that is added on the same host differs from the existing one.

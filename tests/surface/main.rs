@@ -99,8 +99,10 @@ fn replies_of_nodes_and_tools_are_kept() {
     let (_, json) = interfaces.iter().find(|it| it.0 == "json").expect("the JSON fields");
     for flag in declared::flags().0.keys() {
         let command = flag.strip_prefix("crabcache ").and_then(|it| it.strip_suffix(" --json"));
-        // For `cluster add`, the flag only turns the text off. `cli` has no fields of its own.
-        let Some(command) = command.filter(|it| !["cluster add", "cli"].contains(it)) else {
+        // For these, the flag only turns the text off. `cli` has no fields of its own.
+        let silent =
+            ["cluster add", "cluster replace", "cluster refresh", "cluster rotate-password"];
+        let Some(command) = command.filter(|it| !silent.contains(it) && *it != "cli") else {
             continue;
         };
         let is_run = json.0.keys().any(|field| field.starts_with(&format!("{command} .")));

@@ -36,6 +36,7 @@ struct Observed {
 pub(crate) fn interfaces() -> [(&'static str, Surface); 6] {
     let mut observed = Observed::default();
     observed.single_node();
+    observed.certificates();
     let sets = ["standby.tls=false", "cluster.sync_databases=3", "wal.policy=async"];
     let mut nodes = Nodes::prepare(3, &sets, (2, "slowlog.max_len=7"));
     let mut other = Nodes::prepare(2, &[sets[0], "cluster.replication_factor=1"], (0, ""));
@@ -93,6 +94,14 @@ impl Observed {
             fs::write(file.expect("an entry").path(), "damaged").expect("a file");
         }
         self.add_json("wal verify", &format!("--data-dir {data}"), "/damages/0");
+    }
+
+    fn certificates(&mut self) {
+        let dir = tempfile::tempdir().expect("a directory");
+        let out = dir.path().join("cluster").display().to_string();
+        let init = format!("cluster init --hosts localhost --tls --out {out}");
+        assert!(crabcache(&words(&init)).output().expect("it runs").status.success());
+        self.add_json("cluster ca rotate-tls", &format!("start --dir {out}/ca {out}/node-1"), "");
     }
 
     /// Starts a cluster with each kind of listener, and with node 1 as the primary of database 16.

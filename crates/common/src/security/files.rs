@@ -47,7 +47,7 @@ pub(super) fn create(dir: &Path, files: &[(&str, &str)]) -> Result<Vec<PathBuf>,
 ///
 /// # Errors
 /// Which file it is and what the system says.
-pub(super) fn replace(dir: &Path, name: &str, text: &str) -> Result<(), SecurityError> {
+pub fn replace(dir: &Path, name: &str, text: &str) -> Result<(), SecurityError> {
     let (path, new) = (dir.join(name), dir.join(format!("{name}.new")));
     let _ = std::fs::remove_file(&new);
     let replace = || {

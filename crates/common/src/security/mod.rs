@@ -26,7 +26,7 @@ pub use client_tls::ClientTls;
 pub use cluster::node::ClusterId;
 pub use core_dumps::disable_core_dumps;
 pub use error::SecurityError;
-pub use files::is_written;
+pub use files::{is_written, replace as replace_keeping_owner};
 pub use home_made::{CertificateDefect, is_signed_by};
 pub use identity::{Identity, Peer};
 pub use join::{JOIN_TOKEN, JoinToken};

@@ -88,7 +88,7 @@ impl PemFile {
     }
 
     /// The certificates as PEM that any program can read, without the rest of the file.
-    pub(super) fn certificates_pem(&self) -> Result<String, SecurityError> {
+    pub fn certificates_pem(&self) -> Result<String, SecurityError> {
         self.certificates()?;
         let sections = self.sections()?;
         Ok(sections.iter().filter(|it| it.label == "CERTIFICATE").map(Section::pem).collect())

@@ -2,12 +2,15 @@
 //! start it, and waits until it has its share.
 
 use super::change::{say, until_balanced};
+use super::deploy::{Deploy, scp};
 use super::document::{Node, Status};
-use super::node_file::{NODE_FILE, NewNode, certified};
-use super::ports::host;
+use super::node_file::{NODE_FILE, NewNode, certified, update};
+use super::password::User;
+use super::ports::{host, is_local};
+use super::site::{Site, around};
 use super::tls_ca::{SERVER_CERT, TLS_CA_KEY, TlsCa};
 use super::wait::{Progress, Watch};
-use super::{CallResult, Waiting, inherit, print, shell_word};
+use super::{CallResult, Waiting, inherit, print, refuse, shell_path};
 use crate::cli::Settings;
 use crate::cli::client::{CallError, Target};
 use crate::config::{Config, host_and_port};
@@ -24,26 +27,29 @@ pub(in crate::cli) struct AddOptions {
     /// Directory of the cluster's certificate authority (ca.crt, ca.key), such as the `ca` that
     /// `init` has written.
     #[arg(long, value_name = "DIR")]
-    ca: PathBuf,
+    pub(super) ca: PathBuf,
     /// ID of the new node [default: the next unused one].
     #[arg(long, value_name = "ID")]
-    node: Option<u64>,
-    /// Directory for the node's certificate, configuration and data [default: node-ID].
+    pub(super) node: Option<u64>,
+    /// Directory for the node's certificate, configuration and data. After `init --systemd` it is
+    /// always beside --ca [default: node-ID].
     #[arg(long, value_name = "DIR")]
-    out: Option<PathBuf>,
+    pub(super) out: Option<PathBuf>,
     /// Address for other nodes and clients [default: this machine, if all other nodes run on it].
     #[arg(long, value_name = "HOST", value_parser = host)]
-    host: Option<String>,
+    pub(super) host: Option<String>,
     /// Failure domain of the node, such as a rack.
     #[arg(long, default_value = "", value_name = "ZONE")]
-    zone: String,
+    pub(super) zone: String,
     /// Start the node here, in the foreground, instead of waiting for it.
-    #[arg(long)]
-    start: bool,
+    #[arg(long, conflicts_with = "deploy")]
+    pub(super) start: bool,
     #[command(flatten)]
-    waiting: Waiting,
+    pub(super) deploy: Deploy,
     #[command(flatten)]
-    target: Target,
+    pub(super) waiting: Waiting,
+    #[command(flatten)]
+    pub(super) target: Target,
 }
 
 /// Options of `token`.
@@ -58,8 +64,44 @@ pub(in crate::cli) struct ForNode {
     target: Target,
 }
 
+/// A file in a new node's directory with the ID of the node that it replaces.
+pub(super) const REPLACES: &str = "replaces";
+
+impl AddOptions {
+    pub(super) fn site(&self) -> Option<Site> {
+        Site::open(&around(&self.ca))
+    }
+
+    /// The directory of a node if there is no `--out`.
+    pub(super) fn default_dir(&self, id: u64) -> PathBuf {
+        let parent = self.site().map(|site| site.dir().to_owned());
+        parent.unwrap_or_default().join(format!("node-{id}"))
+    }
+}
+
 pub(super) fn run(options: &AddOptions) -> CallResult {
-    let status = Status::of(&options.target)?;
+    let id = prepare(options, &Status::of(&options.target)?, None)?;
+    if let Some(site) = options.site() {
+        say(&options.target, &site.reminder());
+    }
+    if options.waiting.no_wait {
+        return Ok(());
+    }
+    let mut watch = Watch::new(&options.target, &options.waiting);
+    if options.node.is_none() {
+        watch.again = format!("the same command with --node {id}");
+    }
+    until_joined(&mut watch, id)?;
+    until_balanced(&mut watch, &options.target).map(drop)
+}
+
+/// Writes the new node's directory unless the node has joined, and deploys it or prints how to
+/// start it. Returns its ID.
+pub(super) fn prepare(
+    options: &AddOptions,
+    status: &Status,
+    replaces: Option<u64>,
+) -> Result<u64, CallError> {
     let authority = Authority::load(&options.ca).map_err(|e| CallError::Other(e.to_string()))?;
     if status.cluster != Some(authority.cluster().to_string()) {
         return Err(CallError::Other(format!(
@@ -68,11 +110,11 @@ pub(super) fn run(options: &AddOptions) -> CallResult {
             options.target.endpoint()?.address
         )));
     }
-    let (id, out, is_its) = which(options, &status, &authority)?;
+    let (id, out, is_its) = which(options, status, &authority)?;
     if let Some(member) = status.node(id) {
         let file = out.join(NODE_FILE);
         if is_its && (member.up || (file.exists() && !options.start)) {
-            return again(options, member, &file);
+            return again(options, member, &file).map(|()| id);
         }
         if member.up {
             return Err(CallError::Other(format!(
@@ -82,19 +124,55 @@ pub(super) fn run(options: &AddOptions) -> CallResult {
             )));
         }
     }
-    let (mut node, notes) = new_node(options, &status, id)?;
+    let (mut node, notes) = new_node(options, status, id)?;
+    let site = options.site();
+    if let Some(site) = &site {
+        check_packaged(options, status, &node.host)?;
+        // A cluster that is formed again may take its users from any node's file.
+        let entry = |user: User| user.password(site.dir()).map(|password| user.entry(&password));
+        let users = [entry(User::Admin)?, entry(User::Backup)?, "default off".into()];
+        node.set_list("server.users", &users);
+    }
     let config = node.config()?;
     if let Some(how) = node.differs(&authority, &out)? {
-        let out = out.display();
-        return Err(CallError::Other(format!(
-            "{out} {how}: choose another directory with --out DIR"
-        )));
+        let advice = match site.is_some() || replaces.is_some() {
+            true => "delete that directory if its node was never started",
+            false => "choose another directory with --out DIR",
+        };
+        return refuse(format!("{} {how}: {advice}", out.display()));
     }
     if status.node(id).is_none() {
         node.token = Some(token(&options.target, node.id, None)?);
     }
     let path = node.write(&authority, &out)?;
-    let obstacle = obstacle(&path);
+    if let Some(old) = replaces {
+        update(&out.join(REPLACES), &format!("{old}\n"))?;
+    }
+    site.as_ref().map(Site::write).transpose()?;
+    launch(options, &told(id, &config, &out, &notes), &path, &notes)?;
+    if !options.deploy.is_set() {
+        say(&options.target, &start_commands(site, &node.host, &path, &out));
+    }
+    options.deploy.run([&out]).map(|()| id)
+}
+
+/// Refuses what does not fit a cluster of `init --systemd`.
+fn check_packaged(options: &AddOptions, status: &Status, host: &str) -> CallResult {
+    if options.start || options.out.is_some() {
+        return refuse("--start and --out do not apply to a cluster of `init --systemd`");
+    }
+    match status.nodes.iter().find(|node| node.up && node.host().eq_ignore_ascii_case(host)) {
+        Some(Node { id, .. }) => refuse(format!(
+            "{host} already runs node {id}: choose another --host, or wait for that node's share \
+             with `crabcache cluster rebalance`"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Becomes the node with `--start`, and otherwise prints the summary.
+fn launch(options: &AddOptions, summary: &str, path: &Path, notes: &[String]) -> CallResult {
+    let obstacle = obstacle(path);
     let program = std::env::current_exe().unwrap_or_else(|_| "crabcache".into());
     if options.start || options.target.json {
         notes.iter().for_each(|note| eprintln!("crabcache: {note}"));
@@ -106,13 +184,14 @@ pub(super) fn run(options: &AddOptions) -> CallResult {
                 path.display()
             )));
         }
-        let error = Command::new(&program).arg("server").arg("--config").arg(&path).exec();
+        let error = Command::new(&program).arg("server").arg("--config").arg(path).exec();
         return Err(CallError::Other(format!("{}: {error}", program.display())));
     }
-    if !options.target.json {
-        print(&told(id, &config, &path, &out, &notes, obstacle));
+    say(&options.target, summary);
+    if let Some(why) = obstacle {
+        say(&options.target, &format!("the node cannot start yet: {why}\n"));
     }
-    wait(options, id)
+    Ok(())
 }
 
 /// ID and folder of the new node, and whether the folder already has its certificate. Without
@@ -129,11 +208,17 @@ fn which(
     let (gone, expected) = (status.gone.iter().copied(), status.expected.iter().copied());
     let known = status.nodes.iter().map(|node| node.id).chain(gone).chain(expected.clone());
     let next = known.max().unwrap_or(0).saturating_add(1);
-    let folder = |id: u64| PathBuf::from(format!("node-{id}"));
+    let folder = |id: u64| options.default_dir(id);
     let Some(out) = &options.out else {
-        // Continue with a node that was prepared here and has not joined yet.
-        let begun =
-            || expected.clone().find(|id| own(&folder(*id)).is_ok_and(|of| of == Some(*id)));
+        // Continue with a node that was prepared here and has not joined yet. One that has joined
+        // is still expected if a repeated command has left an unused token.
+        let is_new = |id: &u64| status.node(*id).is_none() && !status.gone.contains(id);
+        let begun = || {
+            expected
+                .clone()
+                .filter(is_new)
+                .find(|id| own(&folder(*id)).is_ok_and(|of| of == Some(*id)))
+        };
         let id = options.node.or_else(begun).unwrap_or(next);
         let out = folder(id);
         let is_its = own(&out)? == Some(id);
@@ -144,7 +229,7 @@ fn which(
     Ok((id, out.clone(), found == Some(id)))
 }
 
-/// Reports a node that has joined since the command was first run, and waits for it.
+/// Reports a node that has joined since the command was first run.
 fn again(options: &AddOptions, node: &Node, file: &Path) -> CallResult {
     let id = node.id;
     if options.start {
@@ -158,6 +243,7 @@ fn again(options: &AddOptions, node: &Node, file: &Path) -> CallResult {
     }
     let state = match node.up {
         true => String::new(),
+        false if options.site().is_some() => format!(", but is down on {}", node.host()),
         false => format!(
             ", but is unreachable at {}; start it:  crabcache server --config {}\nif it is \
              running, check cluster.advertise in that file",
@@ -166,18 +252,11 @@ fn again(options: &AddOptions, node: &Node, file: &Path) -> CallResult {
         ),
     };
     say(&options.target, &format!("node {id} is already in the cluster{state}"));
-    wait(options, id)
+    Ok(())
 }
 
-/// Waits until the node has joined and has its share.
-fn wait(options: &AddOptions, id: u64) -> CallResult {
-    if options.waiting.no_wait {
-        return Ok(());
-    }
-    let mut watch = Watch::new(&options.target, &options.waiting);
-    if options.node.is_none() {
-        watch.again = format!("the same command with --node {id}");
-    }
+/// Waits until the node runs as a member.
+pub(super) fn until_joined(watch: &mut Watch<'_>, id: u64) -> Result<Status, CallError> {
     watch.until(|status| {
         match status.node(id).is_some_and(|node| node.up && node.incarnation > 0) {
             true => Progress::Done,
@@ -185,8 +264,7 @@ fn wait(options: &AddOptions, id: u64) -> CallResult {
                 "waiting for node {id} to start; Ctrl-C stops waiting, not the node"
             )),
         }
-    })?;
-    until_balanced(&mut watch, &options.target).map(drop)
+    })
 }
 
 /// Creates a token for a new node and registers it with the cluster, which receives only its
@@ -256,29 +334,37 @@ fn obstacle(path: &Path) -> Option<String> {
     }
 }
 
-/// Instructions for starting the new node.
-fn told(
-    id: u64,
-    Config { server, cluster, http, .. }: &Config,
-    path: &Path,
-    out: &Path,
-    notes: &[String],
-    obstacle: Option<String>,
-) -> String {
+/// Describes the new node.
+fn told(id: u64, config: &Config, out: &Path, notes: &[String]) -> String {
+    let Config { server, cluster, http, .. } = config;
     let notes: String = notes.iter().flat_map(|note| [note.as_str(), "\n"]).collect();
-    let obstacle = obstacle.map(|why| format!("\nthe node cannot start yet: {why}\n"));
     format!(
         "node {id}: certificate, key, join token and configuration are in {}; the token can \
          be\nused once, within 10 minutes\nclients on {}, forwarding {}, control {}/udp, data \
-         {}/udp, HTTP {}\n{notes}to run it on another host, move that directory there\n\n\
-         start it:  crabcache server --config {}\n{}",
+         {}/udp, HTTP {}\n{notes}",
         out.display(),
         host_and_port(&cluster.host(), server.port),
         server.forward_port,
         cluster.port,
         cluster.data_port,
         http.port,
-        shell_word(&path.display().to_string()),
-        obstacle.unwrap_or_default(),
     )
+}
+
+/// The commands that start the node whose configuration is `path`, in the directory `out`.
+fn start_commands(site: Option<Site>, host: &str, path: &Path, out: &Path) -> String {
+    if let Some(site) = site {
+        return format!("start it:  {}", site.command(&[out.to_owned()]));
+    }
+    let start = |path: &Path| format!("crabcache server --config {}", shell_path(path));
+    match out.file_name().filter(|_| !is_local(host)) {
+        None => format!("start it:  {}", start(path)),
+        Some(name) => format!(
+            "if {host} is another machine:\n  {}\n  {}   # on {host}\nif it is this one,\n\
+             start it:  {}",
+            scp(out, host),
+            start(&Path::new(name).join(NODE_FILE)),
+            start(path)
+        ),
+    }
 }

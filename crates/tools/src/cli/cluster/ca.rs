@@ -1,7 +1,9 @@
 //! `crabcache cluster ca`: creates and replaces the certificate authority of a cluster, and creates
 //! certificates for its nodes.
 
+mod renew;
 mod rotate;
+mod rotate_tls;
 
 use crate::security::{
     Authority, CA_CERT, CA_KEY, Identity, NODE_CERT, NODE_KEY, SecurityError, is_written,
@@ -56,6 +58,10 @@ pub(in crate::cli) enum CaCommand {
     /// Changes the files in the nodes' directories in three stages, and waits after each until all
     /// nodes have loaded them. If it is interrupted, the same command continues.
     Rotate(Box<rotate::RotateOptions>),
+    /// Renew the certificates in the nodes' directories: node.crt, and server.crt with its key.
+    Renew(renew::RenewOptions),
+    /// Replace the CA that clients trust, which `init --tls` has created, while the cluster runs.
+    RotateTls(Box<rotate_tls::RotateTlsOptions>),
 }
 
 /// Runs the subcommand; the exit code is 0 on success.
@@ -66,6 +72,8 @@ pub(super) fn run(options: &CaCommand) -> ExitCode {
         CaCommand::Issue { dir, node, out, missing: true, .. } => issue_missing(dir, *node, out),
         CaCommand::Issue { dir, node, out, renew: true, .. } => renew(dir, *node, out),
         CaCommand::Issue { dir, node, out, .. } => issue(dir, *node, out),
+        CaCommand::Renew(options) => return report(renew::run(options)),
+        CaCommand::RotateTls(options) => return report(rotate_tls::run(options)),
         CaCommand::Rotate(options) => return report(rotate::run(options)),
     };
     report(made)

@@ -9,7 +9,7 @@ use super::{CallResult, Waiting, print};
 use crate::cli::client::{CallError, Target};
 use crate::clock;
 use crate::config::{parse_duration, plural};
-use crate::limits::operators::{ADMIN_ASKS_MAX, ADMIN_POLL_MS};
+use crate::limits::operators::{ADMIN_ASKS_MAX, ADMIN_LINE_MS, ADMIN_POLL_MS};
 use ::cluster::control::Settings as ClusterSettings;
 use clap::Args;
 use cluster::database::PINNED_DATABASES;
@@ -254,12 +254,19 @@ pub(super) fn wait_if_asked(target: &Target, waiting: &Waiting) -> CallResult {
 /// Waits until no group is left to move and returns the cluster's status.
 pub(super) fn until_balanced(watch: &mut Watch<'_>, target: &Target) -> Result<Status, CallError> {
     let (mut blocked, mut has_advice) = (Blocked::default(), false);
+    let (mut left, mut next_plan_ms) = (0, 0);
     let status = watch.until_asked(|watch, status| {
         let groups = |count: u32| plural(count.into(), "group", "groups");
         if status.groups.moving > 0 {
             blocked.check(status, "")?;
-            let (moving, waits) = (groups(status.groups.moving), show::waits(status));
-            return Ok(Progress::At(format!("{moving} migrating{waits}")));
+            // The plan has the groups that have not begun to move, and is costly for the node.
+            if clock::boot_millis() >= next_plan_ms {
+                let plan = watch.ask(&["PLAN"]).and_then(|reply| read::<Plan>(&reply));
+                left = status.groups.moving + plan.map_or(0, |plan| plan.groups);
+                next_plan_ms = clock::boot_millis() + ADMIN_LINE_MS;
+            }
+            let (left, waits) = (groups(left), show::waits(status));
+            return Ok(Progress::At(format!("{left} still to move{waits}")));
         }
         if let Some(progress) = migrating_databases(status) {
             blocked.check(status, "")?;

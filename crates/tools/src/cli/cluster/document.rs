@@ -2,7 +2,7 @@
 //! terminal.
 
 use crate::cli::client::{CallError, Target};
-use crate::config::{is_local_listener, is_replicated_listener};
+use crate::config::{host_of, is_local_listener, is_replicated_listener};
 use crate::vitals::{
     ClusterFacts, Finding, Groups, Member, NodeUsage, StandbyFacts, SwapReport, SyncFacts, headline,
 };
@@ -287,6 +287,11 @@ impl Status {
 }
 
 impl Node {
+    /// The host under which other nodes reach it.
+    pub(in crate::cli) fn host(&self) -> &str {
+        host_of(&self.control)
+    }
+
     /// The address that redirected clients use.
     pub(in crate::cli) fn address(&self) -> Option<&str> {
         let first = self.clients.iter().find(|client| !client.forward);

@@ -4,6 +4,7 @@
 use super::document::{NodeValue, SettingRow, SettingsReport, Status, read};
 use super::node_file::{IDENTITY, LOGINS, NewNode, OWN_DIRECTORY, Ports, WRITTEN_PATHS};
 use super::ports::NodePorts;
+use super::site::CONFIG_DIR;
 use crate::cli::client::{CallError, Client, ClientError, ClientLimits, Reply, Target};
 use crate::config::shared::{self, Source, StoredCopy, Values};
 use crate::config::{Config, KEYS, Key, Setting, host_and_port};
@@ -52,6 +53,7 @@ pub(super) fn new_node(
             node.set(key.name, value);
         }
     }
+    model.place_data(&mut node);
     model.require_login(target, &mut node)?;
     node.shared = StoredCopy { cluster: status.cluster.clone(), version: 0, values: model.shared };
     Ok((node, model.notes))
@@ -140,6 +142,23 @@ impl Model {
             }
             _ if WRITTEN_PATHS.contains(&name) => self.written_path(name, value),
             _ => Some(value),
+        }
+    }
+
+    /// A host with the packages gets the same data directory. Elsewhere that path may not be
+    /// writable, so the data stays in the new node's directory.
+    fn place_data(&mut self, node: &mut NewNode) {
+        let (theirs, home) = (self.get("data.dir"), Path::new(self.get("cluster.cert")).parent());
+        if self.is_beside || theirs.is_empty() || Path::new(theirs).parent() == home {
+            return;
+        }
+        if home == Some(Path::new(CONFIG_DIR)) {
+            node.set("data.dir", theirs);
+            self.notes.push(format!("data.dir is {theirs}, as on the other node"));
+        } else {
+            self.notes.push(format!(
+                "data.dir is in the new node's directory, while the other node has {theirs}"
+            ));
         }
     }
 

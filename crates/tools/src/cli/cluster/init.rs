@@ -1,18 +1,21 @@
 //! `crabcache cluster init`: writes everything that a new cluster needs, and prints how to start
 //! it. Contacts no host.
 
+use super::deploy::scp;
 use super::node_file::{
     IDENTITY, LOGINS, NODE_FILE, NewNode, OWN_DIRECTORY, Ports, WRITTEN_PATHS, failed,
     write_private,
 };
+use super::password::{self, User};
 use super::ports::{NodePorts, host, is_local};
-use super::tls_ca::{TLS_CA_KEY, TlsCa};
-use super::{CallResult, print, shell_word};
+use super::site::{ADMIN_ENV, DEPLOY, HAPROXY, Inventory, PACKAGE_SETTINGS, PROMETHEUS, Site};
+use super::tls_ca::{Profile, TLS_CA_CERT, TLS_CA_KEY, TlsCa};
+use super::{CallResult, other, print, refuse, shell_path};
 use crate::cli::client::CallError;
 use crate::config::shared::{self, Values};
-use crate::config::{Port, Scope, host_and_port};
+use crate::config::{Config, Scope, host_and_port};
 use crate::folder;
-use crate::security::{Authority, JoinToken};
+use crate::security::Authority;
 use ::cluster::node::NodeId;
 use clap::Args;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,13 +27,6 @@ use std::path::{Path, PathBuf};
 
 /// The directory with the keys of both certificate authorities.
 const CA: &str = "ca";
-/// The certificate with which clients verify the nodes.
-const TLS_CA_CERT: &str = "tls-ca.crt";
-/// The user with all rights.
-const ADMIN: &str = "admin";
-const ADMIN_PASSWORD: &str = "admin.password";
-/// A shell script that sets the variables with which our commands log in as [`ADMIN`].
-const ADMIN_ENV: &str = "admin.env";
 
 /// Options of `init`.
 #[derive(Args, Clone, Debug)]
@@ -45,6 +41,12 @@ pub(in crate::cli) struct InitOptions {
     /// Serve clients and the dashboard only over TLS, with certificates from a new CA.
     #[arg(long)]
     tls: bool,
+    #[command(flatten)]
+    profile: Profile,
+    /// For hosts with the .deb or .rpm: also write a script that installs and starts the nodes and
+    /// their daily backups, and configurations for Prometheus and HAProxy.
+    #[arg(long)]
+    systemd: bool,
     /// Listen on IPv6 where a host is a name; implied by an IPv6 address in --hosts.
     #[arg(long)]
     ipv6: bool,
@@ -73,10 +75,9 @@ struct Sets {
 struct Plan {
     nodes: Vec<NewNode>,
     tls_ca: Option<TlsCa>,
-    /// Random text, of which the nodes get only the SHA-256.
-    password: JoinToken,
-    /// The client port of the first node, as a URL.
-    url: String,
+    /// The nodes get only the hashes.
+    passwords: Vec<(User, String)>,
+    inventory: Inventory,
 }
 
 pub(super) fn run(options: &InitOptions) -> CallResult {
@@ -87,17 +88,9 @@ pub(super) fn run(options: &InitOptions) -> CallResult {
     }
     let plan = Plan::new(options)?;
     let absolute = std::path::absolute(out).map_err(|error| failed(out, &error))?;
-    create_whole(&absolute, |dir| plan.write(dir, &absolute))?;
-    print(&plan.instructions(options));
+    create_whole(&absolute, |dir| plan.write(dir, &absolute, options.systemd))?;
+    print(&(plan.instructions(options) + &plan.notes()));
     Ok(())
-}
-
-fn refuse<T>(reason: impl Into<String>) -> Result<T, CallError> {
-    Err(CallError::Other(reason.into()))
-}
-
-fn other(error: impl ToString) -> CallError {
-    CallError::Other(error.to_string())
 }
 
 impl InitOptions {
@@ -105,6 +98,17 @@ impl InitOptions {
     fn shares_hosts(&self) -> bool {
         let machine = |host: &String| (!is_local(host)).then(|| host.to_ascii_lowercase());
         BTreeSet::from_iter(self.hosts.iter().map(machine)).len() < self.hosts.len()
+    }
+
+    /// Refuses options that do not go together.
+    fn check(&self, places: &[NodePorts], has_tls_ca: bool) -> CallResult {
+        if !has_tls_ca && self.profile != Profile::default() {
+            return refuse("--tls-days and --tls-names need --tls without your own certificates");
+        }
+        if self.systemd && places.iter().any(|place| place.ports.http == 0) {
+            return refuse("--systemd needs http.port, for Prometheus and the load balancer");
+        }
+        Ok(())
     }
 
     /// The address and the ports of each node.
@@ -161,7 +165,11 @@ impl InitOptions {
     /// Sorts the values of `--set` by their scope.
     fn sets(&self) -> Result<Sets, CallError> {
         let mut sets = Sets::default();
-        for set in &self.sets {
+        if self.systemd && self.shares_hosts() {
+            return refuse("--systemd needs a host for each node, since the packages run only one");
+        }
+        let defaults = PACKAGE_SETTINGS.into_iter().filter(|_| self.systemd);
+        for set in defaults.chain(self.sets.iter().map(String::as_str)) {
             let Some((name, value)) = set.split_once('=') else {
                 return refuse("--set expects SECTION.KEY=VALUE");
             };
@@ -178,7 +186,7 @@ impl InitOptions {
                 return refuse(format!("{name} cannot be set: it follows from --hosts or --zones"));
             } else if LOGINS.contains(&key.name) {
                 return refuse(format!(
-                    "{name} cannot be set: the cluster starts with the user {ADMIN}, who creates \
+                    "{name} cannot be set: the cluster starts with the user admin, who creates \
                      others with ACL SETUSER"
                 ));
             } else if is_exclusive && !is_own && self.shares_hosts() {
@@ -187,11 +195,11 @@ impl InitOptions {
             sets.of_nodes.insert(key.name, value.to_owned());
         }
         if let Some(name) = sets.shared.keys().next()
-            && sets.of_nodes.contains_key("data.dir")
+            && sets.of_nodes.get("data.dir").is_some_and(|dir| dir.trim().is_empty())
         {
             return refuse(format!(
-                "{name} is stored in the data directory, which data.dir moves elsewhere: set it \
-                 with `crabcache cluster config set` once the cluster runs"
+                "nodes without data.dir cannot start with {name}: set it with `crabcache cluster \
+                 config set` once the cluster runs"
             ));
         }
         Ok(sets)
@@ -225,12 +233,19 @@ impl Plan {
         let has_own_certificate =
             ["tls.cert", "tls.key"].iter().any(|it| sets.of_nodes.contains_key(it));
         let tls_ca = (options.tls && !has_own_certificate).then(TlsCa::new).transpose()?;
-        let password = JoinToken::new().map_err(other)?;
-        let admin = format!("{ADMIN} on #{} ~* &* +@all", password.hash_text());
+        options.check(&places, tls_ca.is_some())?;
+        let tls_ca = tls_ca.map(|ca| ca.with(&options.profile));
+        let mut passwords = vec![(User::Admin, password::generate()?)];
+        if options.systemd {
+            passwords.push((User::Backup, password::generate()?));
+        }
+        let entries = passwords.iter().map(|(user, password)| user.entry(password));
+        let users = Vec::from_iter(entries.chain(["default off".into()]));
+        let mut inventory = Inventory { nodes: BTreeMap::new(), has_tls_ca: tls_ca.is_some() };
         let mut nodes = Vec::new();
         for (id, place) in (1..).filter_map(NodeId::new).zip(&places) {
             let mut node = NewNode::new(id, place, &seeds);
-            node.set_list("server.users", &[admin.as_str(), "default off"]);
+            node.set_list("server.users", &users);
             node.set("http.bind", place.bind);
             node.set("wal.policy", "async");
             if place.ports.api != 0 {
@@ -247,38 +262,57 @@ impl Plan {
             }
             sets.of_nodes.iter().for_each(|(name, value)| node.set(name, value));
             node.shared.values = sets.shared.clone();
+            let config = check(&node, count)?;
+            // Otherwise a synchronous database waits for an operator after a power cut.
+            if is_synchronous(&config) && !sets.of_nodes.contains_key("wal.policy") {
+                node.set("wal.policy", "sync");
+            }
+            inventory.nodes.insert(id.number(), config);
             nodes.push(node);
         }
-        let urls = nodes.iter().map(|node| check(node, count)).collect::<Result<Vec<_>, _>>()?;
-        let url = urls.into_iter().next().unwrap_or_default();
-        Ok(Plan { nodes, tls_ca, password, url })
+        Ok(Plan { nodes, tls_ca, passwords, inventory })
     }
 
     /// Writes all files into `dir`, which will be renamed to `out`.
-    fn write(&self, dir: &Path, out: &Path) -> CallResult {
+    fn write(&self, dir: &Path, out: &Path, is_site: bool) -> CallResult {
         let authority = Authority::init(&dir.join(CA)).map_err(other)?;
         if let Some(ca) = &self.tls_ca {
             write_private(&dir.join(CA).join(TLS_CA_KEY), &ca.key())?;
+            ca.save_profile(&dir.join(CA))?;
             write_private(&dir.join(TLS_CA_CERT), &ca.certificate()?)?;
         }
         for node in &self.nodes {
             node.write(&authority, &dir.join(directory(node)))?;
         }
-        write_private(&dir.join(ADMIN_PASSWORD), &format!("{}\n", self.password.expose()))?;
-        let mut env = format!(
-            "# Run `. FILE` to let crabcache commands log in to the cluster as {ADMIN}.\n\
-             export CRABCACHE_ADDRESS={}\nexport CRABCACHE_USER={ADMIN}\n\
-             export CRABCACHE_TOKEN=\"$(cat {})\"\n",
-            shell_word(&self.url),
-            word(out, ADMIN_PASSWORD)
-        );
-        if self.url.starts_with("rediss:") {
-            env += "export CRABCACHE_TLS=true\n";
+        for (user, password) in &self.passwords {
+            write_private(&user.file(dir), &format!("{password}\n"))?;
         }
-        if self.tls_ca.is_some() {
-            let _ = writeln!(env, "export CRABCACHE_CACERT={}", word(out, TLS_CA_CERT));
+        match is_site {
+            true => Site::create(dir, out),
+            false => write_private(&dir.join(ADMIN_ENV), &self.inventory.admin_env(out)),
         }
-        write_private(&dir.join(ADMIN_ENV), &env)
+    }
+
+    /// The consequences of the cluster's size and log policy that may come as a surprise.
+    fn notes(&self) -> String {
+        let mut text = String::new();
+        if self.nodes.len() == 2 {
+            text += "\nWarning: only one of two nodes votes, and nothing is served while it is \
+                     down.\nUse three nodes to survive the loss of any one.\n";
+        }
+        if self.inventory.nodes.values().any(is_synchronous) {
+            text += match self.nodes.first().and_then(|node| node.get("wal.policy")) {
+                Some("sync") => {
+                    "\nwal.policy is sync, so that synchronous databases return after a power \
+                     cut.\nWrites to all databases wait for the disk.\n"
+                }
+                _ => {
+                    "\nWarning: without wal.policy=sync, synchronous databases stay down after a \
+                     power cut,\nuntil you run `crabcache cluster recover`.\n"
+                }
+            };
+        }
+        text
     }
 
     /// What was written, and what to run next.
@@ -286,11 +320,15 @@ impl Plan {
         let out = &options.out;
         let mut text = format!("Created {}:\n", out.display());
         let mut files = vec![
-            ("node-N/", "everything that node N needs; it can be moved anywhere"),
+            ("node-N/", "everything that node N needs on its host"),
             ("ca/", "secret keys that add nodes; keep them safe, and off the nodes"),
-            (ADMIN_PASSWORD, "the password of the user admin"),
+            ("admin.password", "the password of the user admin"),
         ];
         files.extend(self.tls_ca.as_ref().map(|_| (TLS_CA_CERT, "the CA that clients must trust")));
+        if options.systemd {
+            files.push((PROMETHEUS, "a configuration for Prometheus"));
+            files.push((HAPROXY, "a configuration for a load balancer"));
+        }
         for (name, purpose) in files {
             let _ = writeln!(text, "  {name:<16}{purpose}");
         }
@@ -299,7 +337,10 @@ impl Plan {
         {
             let _ = writeln!(text, "The dashboard of node 1 is on port {port}.");
         }
-        if options.hosts.iter().all(|host| is_local(host)) {
+        if options.systemd {
+            text += "\nInstall the package on each host. Then start the nodes and their backups:\n";
+            let _ = writeln!(text, "  {}", word(out, DEPLOY));
+        } else if options.hosts.iter().all(|host| is_local(host)) {
             text += "\nStart each node in a terminal of its own:\n";
             for node in &self.nodes {
                 let file = word(&out.join(directory(node)), NODE_FILE);
@@ -308,10 +349,7 @@ impl Plan {
         } else {
             text += "\nCopy each directory to its host:\n";
             for node in &self.nodes {
-                let host = &node.host;
-                let to =
-                    if host.contains(':') { format!("'[{host}]:'") } else { format!("{host}:") };
-                let _ = writeln!(text, "  scp -rp {} {to}", word(out, &directory(node)));
+                let _ = writeln!(text, "  {}", scp(&out.join(directory(node)), &node.host));
             }
             text += "\nStart the nodes there:\n";
             for node in &self.nodes {
@@ -335,17 +373,19 @@ impl Plan {
     }
 }
 
-/// Checks the settings of one of `count` nodes, and returns the URL of its client port.
-fn check(node: &NewNode, count: usize) -> Result<String, CallError> {
+/// Checks the settings of one of `count` nodes, and returns them.
+fn check(node: &NewNode, count: usize) -> Result<Config, CallError> {
     let config = node.config()?;
     let settings = config.cluster.settings();
-    if !settings.synchronous().is_empty() && count < settings.sync_factor() {
+    if is_synchronous(&config) && count < settings.sync_factor() {
         let needed = settings.sync_factor();
         return refuse(format!("a synchronous database needs at least {needed} nodes in --hosts"));
     }
-    let is_tls = config.tls.is_enabled_on(Port::Main);
-    let scheme = if is_tls { "rediss" } else { "redis" };
-    Ok(format!("{scheme}://{}", host_and_port(&node.host, config.server.port)))
+    Ok(config)
+}
+
+fn is_synchronous(config: &Config) -> bool {
+    !config.cluster.settings().synchronous().is_empty()
 }
 
 fn directory(node: &NewNode) -> String {
@@ -354,7 +394,7 @@ fn directory(node: &NewNode) -> String {
 
 /// The path of a file in `dir`, quoted for a shell.
 fn word(dir: &Path, name: &str) -> String {
-    shell_word(&dir.join(name).display().to_string())
+    shell_path(&dir.join(name))
 }
 
 fn create_private(dir: &Path) -> CallResult {

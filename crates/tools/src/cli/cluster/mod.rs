@@ -6,12 +6,16 @@ mod blocked;
 mod ca;
 mod change;
 mod config;
+mod deploy;
 pub(super) mod document;
 mod inherit;
 mod init;
 pub(super) mod node_file;
+mod password;
 pub(super) mod ports;
+mod replace;
 pub(super) mod show;
+mod site;
 pub(super) mod tls_ca;
 mod usage;
 pub(super) mod wait;
@@ -19,6 +23,7 @@ pub(super) mod wait;
 use super::client::{CallError, Target};
 use clap::{Args, Subcommand};
 use std::io::{self, Write};
+use std::path::Path;
 use std::process::ExitCode;
 
 /// What to do with the cluster.
@@ -30,6 +35,12 @@ pub(super) enum ClusterCommand {
     Status(Target),
     /// Prepare a new node, and wait until it has received its slots.
     Add(add::AddOptions),
+    /// Replace a node that is permanently lost: add a new one, and remove the old one.
+    Replace(replace::ReplaceOptions),
+    /// Update the directory of `init --systemd` after nodes were removed.
+    Refresh(site::RefreshOptions),
+    /// Replace a password that `init` has created, while the cluster runs.
+    RotatePassword(password::PasswordOptions),
     /// Print a one-time join token for a new node; `add` creates one automatically.
     Token(add::ForNode),
     /// Drain a node, wait for its clients to disconnect, and remove it.
@@ -80,6 +91,9 @@ pub(super) fn run(options: &ClusterCommand) -> ExitCode {
         },
         ClusterCommand::Init(options) => init::run(options),
         ClusterCommand::Add(options) => add::run(options),
+        ClusterCommand::Replace(options) => replace::run(options),
+        ClusterCommand::Refresh(options) => site::refresh(options),
+        ClusterCommand::RotatePassword(options) => password::rotate(options),
         ClusterCommand::Token(options) => add::print_token(options),
         ClusterCommand::Remove(options) => change::remove(options),
         ClusterCommand::Drain(options) => change::drain(options),
@@ -114,6 +128,19 @@ pub(super) fn shell_word(word: &str) -> String {
         true => word.to_owned(),
         false => format!("'{}'", word.replace('\'', "'\\''")),
     }
+}
+
+/// Quotes a path for the shell, if it needs that.
+fn shell_path(path: &Path) -> String {
+    shell_word(&path.display().to_string())
+}
+
+fn refuse<T>(reason: impl Into<String>) -> Result<T, CallError> {
+    Err(CallError::Other(reason.into()))
+}
+
+fn other(error: impl ToString) -> CallError {
+    CallError::Other(error.to_string())
 }
 
 type CallResult = Result<(), CallError>;

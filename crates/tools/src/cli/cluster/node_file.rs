@@ -1,13 +1,15 @@
 //! Writes the settings and the certificate of a new node. It contacts no running node.
 
+use super::other;
 use super::ports::NodePorts;
 use super::tls_ca::{Issued, SERVER_CERT, SERVER_KEY, TlsCa};
 use crate::cli::client::CallError;
 use crate::config::shared::StoredCopy;
-use crate::config::{Config, KEYS, Setting};
+use crate::config::{Config, KEYS, Setting, Text, replace_file};
 use crate::folder;
 use crate::security::{
     Authority, CA_CERT, Identity, JOIN_TOKEN, JoinToken, NODE_CERT, NODE_KEY, NodeName, is_written,
+    replace_keeping_owner,
 };
 use ::cluster::node::NodeId;
 use std::collections::BTreeMap;
@@ -214,9 +216,7 @@ impl NewNode {
 
     /// Gives the node a certificate for clients that is valid for its host.
     pub(super) fn issue_server_certificate(&mut self, ca: &TlsCa) -> Result<(), CallError> {
-        let mut hosts = vec![self.host.as_str()];
-        hosts.extend(super::ports::is_local(&self.host).then_some("localhost"));
-        self.server_certificate = Some(ca.server(&hosts)?);
+        self.server_certificate = Some(ca.node(&self.host)?);
         self.set("tls.cert", format!("{OWN_DIRECTORY}{SERVER_CERT}"));
         self.set("tls.key", format!("{OWN_DIRECTORY}{SERVER_KEY}"));
         Ok(())
@@ -251,7 +251,11 @@ impl NewNode {
             write_private(&dir.join(SERVER_CERT), cert)?;
         }
         let data = dir.join(DATA);
-        if !self.shared.values.is_empty() && !data.exists() {
+        let has_shared = !self.shared.values.is_empty();
+        if has_shared && self.get("data.dir") != Some(&format!("{OWN_DIRECTORY}{DATA}")) {
+            // The node looks here while its data directory has no copy.
+            self.shared.write(&dir).map_err(CallError::Other)?;
+        } else if has_shared && !data.exists() {
             DirBuilder::new().mode(0o700).create(&data).map_err(|error| failed(&data, &error))?;
             self.shared.write(&data).map_err(CallError::Other)?;
         }
@@ -277,9 +281,7 @@ impl NewNode {
         if !path.exists() {
             return Ok(None);
         }
-        let found = Config::load(Some(&path), std::iter::empty(), &[]);
-        let found = found.map_err(|error| CallError::Other(error.to_string()))?;
-        Ok(difference(&found, &self.config()?))
+        Ok(difference(&config_in(dir)?, &self.config()?))
     }
 
     /// The content of the node's file.
@@ -342,6 +344,26 @@ pub(super) fn write_private(path: &Path, text: &str) -> Result<(), CallError> {
         path.parent().map_or(Ok(()), folder::sync)
     };
     write().map_err(|error| failed(path, &error))
+}
+
+/// Gives a file this content in one step. A new file is private, and an old one keeps its owner.
+pub(super) fn update(path: &Path, text: &str) -> Result<(), CallError> {
+    match (std::fs::read(path), path.parent(), path.file_name().and_then(|it| it.to_str())) {
+        (Ok(old), ..) if old == text.as_bytes() => Ok(()),
+        (Ok(_), Some(dir), Some(name)) => replace_keeping_owner(dir, name, text).map_err(other),
+        _ => replace_file(path, text.as_bytes())
+            .map_err(|reason| other(format!("{}: {reason}", path.display()))),
+    }
+}
+
+/// Reads a text file, as any editor may have saved it.
+pub(super) fn read_text(path: &Path) -> Result<String, CallError> {
+    Ok(Text::read(path).map_err(|error| other(format!("{}: {error}", path.display())))?.text)
+}
+
+/// The configuration in a node's directory.
+pub(super) fn config_in(dir: &Path) -> Result<Config, CallError> {
+    Config::load(Some(&dir.join(NODE_FILE)), std::iter::empty(), &[]).map_err(other)
 }
 
 /// The name in the folder's certificate, if there is one.

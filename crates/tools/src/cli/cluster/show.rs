@@ -2,6 +2,7 @@
 //! the query itself.
 
 use super::document::{Move, Node, Plan, Status, read};
+use super::ports::is_local;
 use super::{print, usage};
 use crate::cli::client::{CallError, Target};
 use crate::config::plural;
@@ -35,6 +36,7 @@ pub(in crate::cli) fn text(status: &Status) -> String {
     );
     headline(status, &mut text);
     attention(status, &mut text);
+    hosts(status, &mut text);
     clocks(status, &mut text);
     synchronous(status, &mut text);
     if let Some(standby) = &status.standby {
@@ -150,6 +152,25 @@ fn attention(status: &Status, text: &mut String) {
     let notices = findings.iter().filter(|one| shown.contains(&&*one.code));
     for line in notices.map(Finding::line).chain(status.imbalance()) {
         let _ = writeln!(text, "notice: {line}");
+    }
+}
+
+/// Appends the hosts of the nodes that the findings are about, unless they are on this machine.
+fn hosts(status: &Status, text: &mut String) {
+    let findings = status.findings();
+    for node in status.nodes.iter().filter(|node| !is_local(node.host())) {
+        let (id, host) = (node.id, node.host().escape_debug());
+        // A node without a majority takes the others for dead, and must not advise to replace them.
+        if !node.up && status.lease {
+            let _ = writeln!(
+                text,
+                "node {id} is on {host}; if it is lost, run `crabcache cluster replace {id}`"
+            );
+        } else if !node.up
+            || findings.iter().any(|it| it.node == Some(id) && it.level != Level::Notice)
+        {
+            let _ = writeln!(text, "node {id} is on {host}");
+        }
     }
 }
 
@@ -414,6 +435,8 @@ mod tests {
 cluster 01234567  3 nodes, replication factor 2, topology 7
 UNHEALTHY: down: node 3
            3 of 1024 groups are under-replicated
+node 2 is on h
+node 3 is on h; if it is lost, run `crabcache cluster replace 3`
 clock skew: node 2 is 61 s behind; keys expire by their primary's clock
 
   node  state     clients         zone  raft    primary of  groups held               lag

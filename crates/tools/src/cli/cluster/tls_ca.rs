@@ -1,29 +1,70 @@
 //! A certificate authority for TLS between clients and nodes. It is separate from the cluster's,
 //! which clients must never get, because the hash seed derives from it.
 
+use super::node_file::{read_text, update};
+use super::ports::{host, is_local};
+use super::{CallResult, other};
 use crate::cli::client::CallError;
 use crate::clock;
-use crate::config::Text;
+use crate::security::PemFile;
+use clap::Args;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
+use serde::Deserialize;
 use std::path::Path;
 use std::time::Duration;
 
 /// The authority's private key, which `init` stores beside that of the cluster's authority.
 pub(super) const TLS_CA_KEY: &str = "tls-ca.key";
+/// The certificates with which clients verify the nodes: one, or two during a rotation.
+pub(super) const TLS_CA_CERT: &str = "tls-ca.crt";
+/// The [`Profile`], beside [`TLS_CA_KEY`]. Without this file, the defaults apply.
+const PROFILE: &str = "tls.toml";
 /// The certificate that a node presents to clients.
 pub(in crate::cli) const SERVER_CERT: &str = "server.crt";
 /// The private key of [`SERVER_CERT`].
 pub(in crate::cli) const SERVER_KEY: &str = "server.key";
 
-/// Issued certificates are valid for as long as those between nodes.
+/// By default, issued certificates are valid for as long as those between nodes.
 const DAYS: u64 = 10 * 365;
 /// The authority outlives the certificates of nodes that are added much later.
 const CA_DAYS: u64 = 30 * 365;
 /// The longest lifetime that macOS accepts is 825 days.
 const DEMO_DAYS: u64 = 820;
+
+/// What the certificates of all nodes have in common.
+#[derive(Args, Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Profile {
+    /// Lifetime of the certificates for clients, now and later; at first 3650. Safari and other
+    /// programs that use Apple's verifier need 820 or less.
+    #[arg(long = "tls-days", value_name = "DAYS")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=DAYS))]
+    days: Option<u64>,
+    /// Further names or addresses in every node's certificate, such as that of a load balancer,
+    /// separated by commas.
+    #[arg(long = "tls-names", value_name = "HOST", value_delimiter = ',', value_parser = host)]
+    names: Vec<String>,
+}
+
+impl Profile {
+    fn read(dir: &Path) -> Result<Profile, CallError> {
+        let path = dir.join(PROFILE);
+        if !path.exists() {
+            return Ok(Profile::default());
+        }
+        let invalid = |reason: &str| other(format!("{}: {reason}", path.display()));
+        let profile: Profile =
+            toml::from_str(&read_text(&path)?).map_err(|error| invalid(error.message()))?;
+        if profile.days.is_some_and(|days| !(1..=DAYS).contains(&days)) {
+            return Err(invalid(&format!("days must be from 1 to {DAYS}")));
+        }
+        let names: Result<_, _> = profile.names.iter().map(|name| host(name)).collect();
+        Ok(Profile { names: names.map_err(|reason| invalid(&reason))?, ..profile })
+    }
+}
 
 /// An authority with its private key.
 pub(in crate::cli) struct TlsCa {
@@ -31,6 +72,8 @@ pub(in crate::cli) struct TlsCa {
     key: KeyPair,
     /// The lifetime of the certificates that it issues.
     days: u64,
+    /// The names that each node's certificate has besides its host.
+    names: Vec<String>,
 }
 
 /// A certificate and its private key, as PEM.
@@ -47,24 +90,40 @@ impl TlsCa {
 
     /// Creates an authority for throw-away certificates.
     pub(in crate::cli) fn for_demo() -> Result<TlsCa, CallError> {
-        Ok(TlsCa { name: "CrabCache demo CA", key: new_key()?, days: DEMO_DAYS })
+        Ok(TlsCa { name: "CrabCache demo CA", key: new_key()?, days: DEMO_DAYS, names: Vec::new() })
     }
 
     /// Loads the authority whose key is in `dir`, if there is one.
     pub(super) fn load(dir: &Path) -> Result<Option<TlsCa>, CallError> {
-        let path = dir.join(TLS_CA_KEY);
+        TlsCa::from_key_file(dir, TLS_CA_KEY)
+    }
+
+    /// Like [`TlsCa::load`], for a key with another name.
+    pub(super) fn from_key_file(dir: &Path, name: &str) -> Result<Option<TlsCa>, CallError> {
+        let path = dir.join(name);
         if !path.exists() {
             return Ok(None);
         }
-        let invalid = |why: String| CallError::Other(format!("{}: {why}", path.display()));
-        let pem = Text::read(&path).map_err(|error| invalid(error.to_string()))?;
-        let key = KeyPair::from_pem(&pem.text).ok();
-        Ok(Some(TlsCa::with_key(key.ok_or_else(|| invalid("not a valid private key".into()))?)))
+        let invalid = |_| other(format!("{}: not a valid private key", path.display()));
+        let key = KeyPair::from_pem(&read_text(&path)?).map_err(invalid)?;
+        Ok(Some(TlsCa::with_key(key).with(&Profile::read(dir)?)))
+    }
+
+    /// Applies the values that a profile has.
+    pub(super) fn with(self, profile: &Profile) -> TlsCa {
+        let names = if profile.names.is_empty() { self.names } else { profile.names.clone() };
+        TlsCa { days: profile.days.unwrap_or(self.days), names, ..self }
+    }
+
+    /// Stores the profile for the certificates that are issued later.
+    pub(super) fn save_profile(&self, dir: &Path) -> CallResult {
+        let (days, names) = (self.days, toml::Value::from(self.names.clone()));
+        update(&dir.join(PROFILE), &format!("days = {days}\nnames = {names}\n"))
     }
 
     /// The name is fixed, so the key is all that signing needs.
     fn with_key(key: KeyPair) -> TlsCa {
-        TlsCa { name: "CrabCache TLS CA", key, days: DAYS }
+        TlsCa { name: "CrabCache TLS CA", key, days: DAYS, names: Vec::new() }
     }
 
     /// The authority's private key, as PEM.
@@ -80,6 +139,14 @@ impl TlsCa {
     /// Issues a certificate for a server with these names or addresses.
     pub(in crate::cli) fn server(&self, hosts: &[&str]) -> Result<Issued, CallError> {
         self.issue("CrabCache server", hosts, ExtendedKeyUsagePurpose::ServerAuth)
+    }
+
+    /// Issues a certificate for the node on this host.
+    pub(super) fn node(&self, host: &str) -> Result<Issued, CallError> {
+        let mut hosts = vec![host];
+        hosts.extend(is_local(host).then_some("localhost"));
+        hosts.extend(self.names.iter().map(String::as_str));
+        self.server(&hosts)
     }
 
     /// Issues a certificate for a client with this common name.
@@ -110,6 +177,11 @@ impl TlsCa {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         Ok(params)
     }
+}
+
+/// The certificates in a file, as PEM without any other text.
+pub(super) fn certificates_in(path: &Path) -> Result<String, CallError> {
+    PemFile::read(path).and_then(|file| file.certificates_pem()).map_err(other)
 }
 
 fn new_key() -> Result<KeyPair, CallError> {

@@ -4,7 +4,9 @@
 use crate::cli::client::{CallError, Target};
 use crate::cli::cluster::Waiting;
 use crate::cli::cluster::change::say;
+use crate::cli::cluster::deploy::Deploy;
 use crate::cli::cluster::document::{Node, Status};
+use crate::cli::cluster::tls_ca::TLS_CA_KEY;
 use crate::cli::cluster::wait::{Line, Watch, pause};
 use crate::clock;
 use crate::limits::operators::ADMIN_PROGRESS_MS;
@@ -42,6 +44,8 @@ pub(in crate::cli) struct RotateOptions {
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     timeout: u64,
     #[command(flatten)]
+    deploy: Deploy,
+    #[command(flatten)]
     target: Target,
 }
 
@@ -68,6 +72,7 @@ pub(super) fn run(options: &RotateOptions) -> Result<String, CallError> {
     let mut text = String::new();
     if options.offline {
         rotation.write(RotationStage::NewAuthorityOnly).map_err(failed)?;
+        options.deploy.run(&options.nodes)?;
         text += "wrote ca.crt and node.crt in each directory; if that is a copy, copy both files \
             to the node before you start it\n";
     } else if let Some(stage) = run_stages(options, &rotation)? {
@@ -84,6 +89,10 @@ pub(super) fn run(options: &RotateOptions) -> Result<String, CallError> {
     text +=
         &format!("rotated the CA of cluster {cluster}; the new ca.crt and ca.key are in {dir}\n");
     text.extend(retired.map(|path| format!("the old key is kept as {}\n", path.display())));
+    if options.dir.join(TLS_CA_KEY).exists() {
+        text += "the CA that clients trust is unchanged: `crabcache cluster ca rotate-tls` \
+            replaces it\n";
+    }
     Ok(text)
 }
 
@@ -108,18 +117,26 @@ fn run_stages(options: &RotateOptions, rotation: &Rotation) -> Result<Option<usi
         if obstacles(rotation, &mut watch, target)?.is_empty() {
             continue;
         }
-        for (node, dir) in rotation.nodes() {
-            say(target, &format!("  {} is for node {}", dir.join(file).display(), node.number()));
+        if options.deploy.is_set() {
+            options.deploy.run(&options.nodes)?;
+        } else {
+            list_files(rotation, file, target);
         }
-        let advice = "  Copy each file to its node, unless the node reads it there. Nodes load it \
-            within 10 seconds, or on SIGHUP.";
-        say(target, advice);
         if options.no_wait {
             return Ok(Some(number));
         }
         wait(options, rotation, &mut watch)?;
     }
     Ok(None)
+}
+
+fn list_files(rotation: &Rotation, file: &str, target: &Target) {
+    for (node, dir) in rotation.nodes() {
+        say(target, &format!("  {} is for node {}", dir.join(file).display(), node.number()));
+    }
+    let advice = "  Copy each file to its node, unless the node reads it there. Nodes load it \
+        within 10 seconds, or on SIGHUP.";
+    say(target, advice);
 }
 
 /// Waits until all members have loaded the files in their directories.

@@ -1,0 +1,61 @@
+#!/bin/sh
+# Installs the node in this directory on this host. Run it as root, after installing the package.
+# The first run starts the node. Later runs update its files, and neither start nor restart it.
+set -eu
+umask 077
+cd "$(dirname "$0")"
+etc=/etc/crabcache
+login=/etc/default/crabcache-backup
+
+say() { echo "$(cat host): $*"; }
+fail() { say "$@" >&2; exit 1; }
+# The node's user owns the directory, so root must not follow links in it.
+as_node() { setpriv --reuid crabcache --regid crabcache --clear-groups "$@"; }
+# Replaces a file in one step, because a running node may read it at any time.
+put() {
+    target=$etc/${2:-$1}
+    cmp -s "$1" "$target" && return
+    as_node dd of="$target.new" conv=fsync status=none < "$1"
+    as_node mv "$target.new" "$target"
+    sync $etc
+}
+
+[ "$(id -u)" -eq 0 ] || fail "run this script as root"
+systemctl cat crabcache.service > /dev/null 2>&1 || fail "install the crabcache package first"
+if [ -e $etc/node.crt ] && ! cmp -s identity $etc/identity; then
+    fail "this host has another node, so nothing was changed. To give that node up, stop it," \
+        "and move the content of $etc and of its data directory elsewhere"
+fi
+
+for file in identity ca.crt node.key node.crt tls-ca.crt server.key server.crt join.token cluster-settings.toml; do
+    [ ! -e $file ] || put $file
+done
+
+# crabcache.toml.installed is what this script has installed last.
+if [ ! -e $etc/crabcache.toml.installed ]; then
+    [ ! -e $etc/crabcache.toml ] || [ -e $etc/crabcache.toml.orig ] || as_node cp $etc/crabcache.toml $etc/crabcache.toml.orig
+    put crabcache.toml
+    systemctl --quiet enable crabcache.service
+    systemctl restart crabcache.service
+    put crabcache.toml crabcache.toml.installed
+    say "started $(cat identity)"
+else
+    if cmp -s $etc/crabcache.toml $etc/crabcache.toml.installed || cmp -s $etc/crabcache.toml crabcache.toml; then
+        cmp -s $etc/crabcache.toml crabcache.toml || say "the new crabcache.toml applies from the node's next start"
+        put crabcache.toml
+        put crabcache.toml crabcache.toml.installed
+    else
+        say "kept $etc/crabcache.toml, because it was changed on this host"
+    fi
+    ! systemctl --quiet is-active crabcache.service || systemctl reload crabcache.service
+    say "updated $(cat identity)"
+fi
+
+if [ -e backup.env ]; then
+    # Other lines, such as KEEP, belong to the operator, who may also have disabled the timer.
+    grep -qs '^CRABCACHE_NODES=' $login || systemctl --quiet enable --now crabcache-backup.timer
+    { grep -Esv "^($(cut -d = -f 1 backup.env | paste -sd '|'))=" $login || true; cat backup.env; } > $login.new
+    sync $login.new
+    mv $login.new $login
+    sync /etc/default
+fi
