@@ -30,6 +30,7 @@ fn memory_by_prefix_agrees_with_memory_usage() {
         let row = rows.find(|row| row["prefix"] == prefix).expect(&json);
         let bytes = row["bytes"].as_u64().unwrap();
         assert!(row["keys"] == count && bytes.abs_diff(usage) <= usage / 20, "{usage}: {row}");
+        assert_eq!(row["example"], prefix.replace('*', "0"));
         assert_eq!(row["no_ttl_bytes"], if prefix == "page:*" { 0 } else { bytes });
     }
     assert_eq!(database["keys"], 304);
@@ -58,7 +59,7 @@ fn terminal_gets_no_control_characters() {
     let node = Node::start(&[]);
     node.connect().run(&[&b"SET"[..], b"\x1b[H\xff\r\xe2\x80\xae:1", b"v"]);
     let text = run(node.address(), &["--refresh", "--all"]).unwrap();
-    assert_eq!(text.matches(r"\x1b[H\xff\x0d\xe2\x80\xae:").count(), 2, "{text}");
+    assert_eq!(text.matches(r"\x1b[H\xff\x0d\xe2\x80\xae:").count(), 3, "{text}");
     assert!(text.bytes().all(|byte| matches!(byte, b' '..=b'~' | b'\n')), "{text}");
 }
 
@@ -90,6 +91,17 @@ fn user_sees_only_names_that_it_may_read() {
     assert!(run(&url, &[]).unwrap().contains("secret:*"));
     ok(&mut admin, "ACL SETUSER app -crabcache|insight");
     assert!(run(&url, &[]).unwrap_err().contains("crabcache|insight"));
+}
+
+#[test]
+fn example_is_withheld_if_a_rule_covers_only_the_pattern() {
+    let node = Node::start(&["server.users=app on >pw ~job-[^7]* +@observe"]);
+    let mut admin = node.connect();
+    ok(&mut admin, "MSET job-7secret v job-8 v");
+    assert_eq!(scan(&mut admin, 1)["databases"][0]["prefixes"][0]["example"], "job-7secret");
+    let seen = report(&mut as_user(node.connect(), "app"), &[]);
+    assert_eq!(key_counts(&seen), ["0 job-* 2"]);
+    assert!(!seen.to_string().contains("secret"), "{seen}");
 }
 
 #[test]

@@ -71,13 +71,19 @@ function hitRatioChart(points) {
     points.map(column));
 }
 
+// After a restart or failover, the figures cover less than the selected period.
+function coveredPeriod({ covered_s: longest, covered_by_all_s: shortest }) {
+  if (longest === null) return '';
+  return ` over the last ${span(longest)}` + (shortest + 60 < longest ? ` (${span(shortest)} on some nodes)` : '');
+}
+
 function hitRatioCard(database) {
   const curve = view.day && database.day_curve ? database.day_curve : database.curve;
   const period = (text, day) => toggle(text, Boolean(view.day) === day, () => changeView({ day }));
   return card('Hit ratio by memory size', h('p', { class: 'advice' }, database.advice.replaceAll(' %', '\u00a0%')), curve && [
     curve.hit_ratio === null ? h('p', { class: 'empty quiet' }, 'The chart appears once there are enough reads.') : hitRatioChart(curve.points),
     h('div', { class: 'toolbar' }, database.day_curve && [period('Last hour', false), period('Last day', true)],
-      h('p', { class: 'quiet' }, !curve.reliable && [badge('notice', 'uncertain'), ' '], 'Measured: ' + ratio(curve.hit_ratio)))]);
+      h('p', { class: 'quiet' }, !curve.reliable && [badge('notice', 'uncertain'), ' '], `Measured${coveredPeriod(curve)}: ${ratio(curve.hit_ratio)}`))]);
 }
 
 function memoryCard(report, database) {
@@ -118,7 +124,8 @@ function prefixesCard(database, isRestricted) {
   const shown = view.all ? sorted : sorted.slice(0, PREFIXES_SHOWN);
   const head = column => h('th', { class: column.kind, scope: 'col', 'aria-sort': column === order && 'descending' },
     h('button', { type: 'button', onclick: () => changeView({ order: column.name }) }, column.name));
-  const cells = prefix => row(td('prefix', h('code', {}, said(prefix.prefix))),
+  const example = ({ prefix, example: key }) => key && key !== prefix && h('div', { class: 'quiet' }, 'such as ', h('code', {}, said(key)));
+  const cells = prefix => row(td('prefix', h('code', {}, said(prefix.prefix)), example(prefix)),
     columns.map(({ kind, value, format }) => td(kind, format(value(prefix)))));
   return card('Key prefixes', table([th('', 'prefix'), columns.map(head)], shown.map(cells)),
     h('p', { class: 'hint quiet' },

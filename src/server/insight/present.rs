@@ -36,6 +36,7 @@ fn document(mut reports: Vec<NodeReport>, user: Option<&User>) -> Document {
     }
     for mut report in sum.databases {
         let hidden = withhold(&mut report, user);
+        report.fold_rare_prefixes();
         document.restricted |= hidden.is_some();
         document.replica_bytes += report.replica_bytes;
         document.overhead_bytes += report.overhead_bytes;
@@ -53,6 +54,10 @@ fn withhold(report: &mut DatabaseReport, user: Option<&User>) -> Option<Counts> 
     let mut hidden = (report.largest.len() < keys).then(Counts::default);
     for row in report.prefixes.extract_if(.., |row| !may_see_pattern(user, database, &row.name)) {
         hidden.get_or_insert_default().add(&row.counts);
+    }
+    // A rule can cover a row's pattern and still exclude some of its keys.
+    for row in &mut report.prefixes {
+        row.example.take_if(|it| !may_see_key(user, database, &it.name, it.is_truncated));
     }
     hidden
 }
@@ -82,16 +87,23 @@ fn may_see_pattern(user: Option<&User>, database: Option<Database>, pattern: &[u
 fn section(report: &DatabaseReport, hidden: Counts) -> DatabaseSection {
     let mut total = report.total();
     total.add(&hidden);
-    let named = report.prefixes.iter().map(|row| (escaped(&row.name), row.counts));
-    let rest = [("(other)".into(), report.other), ("(hidden)".into(), hidden)];
-    let rows = named.chain(rest.into_iter().filter(|(_, counts)| *counts != Counts::default()));
+    let named = report.prefixes.iter().map(|row| {
+        let example = row.example.as_ref().map(|it| key_text(&it.name, it.is_truncated));
+        (escaped(&row.name), example, row.counts)
+    });
+    let rest = [("(other)".into(), None, report.other), ("(hidden)".into(), None, hidden)];
+    let rows = named.chain(rest.into_iter().filter(|(.., counts)| *counts != Counts::default()));
     let curve = report.curve.as_ref();
     let advice = curve.map(Curve::advice);
     DatabaseSection {
         db: report.database,
         total: usage(report, &total),
         prefixes: rows
-            .map(|(prefix, counts)| PrefixUsage { prefix, usage: usage(report, &counts) })
+            .map(|(prefix, example, counts)| PrefixUsage {
+                prefix,
+                example,
+                usage: usage(report, &counts),
+            })
             .collect(),
         largest: report.largest.iter().map(key_usage).collect(),
         curve: curve.map(|curve| hit_curve(curve, &curve.hour, HOUR_SECONDS)),
@@ -116,8 +128,12 @@ fn usage(report: &DatabaseReport, counts: &Counts) -> Usage {
     }
 }
 
+fn key_text(name: &[u8], is_truncated: bool) -> String {
+    escaped(name) + if is_truncated { "…" } else { "" }
+}
+
 fn key_usage(large: &LargeKey) -> KeyUsage {
-    let key = escaped(&large.name) + if large.is_truncated { "…" } else { "" };
+    let key = key_text(&large.name, large.is_truncated);
     KeyUsage { key, kind: large.kind.clone(), bytes: large.bytes, has_ttl: large.has_ttl }
 }
 
@@ -128,8 +144,11 @@ fn hit_curve(curve: &Curve, tally: &Tally, window_s: u64) -> HitCurve {
         memory_bytes: (curve.memory_bytes as f64 * scale) as u64,
         hit_ratio: ratios.filter(|_| !curve.is_warming_up[size]).map(|all| rounded(all[size])),
     };
+    let covered = curve.counted_ms.map(|times| times.map(|ms| (ms / 1000).min(window_s)));
     HitCurve {
         window_s,
+        covered_s: covered.map(|[_, longest]| longest),
+        covered_by_all_s: covered.map(|[shortest, _]| shortest),
         hit_ratio: tally.hit_ratio().map(rounded),
         reliable: curve.hit_ratio_at(1.0).is_some(),
         points: SCALES.into_iter().enumerate().map(point).collect(),

@@ -121,7 +121,7 @@ impl<'a> Collector<'a> {
         }
         let estimator = self.estimators.entry(database).or_default();
         let old_plan = estimator.plan();
-        let estimate = estimator.adjust(&usage);
+        let estimate = estimator.adjust(&usage, now_ms);
         if estimator.plan() != old_plan {
             if old_plan == Plan::default() {
                 self.interval_ms = COLLECT_MS_MIN as f64;

@@ -35,6 +35,9 @@ pub struct Curve {
     pub hour: Tally,
     /// The last day.
     pub day: Tally,
+    /// For how long the nodes have been counting: the shortest and the longest time. A tally covers
+    /// no more than that. `None` for a node that has no part in the database or runs release 0.1.1.
+    pub counted_ms: Option<[u64; 2]>,
 }
 
 /// Measured and simulated reads of one period.
@@ -95,6 +98,8 @@ impl Curve {
         (0..SIZES).for_each(|size| self.is_warming_up[size] |= other.is_warming_up[size]);
         self.hour.add(&other.hour);
         self.day.add(&other.day);
+        let times = self.counted_ms.into_iter().chain(other.counted_ms);
+        self.counted_ms = times.reduce(|a, b| [a[0].min(b[0]), a[1].max(b[1])]);
     }
 
     /// Whether another size would pay off, or why that is not known.
@@ -215,7 +220,7 @@ impl Advice {
 impl fmt::Display for Advice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match *self {
-            Advice::TooFewReads => "No advice yet: there were too few reads in the last hour.",
+            Advice::TooFewReads => "No advice yet: there were too few recent reads.",
             Advice::EventsDropped => "No advice: the simulation could not keep up with the load.",
             Advice::ReplicaReads => "No advice: many reads go to replicas and are not simulated.",
             Advice::WarmingUp => "No advice yet: the simulation is warming up.",

@@ -81,6 +81,8 @@ pub struct DatabaseSection {
 pub struct PrefixUsage {
     /// A pattern such as `user:*:cart`.
     pub prefix: String,
+    /// One of its keys that the user may read, or the beginning of one followed by `…`.
+    pub example: Option<String>,
     /// The memory and traffic of its keys.
     #[serde(flatten)]
     pub usage: Usage,
@@ -131,6 +133,11 @@ pub struct KeyUsage {
 pub struct HitCurve {
     /// The longest period that it covers.
     pub window_s: u64,
+    /// The part of that period for which any node has figures. A node starts again when its limit,
+    /// policy or share of the slots changes, as in a failover.
+    pub covered_s: Option<u64>,
+    /// The part for which all included nodes have figures.
+    pub covered_by_all_s: Option<u64>,
     /// The measured hit ratio; `None` without reads.
     pub hit_ratio: Option<f64>,
     /// Whether the simulation has agreed with the measurements in the last hour.

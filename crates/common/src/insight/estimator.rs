@@ -42,6 +42,8 @@ pub(super) struct Estimator {
     reserve_bytes: f64,
     /// Fractions of estimated and avoidable misses. Rounding small batches would bias the sums.
     remainders: [[f64; SIZES]; 2],
+    /// When the baseline was taken. The windows hold nothing older.
+    began_ms: u64,
     hour: Window<HOUR_MS>,
     day: Window<DAY_MS>,
     total: Tally,
@@ -89,7 +91,7 @@ impl Estimator {
     }
 
     /// Follows the size, limits and policy of the database, and returns the results so far.
-    pub(super) fn adjust(&mut self, usage: &Usage) -> Estimate {
+    pub(super) fn adjust(&mut self, usage: &Usage, now_ms: u64) -> Estimate {
         let policy = usage.policy.filter(|policy| {
             Simulation::supports(*policy)
                 && usage.max_bytes.or(usage.max_keys).is_some()
@@ -99,9 +101,11 @@ impl Estimator {
             *self = Estimator { total: self.total, ..Estimator::default() };
         }
         let curve = policy.map(|policy| {
-            self.baseline.get_or_insert(*usage);
+            if self.baseline.is_none() {
+                (self.baseline, self.began_ms) = (Some(*usage), now_ms);
+            }
             self.resize(policy, usage);
-            self.curve(usage)
+            self.curve(usage, now_ms)
         });
         Estimate { curve, total: self.total }
     }
@@ -139,7 +143,7 @@ impl Estimator {
         by_bytes.min(usage.max_keys.map_or(f64::INFINITY, by_keys)).max(0.0)
     }
 
-    fn curve(&self, usage: &Usage) -> Curve {
+    fn curve(&self, usage: &Usage, now_ms: u64) -> Curve {
         let is_limited_by_items = is_limited_by_items(usage);
         let memory_bytes = match usage.max_bytes {
             _ if usage.primary_groups == 0 && usage.keys == 0 => 0,
@@ -150,12 +154,15 @@ impl Estimator {
                 usage.used_bytes.saturating_add(more_bytes)
             }
         };
+        let day = self.day.sum();
+        let has_part = usage.primary_groups > 0 || day.reads > 0;
         Curve {
             memory_bytes,
             is_limited_by_items,
             is_warming_up: self.running.as_ref().map(|(it, _)| it.warming_up()).unwrap_or_default(),
             hour: self.hour.sum(),
-            day: self.day.sum(),
+            day,
+            counted_ms: has_part.then_some([now_ms.saturating_sub(self.began_ms); 2]),
         }
     }
 }

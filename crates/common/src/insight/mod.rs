@@ -10,6 +10,7 @@ mod estimator;
 mod other_memory;
 mod prefixes;
 mod report;
+mod segments;
 mod traffic;
 mod walk;
 
@@ -20,7 +21,7 @@ pub use crate::limits::insight::SCALES;
 pub use collector::Collector;
 pub use curve::{Advice, Curve, Tally};
 pub use other_memory::OtherMemory;
-pub use report::{Counts, DatabaseReport, LargeKey, PrefixRow, Report};
+pub use report::{Counts, DatabaseReport, Example, LargeKey, PrefixRow, Report};
 
 use crate::clock;
 use crate::engine::Engine;

@@ -1,37 +1,71 @@
-//! Names the prefix of a key, and counts by prefix in a table of bounded size.
+//! Counts keys by prefix in a table of bounded size.
 //!
-//! The table is a tree of segments. Unless it is full or has too many namespaces (first segments),
+//! The table is a tree of segments. Unless it is full or has too many first segments or patterns,
 //! its rows do not depend on the order of the keys or on how they are divided among nodes.
 
-use super::report::{Counts, PrefixRow};
+use super::report::{Counts, Example, PrefixRow};
+use super::segments::Segment;
 use crate::limits::insight::{
-    NAMESPACES_MAX, PREFIX_BYTES_MAX, PREFIX_SEGMENTS_MAX, SEGMENT_VALUES_MAX, TABLE_ROWS_MAX,
+    EXAMPLE_BYTES_MAX, FAMILY_VALUES_MAX, NAMESPACES_MAX, PREFIX_BYTES_MAX, PREFIX_SEGMENTS_MAX,
+    SEGMENT_VALUES_MAX, TABLE_ROWS_MAX,
 };
 use std::collections::BTreeMap;
 
 const WILDCARD: &[u8] = b"*";
+/// A segment is rare beside `*` if it has at most two keys and this part of those of `*`, …
+const RARE_KEYS_PART: u64 = 500;
+/// … and at most this part of its memory and traffic.
+const RARE_WEIGHT_PART: u64 = 20;
 
 /// Counts by prefix.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PrefixTable {
-    configured: BTreeMap<Box<[u8]>, Counts>,
+    configured: BTreeMap<Box<[u8]>, Row>,
     root: Node,
     /// The number of rows below `root`.
     rows: usize,
     other: Counts,
 }
 
-/// A segment, and all prefixes that continue after it.
+/// A segment, and all prefixes that continue after it. A last segment has a row and no children.
 #[derive(Clone, Debug, Default)]
 struct Node {
     text: Box<[u8]>,
-    /// The byte after the segment; `None` for the last one, which has `counts` and no children.
     delimiter: Option<u8>,
-    /// Whether this wildcard has replaced the siblings with the same delimiter. Many plain keys
-    /// thus leave `user:` alone. It comes after the namespaces that it has not replaced.
+    is_pattern: bool,
+    /// Whether this wildcard has replaced the literal siblings with the same delimiter, and takes
+    /// all further ones. Many plain keys thus leave `user:` and `sess_*` alone.
     is_collapsed: bool,
     children: Vec<Node>,
-    counts: Option<Box<Counts>>,
+    row: Option<Box<Row>>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Row {
+    counts: Counts,
+    example: Option<Example>,
+}
+
+/// The fields of an [`Example`], borrowed. The least candidate wins, whichever comes first.
+type Candidate<'a> = (bool, &'a [u8], bool);
+
+fn candidate(example: Option<&Example>) -> Option<Candidate<'_>> {
+    example.map(|it| (it.is_sampled, &it.name[..], it.is_truncated))
+}
+
+impl Row {
+    fn add(&mut self, counts: &Counts, example: Option<Candidate<'_>>) {
+        self.counts.add(counts);
+        if let Some(new @ (is_sampled, name, is_truncated)) = example
+            && candidate(self.example.as_ref()).is_none_or(|old| new < old)
+        {
+            self.example = Some(Example { is_sampled, name: name.into(), is_truncated });
+        }
+    }
+
+    fn named(&self, name: PrefixRow) -> PrefixRow {
+        PrefixRow { counts: self.counts, example: self.example.clone(), ..name }
+    }
 }
 
 /// The longest of the configured prefixes that a key begins with.
@@ -40,69 +74,82 @@ pub(super) fn configured_prefix<'a>(prefixes: &'a [String], key: &[u8]) -> Optio
     matching.max_by_key(|prefix| prefix.len())
 }
 
-/// Splits off the first segment, and returns it with its delimiter. An identifier becomes `*`.
-fn next_segment<'a>(rest: &mut &'a [u8], is_truncated: bool) -> (&'a [u8], Option<u8>) {
-    let end = rest.iter().position(|byte| matches!(byte, b':' | b'/' | b'|'));
-    let (text, delimiter) = end.map_or((*rest, None), |end| (&rest[..end], Some(rest[end])));
-    *rest = rest.get(text.len() + 1..).unwrap_or_default();
-    let is_variable = is_truncated && end.is_none() || text.iter().any(u8::is_ascii_digit);
-    (if is_variable { WILDCARD } else { text }, delimiter)
-}
-
 impl PrefixTable {
-    /// Adds to the row of a key.
+    /// Adds to the row of a key. Counts without keys are those of a traffic sample, which has only
+    /// the beginning of a long name.
     pub(super) fn add_key(&mut self, prefixes: &[String], key: &[u8], counts: &Counts) {
+        let is_sampled = counts.keys == 0;
+        let len = key.len().min(if is_sampled { PREFIX_BYTES_MAX } else { EXAMPLE_BYTES_MAX });
+        let example = Some((is_sampled, &key[..len], len < key.len()));
         match configured_prefix(prefixes, key) {
-            Some(prefix) => self.add_configured(prefix, counts),
-            None => self.add_derived(key, 0, counts),
+            Some(prefix) => self.add_configured(prefix, counts, example),
+            None => {
+                let head = &key[..key.len().min(PREFIX_BYTES_MAX)];
+                self.add_derived((head, head.len() < key.len()), 0, counts, example);
+            }
         }
     }
 
-    pub(super) fn add_configured(&mut self, prefix: &[u8], counts: &Counts) {
+    pub(super) fn add_configured(
+        &mut self,
+        prefix: &[u8],
+        counts: &Counts,
+        example: Option<Candidate<'_>>,
+    ) {
         match self.configured.get_mut(prefix) {
-            Some(row) => row.add(counts),
-            None => _ = self.configured.insert(prefix.into(), *counts),
+            Some(row) => row.add(counts, example),
+            None => self.configured.entry(prefix.into()).or_default().add(counts, example),
         }
     }
 
-    /// Adds a key, or a row's name with its [`PrefixRow::collapsed`].
-    fn add_derived(&mut self, name: &[u8], collapsed: u8, counts: &Counts) {
-        let mut rest = &name[..name.len().min(PREFIX_BYTES_MAX)];
+    /// Adds the beginning of a key, or a row's name with its [`PrefixRow::collapsed`].
+    fn add_derived(
+        &mut self,
+        (mut rest, is_truncated): (&[u8], bool),
+        collapsed: u8,
+        counts: &Counts,
+        example: Option<Candidate<'_>>,
+    ) {
         let mut node = &mut self.root;
         for depth in 0..=PREFIX_SEGMENTS_MAX {
-            let (text, delimiter) = match depth {
-                PREFIX_SEGMENTS_MAX => (WILDCARD, None),
-                _ => next_segment(&mut rest, name.len() > PREFIX_BYTES_MAX),
+            let segment = match depth {
+                PREFIX_SEGMENTS_MAX => Segment::wildcard(None),
+                _ => Segment::take(&mut rest, depth, is_truncated),
             };
             let is_collapsed = collapsed >> depth & 1 == 1;
-            let found = node.find(text, delimiter);
+            let found = node.find(segment, depth);
             let at = match found.filter(|at| !is_collapsed || node.children[*at].is_collapsed) {
                 Some(at) => at,
                 None if self.rows >= TABLE_ROWS_MAX => return self.other.add(counts),
                 None => {
-                    let child =
-                        Node { text: text.into(), delimiter, is_collapsed, ..Node::default() };
-                    node.adopt(child, depth, &mut self.rows)
+                    node.adopt(Node { is_collapsed, ..Node::new(segment) }, depth, &mut self.rows)
                 }
             };
             node = &mut node.children[at];
-            if delimiter.is_none() {
+            if segment.delimiter.is_none() {
                 break;
             }
         }
-        self.rows += usize::from(node.counts.is_none());
-        node.counts.get_or_insert_default().add(counts);
+        self.rows += usize::from(node.row.is_none());
+        node.row.get_or_insert_default().add(counts, example);
     }
 
     /// Adds the result of [`PrefixTable::rows`].
     pub(super) fn add_rows(&mut self, rows: &[PrefixRow], other: &Counts) {
-        for PrefixRow { name, is_configured, collapsed, counts } in rows {
+        for PrefixRow { name, is_configured, collapsed, counts, example } in rows {
+            let example = candidate(example.as_ref());
             match name.strip_suffix(WILDCARD).filter(|_| *is_configured) {
-                Some(prefix) => self.add_configured(prefix, counts),
-                None => self.add_derived(name, *collapsed, counts),
+                Some(prefix) => self.add_configured(prefix, counts, example),
+                None => self.add_derived((name, false), *collapsed, counts, example),
             }
         }
         self.other.add(other);
+    }
+
+    /// Adds rare segments to the `*` beside them. They come from random identifiers that happen to
+    /// begin like a word, as in `sess:Qx-7…`.
+    pub(super) fn fold_rare(&mut self) {
+        self.root.fold_rare(0, &mut self.rows);
     }
 
     pub(super) fn add_table(&mut self, table: &PrefixTable) {
@@ -112,16 +159,14 @@ impl PrefixTable {
 
     /// The counts of a configured prefix.
     pub(super) fn configured(&self, prefix: &str) -> Counts {
-        self.configured.get(prefix.as_bytes()).copied().unwrap_or_default()
+        self.configured.get(prefix.as_bytes()).map(|row| row.counts).unwrap_or_default()
     }
 
     /// The rows, largest first, and the sum of what did not fit.
     pub(super) fn rows(&self) -> (Vec<PrefixRow>, Counts) {
-        let configured = self.configured.iter().map(|(prefix, counts)| PrefixRow {
-            name: [prefix, WILDCARD].concat(),
-            is_configured: true,
-            collapsed: 0,
-            counts: *counts,
+        let configured = self.configured.iter().map(|(prefix, row)| {
+            let name = [prefix, WILDCARD].concat();
+            row.named(PrefixRow { name, is_configured: true, ..PrefixRow::default() })
         });
         let mut rows: Vec<_> = configured.collect();
         self.root.list(&PrefixRow::default(), 0, &mut rows);
@@ -132,59 +177,147 @@ impl PrefixTable {
 }
 
 impl Node {
-    fn find(&self, text: &[u8], delimiter: Option<u8>) -> Option<usize> {
-        self.children.iter().position(|child| {
-            child.delimiter == delimiter && (child.is_collapsed || *child.text == *text)
+    fn new(Segment { delimiter, is_pattern, text }: Segment<'_>) -> Node {
+        Node { text: text.into(), delimiter, is_pattern, ..Node::default() }
+    }
+
+    fn segment(&self) -> Segment<'_> {
+        Segment { delimiter: self.delimiter, is_pattern: self.is_pattern, text: &self.text }
+    }
+
+    fn position(&self, segment: Segment<'_>) -> Option<usize> {
+        self.children.iter().position(|child| child.segment() == segment)
+    }
+
+    fn collapsed(&self, delimiter: Option<u8>) -> Option<usize> {
+        self.children.iter().position(|child| child.is_collapsed && child.delimiter == delimiter)
+    }
+
+    fn count(&self, test: impl Fn(&Node) -> bool) -> usize {
+        self.children.iter().filter(|child| test(child)).count()
+    }
+
+    /// The child to which a segment at `depth` belongs, if there is one.
+    fn find(&self, segment: Segment<'_>, depth: usize) -> Option<usize> {
+        self.position(segment).or_else(|| match segment.family(depth) {
+            Some(family) => self.position(family),
+            None => self.collapsed(segment.delimiter).filter(|_| !segment.is_pattern),
         })
     }
 
     /// Adds a subtree whose segment is at `depth`, and returns the child that now contains it.
     /// `rows` is decreased for rows that are joined.
-    fn adopt(&mut self, mut child: Node, depth: usize, rows: &mut usize) -> usize {
-        let delimiter = child.delimiter;
-        if let Some(at) = self.find(&child.text, delimiter).filter(|_| !child.is_collapsed) {
-            self.children[at].absorb(child, depth, rows);
+    fn adopt(&mut self, child: Node, depth: usize, rows: &mut usize) -> usize {
+        if child.is_collapsed && self.collapsed(child.delimiter).is_none() {
+            self.collapse(child.delimiter, depth, rows);
+        }
+        let at = self.place(child.segment(), depth, rows);
+        self.children[at].absorb(child, depth, rows);
+        at
+    }
+
+    /// Finds or creates the child for a segment. If there are too many like it, they are joined.
+    fn place(&mut self, segment: Segment<'_>, depth: usize, rows: &mut usize) -> usize {
+        if let Some(at) = self.find(segment, depth) {
             return at;
         }
-        let is_namespace = depth == 0 && delimiter.is_some();
+        let (delimiter, mut new) = (segment.delimiter, Node::new(segment));
+        if let Some(family) = segment.family(depth)
+            && (self.collapsed(delimiter).is_some()
+                || self.count(|it| it.segment().family(depth) == Some(family)) >= FAMILY_VALUES_MAX)
+        {
+            return self.place(family, depth, rows);
+        }
+        let is_namespace = depth == 0 && (delimiter.is_some() || segment.is_pattern);
         let values_max = if is_namespace { NAMESPACES_MAX } else { SEGMENT_VALUES_MAX };
-        let values = self.children.iter().filter(|it| it.delimiter == delimiter).count();
-        if child.is_collapsed || values >= values_max {
-            (child.text, child.is_collapsed) = (WILDCARD.into(), true);
-            // Many small namespaces must not hide the few that fill the memory.
-            let kept_above =
-                if is_namespace { 2 * self.median_weight(delimiter) } else { u64::MAX };
-            let is_replaced = |it: &mut Node| {
-                it.delimiter == delimiter && (*it.text == *WILDCARD || it.weight() <= kept_above)
-            };
-            for sibling in self.children.extract_if(.., is_replaced) {
-                child.absorb(sibling, depth, rows);
+        if !segment.is_pattern && self.count(|it| it.is_literal(delimiter)) >= values_max {
+            self.collapse(delimiter, depth, rows);
+            return self.place(segment, depth, rows);
+        }
+        if segment.has_stem() {
+            let is_rival = |it: &Node| it.delimiter == delimiter && it.segment().has_stem();
+            if self.count(is_rival) >= values_max {
+                let median = self.median_weight(is_rival);
+                self.fold(|it| is_rival(it) && it.weight() <= median, depth, rows);
             }
-            self.children.shrink_to_fit();
+            for member in self.extract(|it| it.segment().family(depth) == Some(segment)) {
+                new.absorb(member, depth, rows);
+            }
         }
         // Most nodes have one child.
         self.children.reserve_exact(1);
-        self.children.push(child);
+        self.children.push(new);
         self.children.len() - 1
+    }
+
+    /// Replaces the literal children with this delimiter by their families, or else by `*`.
+    fn collapse(&mut self, delimiter: Option<u8>, depth: usize, rows: &mut usize) {
+        // Many small namespaces must not hide the few that fill the memory.
+        let kept_above = match depth == 0 && delimiter.is_some() {
+            true => 2 * self.median_weight(|it| it.is_literal(delimiter)),
+            false => u64::MAX,
+        };
+        let at = self.place(Segment::wildcard(delimiter), depth, rows);
+        self.children[at].is_collapsed = true;
+        for child in self.extract(|it| it.is_literal(delimiter) && it.weight() <= kept_above) {
+            self.adopt(child, depth, rows);
+        }
+    }
+
+    /// Adds the children that pass a test to `*`.
+    fn fold(&mut self, test: impl Fn(&Node) -> bool, depth: usize, rows: &mut usize) {
+        for child in self.extract(test) {
+            self.adopt(Node { text: Box::default(), is_pattern: true, ..child }, depth, rows);
+        }
+    }
+
+    fn fold_rare(&mut self, depth: usize, rows: &mut usize) {
+        let wildcards = self.children.iter().filter(|it| it.is_pattern && it.text.is_empty());
+        for (delimiter, all) in wildcards.map(|it| (it.delimiter, it.total())).collect::<Vec<_>>() {
+            let is_rare = |own: Counts| {
+                own.keys <= 2 + all.keys / RARE_KEYS_PART
+                    && own.bytes <= all.bytes / RARE_WEIGHT_PART
+                    && own.reads() + own.writes <= (all.reads() + all.writes) / RARE_WEIGHT_PART
+            };
+            let is_rival = |it: &Node| it.delimiter == delimiter && it.segment().may_be_random();
+            self.fold(|it| is_rival(it) && is_rare(it.total()), depth, rows);
+        }
+        self.children.iter_mut().for_each(|child| child.fold_rare(depth + 1, rows));
+    }
+
+    fn extract(&mut self, test: impl Fn(&Node) -> bool) -> Vec<Node> {
+        let extracted = self.children.extract_if(.., |child| test(child)).collect();
+        self.children.shrink_to_fit();
+        extracted
+    }
+
+    fn is_literal(&self, delimiter: Option<u8>) -> bool {
+        self.delimiter == delimiter && !self.is_pattern
+    }
+
+    fn total(&self) -> Counts {
+        let mut total = self.row.as_ref().map(|row| row.counts).unwrap_or_default();
+        self.children.iter().for_each(|child| total.add(&child.total()));
+        total
     }
 
     /// The memory and traffic of a subtree. Most tables have only one of the two.
     fn weight(&self) -> u64 {
-        let own = self.counts.as_ref().map_or(0, |it| it.bytes + it.reads() + it.writes);
-        own + self.children.iter().map(Node::weight).sum::<u64>()
+        let total = self.total();
+        total.bytes + total.reads() + total.writes
     }
 
-    fn median_weight(&self, delimiter: Option<u8>) -> u64 {
-        let children = self.children.iter().filter(|child| child.delimiter == delimiter);
+    fn median_weight(&self, test: impl Fn(&Node) -> bool) -> u64 {
+        let children = self.children.iter().filter(|child| test(child));
         let mut weights: Vec<u64> = children.map(Node::weight).collect();
         weights.sort_unstable();
         weights.get(weights.len() / 2).copied().unwrap_or(0)
     }
 
     fn absorb(&mut self, other: Node, depth: usize, rows: &mut usize) {
-        if let Some(counts) = other.counts {
-            *rows -= usize::from(self.counts.is_some());
-            self.counts.get_or_insert_default().add(&counts);
+        if let Some(row) = other.row {
+            *rows -= usize::from(self.row.is_some());
+            self.row.get_or_insert_default().add(&row.counts, candidate(row.example.as_ref()));
         }
         for child in other.children {
             self.adopt(child, depth + 1, rows);
@@ -194,12 +327,13 @@ impl Node {
     fn list(&self, parent: &PrefixRow, depth: usize, rows: &mut Vec<PrefixRow>) {
         for child in &self.children {
             let mut row = parent.clone();
-            row.name.extend(child.text.iter().chain(&child.delimiter));
+            let wildcard = if child.is_pattern { WILDCARD } else { b"" };
+            row.name.extend(child.text.iter().chain(wildcard).chain(&child.delimiter));
             // Each table decides for itself which namespaces it keeps.
             let is_namespace = depth == 0 && child.delimiter.is_some();
             row.collapsed |= u8::from(child.is_collapsed && !is_namespace) << depth;
-            match &child.counts {
-                Some(counts) => rows.push(PrefixRow { counts: **counts, ..row }),
+            match &child.row {
+                Some(own) => rows.push(own.named(row)),
                 None => child.list(&row, depth + 1, rows),
             }
         }
@@ -207,106 +341,4 @@ impl Node {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{Counts, Node, PREFIX_BYTES_MAX, PrefixTable, TABLE_ROWS_MAX};
-
-    fn table<K: AsRef<[u8]>>(keys: impl IntoIterator<Item = K>) -> PrefixTable {
-        let (mut table, prefixes) = (PrefixTable::default(), ["v1".into(), "v1:img".into()]);
-        let one = Counts { keys: 1, bytes: 1, ..Counts::default() };
-        keys.into_iter().for_each(|key| table.add_key(&prefixes, key.as_ref(), &one));
-        table
-    }
-
-    fn names(table: &PrefixTable) -> Vec<String> {
-        table.rows().0.iter().map(|row| row.name.escape_ascii().to_string()).collect()
-    }
-
-    /// A word without digits that is different for each number.
-    fn word(number: u64) -> String {
-        number.to_string().bytes().map(|digit| char::from(digit - b'0' + b'a')).collect()
-    }
-
-    #[test]
-    fn keys_are_named_by_their_segments() {
-        let long = format!("long:{}:end", "x".repeat(100));
-        for (key, name) in [
-            ("page:17", "page:*"),
-            ("user:{a1}:cart", "user:*:cart"),
-            ("a/b|c:d:e", "a/b|c:*"),
-            ("plain", "plain"),
-            ("", ""),
-            ("::", "::"),
-            (&long, "long:*"),
-            ("v1:page:3", "v1*"),
-            ("v1:img:3", "v1:img*"),
-        ] {
-            assert_eq!(names(&table([key])), [name]);
-        }
-    }
-
-    #[test]
-    fn a_segment_with_too_many_values_collapses() {
-        let carts = |users| (0..users).map(|user| format!("user:{}:cart", word(user)));
-        assert_eq!(names(&table(carts(32))).len(), 32);
-        assert_eq!(names(&table(carts(33).chain((0..99).map(word)))), ["*", "user:*:cart"]);
-    }
-
-    #[test]
-    fn many_small_namespaces_do_not_hide_a_large_one() {
-        let noise = |i| format!("{}:code", word(i));
-        let mut sum = table((0..1000).flat_map(|i| [format!("page:{i}"), noise(i)]));
-        sum.add_table(&table((0..1000).map(noise)));
-        assert_eq!(names(&sum), ["*:code", "page:*"]);
-        assert_eq!(sum.rows().0[1].counts.keys, 1000);
-    }
-
-    #[test]
-    fn rows_do_not_depend_on_how_keys_are_divided() {
-        let key =
-            |i: u64| format!("{}:{}:{}", word(i % 3), word(i % 35), word(i % (20 + i % 3 * 9)));
-        let keys: Vec<_> = (0..400).map(key).collect();
-        for len in [1, 50, 390] {
-            let mut sum = PrefixTable::default();
-            keys.chunks(len).rev().for_each(|part| sum.add_table(&table(part)));
-            assert_eq!(sum.rows(), table(&keys).rows());
-        }
-    }
-
-    /// The bound that the documentation states, for the longest names with the most segments.
-    #[test]
-    fn a_full_table_takes_less_than_190_kb() {
-        fn bytes(node: &Node) -> usize {
-            let own = node.text.len() + node.counts.as_ref().map_or(0, |_| size_of::<Counts>());
-            let children: usize = node.children.iter().map(bytes).sum();
-            own + node.children.capacity() * size_of::<Node>() + children
-        }
-        let key = |i: u64| {
-            let delimiter = [':', '/', '|'][i as usize % 3];
-            format!("{}{delimiter}{}:{}:rest", word(i / 3 % 128), word(i), "x".repeat(54))
-        };
-        let table = table((0..2000).map(key));
-        assert_eq!(table.rows, TABLE_ROWS_MAX);
-        assert!((170_000..190_000).contains(&bytes(&table.root)), "{}", bytes(&table.root));
-    }
-
-    #[test]
-    fn a_million_binary_prefixes_stay_within_the_bounds() {
-        fn nodes(node: &Node) -> usize {
-            node.children.iter().map(|child| 1 + nodes(child)).sum()
-        }
-        let random = |i: u64| i.wrapping_mul(0x9E37_79B9_7F4A_7C15).to_be_bytes().repeat(9);
-        // Few enough values in each segment that none collapses.
-        let dense = |i: u64| {
-            let [a, b, c] = [i % 100, i / 100 % 30, i / 3000 % 30].map(|value| 128 + value as u8);
-            [a, b':', b, b'/', c]
-        };
-        let tables = [table((0..1_000_000).map(random)), table((0..90_000).map(dense))];
-        for (table, keys) in tables.iter().zip([1_000_000, 90_000]) {
-            let (rows, other) = table.rows();
-            assert_eq!(rows.iter().filter(|row| !row.is_configured).count(), table.rows);
-            assert!(table.rows <= TABLE_ROWS_MAX && nodes(&table.root) <= 4 * TABLE_ROWS_MAX);
-            assert!(rows.iter().all(|row| row.name.len() <= PREFIX_BYTES_MAX + 4));
-            assert_eq!(rows.iter().map(|row| row.counts.keys).sum::<u64>() + other.keys, keys);
-        }
-    }
-}
+mod tests;

@@ -58,6 +58,20 @@ pub struct PrefixRow {
     pub collapsed: u8,
     /// Its memory and traffic.
     pub counts: Counts,
+    /// One of its keys. Release 0.1.1 reports none.
+    pub example: Option<Example>,
+}
+
+/// A key that shows what a prefix stands for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Example {
+    /// Whether it is known only from the traffic, so that it may never have existed.
+    pub is_sampled: bool,
+    /// The key, or its beginning if it is long.
+    pub name: Vec<u8>,
+    /// Whether `name` is only the beginning.
+    pub is_truncated: bool,
 }
 
 /// Memory as counted by the last walk, and traffic as estimated from samples.
@@ -140,6 +154,14 @@ impl DatabaseReport {
     /// Converts one of this report's traffic counts to a rate.
     pub fn per_second(&self, count: u64) -> f64 {
         if self.traffic_ms == 0 { 0.0 } else { count as f64 * 1000.0 / self.traffic_ms as f64 }
+    }
+
+    /// Joins the rows that only random identifiers have caused. Call it on the sum of all nodes.
+    pub fn fold_rare_prefixes(&mut self) {
+        let mut table = PrefixTable::default();
+        table.add_rows(&self.prefixes, &self.other);
+        table.fold_rare();
+        (self.prefixes, self.other) = table.rows();
     }
 
     pub(super) fn merge(&mut self, mut other: DatabaseReport) {

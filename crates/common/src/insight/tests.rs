@@ -246,6 +246,23 @@ fn the_curve_follows_time_limit_and_policy() {
 }
 
 #[test]
+fn the_curve_states_the_period_since_a_failover() {
+    let mut node = Node::with_items(1000);
+    let followed = || Group::all().filter(|group| group.number() % 2 == 0);
+    followed().for_each(|group| node.engine.become_replica(group));
+    node.pass(0);
+    node.pass(600_000);
+    let mut sum = node.curve();
+    followed().for_each(|group| node.engine.become_primary(group, Epoch(2), Time(0)));
+    node.pass(0);
+    node.pass(5000);
+    assert_eq!(node.curve().counted_ms, Some([5000; 2]));
+    sum.add(&node.curve());
+    sum.add(&Curve::default());
+    assert_eq!(sum.counted_ms, Some([5000, 600_000]));
+}
+
+#[test]
 fn a_hot_key_drops_no_events_but_a_flood_does() {
     let mut node = Node::with_items(1000);
     node.cache_aside(10_000, 5000, None);

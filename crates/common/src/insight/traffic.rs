@@ -38,12 +38,9 @@ impl Traffic {
             let begin = || Period { began_ms: span_ms.start, table: PrefixTable::default() };
             let counts = counts_of(sample.operation, u64::from(*weight));
             let table = &mut self.current.get_or_insert_with(begin).table;
-            match configured_prefix(prefixes, sample.key()) {
-                Some(prefix) => {
-                    table.add_configured(prefix, &counts);
-                    self.totals.add_configured(prefix, &counts);
-                }
-                None => table.add_key(&[], sample.key(), &counts),
+            table.add_key(prefixes, sample.key(), &counts);
+            if let Some(prefix) = configured_prefix(prefixes, sample.key()) {
+                self.totals.add_configured(prefix, &counts, None);
             }
         }
     }

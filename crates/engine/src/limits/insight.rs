@@ -13,6 +13,10 @@ pub const SEGMENT_VALUES_MAX: usize = 32;
 /// The same for the first of several segments, which often names an application or a table.
 /// Its largest values keep their names.
 pub const NAMESPACES_MAX: usize = 128;
+/// More first segments than this that begin alike, such as `tenant1:` and `tenant2:`, share a row.
+pub const FAMILY_VALUES_MAX: usize = 16;
+/// The example key of a prefix is truncated to this length.
+pub const EXAMPLE_BYTES_MAX: usize = 96;
 /// Most prefixes in a node's report. The smallest ones are summed up in one further row.
 pub const PREFIX_ROWS_MAX: usize = 256;
 /// Most prefixes of a database that are counted, apart from configured ones.

@@ -37,7 +37,8 @@ fn section(database: &DatabaseSection, shows_all: bool, text: &mut String) {
 
     let shown = |rows| if shows_all { usize::MAX } else { rows };
     let numbers = ["keys", "memory", "no TTL", "reads/s", "hits", "writes/s", "evictions/s"];
-    let head = [&[("prefix", Left)][..], &numbers.map(|name| (name, Right))].concat();
+    let head = [&[("prefix", Left)][..], &numbers.map(|name| (name, Right)), &[("example", Left)]]
+        .concat();
     let (first, rest) = prefixes.split_at(prefixes.len().min(shown(PREFIXES_SHOWN)));
     table(&head, &first.iter().map(prefix_row).collect::<Vec<_>>(), text);
     if !rest.is_empty() {
@@ -68,11 +69,26 @@ fn curve_table(curve: &HitCurve, text: &mut String) {
     }
     table(&head, &[row], text);
     if let Some(measured) = curve.hit_ratio {
-        *text += &format!("  The measured hit ratio of the last hour is {}.\n", percent(measured));
+        let [longest, shortest] = [curve.covered_s, curve.covered_by_all_s].map(period);
+        *text +=
+            &format!("  The measured hit ratio of the last {longest} is {}.\n", percent(measured));
+        // Nodes notice the same event a moment apart.
+        if curve.covered_by_all_s.map(|seconds| seconds + 60) < curve.covered_s {
+            *text += &format!("  Some nodes have figures only for the last {shortest}.\n");
+        }
     }
 }
 
-fn prefix_row(PrefixUsage { prefix, usage }: &PrefixUsage) -> Vec<String> {
+fn period(seconds: Option<u64>) -> String {
+    match seconds {
+        Some(seconds @ ..120) => format!("{seconds} s"),
+        Some(seconds @ ..3600) => format!("{} min", seconds / 60),
+        Some(_) => "hour".into(),
+        None => "hour or less".into(),
+    }
+}
+
+fn prefix_row(PrefixUsage { prefix, example, usage }: &PrefixUsage) -> Vec<String> {
     let no_ttl = (usage.bytes > 0).then(|| usage.no_ttl_bytes as f64 / usage.bytes as f64);
     vec![
         prefix.clone(),
@@ -83,6 +99,7 @@ fn prefix_row(PrefixUsage { prefix, usage }: &PrefixUsage) -> Vec<String> {
         usage.hit_ratio.map_or("-".into(), percent),
         rate(usage.writes_per_s),
         rate(usage.evictions_per_s),
+        example.clone().unwrap_or_default(),
     ]
 }
 
@@ -174,16 +191,20 @@ mod tests {
             { "scale": 1.0, "memory_bytes": 1 << 30, "hit_ratio": 0.91 },
             { "scale": 2.0, "memory_bytes": 1_u64 << 31 },
         ]);
+        let curve = json!({
+            "points": points, "hit_ratio": 0.9, "covered_s": 600, "covered_by_all_s": 45,
+        });
         let document = json!({
             "age_ms": 300_000,
             "missing": [{ "node": 3, "reason": "of_a_later_version" }],
-            "databases": [{ "prefixes": vec![row; 22], "curve": { "points": points } }],
+            "databases": [{ "prefixes": vec![row; 22], "curve": curve }],
         });
         let document = serde_json::from_value(document).unwrap();
         let text = render(&document, false).split_whitespace().collect::<Vec<_>>().join(" ");
         for part in [
             "memory 1.0 GiB (now) 2.0 GiB estimated hits 91 % warming up",
             "page:* 2,100,050 2.0 KiB 25 % 0 - 0 0 and 2 more with 4.0 KiB",
+            "of the last 10 min is 90 %. Some nodes have figures only for the last 45 s.",
             "scanned 5 min ago",
             "Node 3 is not included: it did not reply",
         ] {
