@@ -61,6 +61,8 @@ pub const PRODUCERS_PROTOCOL: u16 = 18;
 pub const DOCUMENTS_PROTOCOL: u16 = 19;
 /// Channels for blocked clients, and a size limit for the reply to an MGET on several groups.
 pub const DIRECT_FORWARDING_PROTOCOL: u16 = 20;
+/// Bloom filters, in replicated records and in copies of groups.
+pub const FILTERS_PROTOCOL: u16 = 21;
 
 /// The version that another running node must support: that of the previous release.
 pub const OLDEST_PEER_PROTOCOL: u16 = STANDBY_PROTOCOL;
@@ -69,7 +71,7 @@ pub const OLDEST_PEER_RELEASE: &str = "0.1.1";
 
 /// The versions of the clusters in which this release can run. A cluster that an earlier release
 /// has stored keeps its version until all its nodes have started again, so this begins at 1.
-pub const PROTOCOLS: Protocols = Protocols { min: 1, max: DIRECT_FORWARDING_PROTOCOL };
+pub const PROTOCOLS: Protocols = Protocols { min: 1, max: FILTERS_PROTOCOL };
 
 #[cfg(test)]
 mod tests {
@@ -100,6 +102,7 @@ mod tests {
         assert_eq!(super::PRODUCERS_PROTOCOL, 18);
         assert_eq!(super::DOCUMENTS_PROTOCOL, 19);
         assert_eq!(super::DIRECT_FORWARDING_PROTOCOL, 20);
-        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 20));
+        assert_eq!(super::FILTERS_PROTOCOL, 21);
+        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 21));
     }
 }

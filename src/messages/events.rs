@@ -256,7 +256,7 @@ fn written(command: &'static str) -> Option<Event> {
         "hdel" | "hgetdel" => class(b'h', "hdel"),
         "hpersist" => class(b'h', "hpersist"),
         "json.forget" => class(b'd', "json.del"),
-        _ if command.starts_with("json.") => class(b'd', command),
+        _ if command.starts_with("json.") || command.starts_with("bf.") => class(b'd', command),
         _ => written_in_order(command),
     }
 }

@@ -149,7 +149,11 @@ impl ReplyWriter for Collector {
         }
     }
     fn boolean(&mut self, value: bool) {
-        self.add(0, || Reply::Boolean(value));
+        if self.resp3 {
+            self.add(0, || Reply::Boolean(value));
+        } else {
+            self.integer(value.into());
+        }
     }
     fn verbatim(&mut self, text: &str) {
         if self.resp3 {

@@ -313,7 +313,7 @@ fn cpu(text: &mut Text, reading: &Reading) {
 }
 
 /// The modules of Redis whose commands are built in, with the versions that clients look for.
-const MODULES: [(&str, i64); 1] = [("ReJSON", 20803)];
+const MODULES: [(&str, i64); 2] = [("ReJSON", 20803), ("bf", 20802)];
 
 fn modules(text: &mut Text, _: &Reading) {
     for (name, version) in MODULES {

@@ -13,7 +13,7 @@ use crate::wal::snapshot::chunk;
 use crate::worker::Client;
 use bytes::Bytes;
 use cluster::control::Position;
-use cluster::features::{DOCUMENTS_PROTOCOL, PRODUCERS_PROTOCOL};
+use cluster::features::{DOCUMENTS_PROTOCOL, FILTERS_PROTOCOL, PRODUCERS_PROTOCOL};
 use cluster::group_set::GroupSet;
 use cluster::record::GroupTime;
 use cluster::record::select::Selection;
@@ -224,6 +224,9 @@ impl Standby {
 
     /// Refuses a standby of this message version if it could not read the node's data.
     fn check_format(&self, protocol: u16) -> Result<(), &'static str> {
+        if protocol < FILTERS_PROTOCOL && self.shared.engine.has_filters() {
+            return Err("Bloom filters need release 0.1.2: upgrade the standby cluster");
+        }
         if protocol < DOCUMENTS_PROTOCOL && self.shared.engine.has_documents() {
             return Err("JSON documents need release 0.1.2: upgrade the standby cluster");
         }

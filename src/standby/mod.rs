@@ -22,7 +22,9 @@ use crate::metrics::StandbyFacts;
 use crate::replication::{Followers, StandbyBacklog};
 use crate::worker::Shared;
 use cluster::control::{ControlCommand, Outcome, Rejection};
-use cluster::features::{DOCUMENTS_PROTOCOL, PRODUCERS_PROTOCOL, SHORT_EFFECTS_PROTOCOL};
+use cluster::features::{
+    DOCUMENTS_PROTOCOL, FILTERS_PROTOCOL, PRODUCERS_PROTOCOL, SHORT_EFFECTS_PROTOCOL,
+};
 use cluster::record::Seq;
 use cluster::slot::Group;
 use cluster::standby::{Backlog, Pairing, RecordReaders, Role};
@@ -137,6 +139,7 @@ impl Standby {
         self.shared.engine.allow_short_effects(readers.protocol() >= SHORT_EFFECTS_PROTOCOL);
         self.shared.engine.allow_producers(readers.reported_protocol() >= PRODUCERS_PROTOCOL);
         self.shared.engine.allow_documents(readers.reported_protocol() >= DOCUMENTS_PROTOCOL);
+        self.shared.engine.allow_filters(readers.reported_protocol() >= FILTERS_PROTOCOL);
     }
 
     /// Notes the cluster's role after each published state. Never blocks.

@@ -8,7 +8,7 @@ use testkit::{Client, Node};
 
 /// Sends a command whose words are separated by spaces, and checks a reply with `¶` for line ends.
 #[track_caller]
-fn check(client: &mut Client, line: &str, reply: &str) {
+pub(crate) fn check(client: &mut Client, line: &str, reply: &str) {
     client.check(&line.split(' ').collect::<Vec<_>>(), &reply.replace('¶', "\r\n"));
 }
 
@@ -122,7 +122,8 @@ fn changes_have_keyspace_events_of_the_module_class() {
 fn module_is_reported_and_has_an_acl_category() {
     let node = Node::start(&[]);
     let mut client = node.connect();
-    let module = "*1¶*8¶$4¶name¶$6¶ReJSON¶$3¶ver¶:20803¶$4¶path¶$0¶¶$4¶args¶*0¶";
+    let module = "*2¶*8¶$4¶name¶$6¶ReJSON¶$3¶ver¶:20803¶$4¶path¶$0¶¶$4¶args¶*0¶\
+        *8¶$4¶name¶$2¶bf¶$3¶ver¶:20802¶$4¶path¶$0¶¶$4¶args¶*0¶";
     check(&mut client, "MODULE LIST", module);
     check(&mut client, "ACL SETUSER app on nopass ~app:* +@json -@write +json.mset", "+OK¶");
     check(&mut client, "AUTH app any", "+OK¶");

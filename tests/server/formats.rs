@@ -266,3 +266,16 @@ fn what_version_10_stored_opens_whole() {
         client.check(&["PEXPIRETIME", "small"], ":4102444800000\r\n");
     });
 }
+
+/// Its snapshot has two filters. Its log changes both, adds layers to one and creates a third.
+#[test]
+fn what_version_11_stored_opens_whole() {
+    each(11, |client| {
+        for key in ["growing", "fixed", "log"] {
+            client.check(&["BF.MEXISTS", key, "a", "h", "z"], "*3\r\n:1\r\n:1\r\n:0\r\n");
+            client.check(&["BF.CARD", key], ":8\r\n");
+        }
+        client.check(&["BF.INFO", "growing", "FILTERS"], "*1\r\n:3\r\n");
+        client.check(&["PEXPIRETIME", "fixed"], ":4102444800000\r\n");
+    });
+}

@@ -13,6 +13,7 @@ mod bench_load;
 mod bench_server;
 mod bench_trace;
 mod blocking_options;
+mod bloom;
 mod cli;
 mod cli_tls;
 mod client_memory;

@@ -331,7 +331,7 @@ fn a_password_in_a_variable_ends_before_its_line_break() {
 fn rules_may_name_commands_that_only_redis_has() {
     let node = Node::start(&["server.users=replica on >pw +psync +replconf +ping"]);
     let mut client = node.connect();
-    let rules = "+@all -slaveof -module|load -@array +arcount -bf.add -set";
+    let rules = "+@all -slaveof -module|load -@array +arcount -cf.add -set";
     ok(&mut client, &format!("ACL SETUSER app on ~* {rules}"));
     has_all(&ask(&mut client, "ACL LIST"), &[rules, "-@all +psync +replconf +ping"]);
     assert_eq!(ask(&mut client, "ACL DRYRUN app GET key"), "+OK");

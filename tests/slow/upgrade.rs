@@ -248,6 +248,8 @@ fn standby_of_the_previous_release_never_receives_documents() {
     pair.regions[EAST].connect().run(["SET key value"]);
     pair.assert_equal(WEST);
     assert!(send(&pair).starts_with(JSON_NEEDS_UPGRADE));
+    let refusal = answered(&mut pair.regions[EAST].nodes.plain(1), &["BF.ADD", "filter", "a"]);
+    assert!(refusal.starts_with("-ERR Bloom filters need release 0.1.2"), "{refusal}");
 
     pair.regions[WEST].nodes.stop(1);
     pair.until("crabcache standby detach -a east:7001", "");

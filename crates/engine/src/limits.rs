@@ -264,6 +264,15 @@ pub const PRODUCER_RECLAIM_ROUNDS_MAX: usize = 4;
 /// Most producers whose expired messages XINFO STREAM subtracts from its counts.
 pub const PRODUCERS_EXAMINED_MAX: usize = 500;
 
+// Bloom filters.
+
+/// Most layers of a filter. A lookup examines each of them.
+pub const BLOOM_LAYERS_MAX: usize = 256;
+/// Most bits that an item sets in a layer. Each one halves the error rate.
+pub const BLOOM_HASHES_MAX: u64 = 256;
+/// New layers up to this size are built before it is known whether the node has memory for them.
+pub const BLOOM_UNCHECKED_BYTES: usize = 1024 * 1024;
+
 // JSON documents.
 
 /// Most text that JSON.MGET returns from several documents. Its reply is not written in steps.

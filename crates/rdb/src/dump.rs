@@ -46,12 +46,13 @@ pub(crate) fn seal(mut body: Vec<u8>, version: u16) -> Vec<u8> {
     body
 }
 
-/// What a payload holds, by its first bytes alone: `list`, or `module MBbloom--`, or `99`.
+/// What a payload holds, by its first bytes alone: `list`, or `module TSDB-TYPE`, or `99`.
 pub fn kind_of(payload: &[u8]) -> String {
     match payload {
         [] => "nothing".to_owned(),
         [7, rest @ ..] => match Input::new(rest, 0).number() {
             Ok(module::JSON_ID) => crate::JSON_TYPE.to_owned(),
+            Ok(crate::bloom::ID) => crate::BLOOM_TYPE.to_owned(),
             Ok(id) => format!("module {}", module::name(id)),
             Err(_) => "module".to_owned(),
         },

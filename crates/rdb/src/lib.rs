@@ -6,6 +6,7 @@
 //! file is anything that implements [`std::io::Read`].
 
 mod aof;
+mod bloom;
 mod crc64;
 mod dump;
 mod error;
@@ -22,6 +23,7 @@ mod value;
 mod write;
 
 pub use aof::{parse_manifest, read_command};
+pub use bloom::{Bloom, BloomLayer};
 pub use crc64::Crc64;
 pub use dump::{
     dump, dump_for, has_field_deadlines, kind_of, load, load_parts, load_within, may_have_producers,
@@ -40,6 +42,10 @@ pub const VALUE_MEMORY_MAX: u64 = 4 << 30;
 
 /// The type of JSON documents, as TYPE and [`kind_of`] name it.
 pub const JSON_TYPE: &str = "ReJSON-RL";
+/// The type of Bloom filters.
+pub const BLOOM_TYPE: &str = "MBbloom--";
+/// The types of modules that are read and written. Such a value is always one [`Part`].
+pub const MODULE_TYPES: [&str; 2] = [JSON_TYPE, BLOOM_TYPE];
 
 /// Latest version of the format that is read. Numbers from 80 on are Valkey's.
 pub const VERSION_MAX: u16 = 99;

@@ -3,7 +3,7 @@
 use crate::input::Input;
 use crate::packed::{self, Element, Form};
 use crate::part::{Part, Sink};
-use crate::{Error, VERSION_VALKEY, module, stream};
+use crate::{Error, VERSION_VALKEY, bloom, module, stream};
 use std::io::Read;
 
 /// Latest deadline of a field; Redis has 48 bits for it.
@@ -80,6 +80,10 @@ fn parts<R: Read>(
                 let text = module::read_json(input)?;
                 input.tolerate(sink(Part::Json(text)))
             }
+            bloom::ID => match bloom::read(input)? {
+                Some(filter) => input.tolerate(sink(Part::Bloom(filter))),
+                None => Ok(()),
+            },
             id => {
                 input.note_defect(Error::Module(module::name(id)));
                 module::skip(input)

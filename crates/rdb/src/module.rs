@@ -1,5 +1,5 @@
-//! Values of modules. JSON documents are read and written. Of all others only the names are read,
-//! and where they end.
+//! Values of modules. JSON documents are read and written here, and Bloom filters in `bloom`. Of
+//! all others only the names are read, and where they end.
 
 use crate::Error;
 use crate::input::Input;
@@ -11,9 +11,11 @@ const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxy
 
 /// The id of `ReJSON-RL` in version 3, whose value is one string with the text.
 pub(crate) const JSON_ID: u64 = 0x45e2_5238_df91_2c03;
-/// The marks before a string and after the last part of a value.
-const STRING: u64 = 5;
-const END: u64 = 0;
+/// The marks before each part of a value, and after the last one.
+pub(crate) const UNSIGNED: u64 = 2;
+pub(crate) const DOUBLE: u64 = 4;
+pub(crate) const STRING: u64 = 5;
+pub(crate) const END: u64 = 0;
 
 /// Reads the text of a JSON document, which follows its id.
 pub(crate) fn read_json<R: Read>(input: &mut Input<R>) -> Result<Vec<u8>, Error> {
@@ -38,12 +40,18 @@ pub(crate) fn name(id: u64) -> String {
 
 /// Passes over what a module wrote: parts that say what they are, up to an end mark.
 pub(crate) fn skip<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
+    skip_from(input.number()?, input)
+}
+
+/// Like [`skip`], when the mark of the next part has been read.
+pub(crate) fn skip_from<R: Read>(mark: u64, input: &mut Input<R>) -> Result<(), Error> {
+    let mut first = Some(mark);
     loop {
-        match input.number()? {
+        match first.take().map_or_else(|| input.number(), Ok)? {
             END => return Ok(()),
-            1 | 2 => drop(input.number()?),
+            1 | UNSIGNED => drop(input.number()?),
             3 => drop(input.array::<4>()?),
-            4 => drop(input.array::<8>()?),
+            DOUBLE => drop(input.array::<8>()?),
             STRING => {
                 let string = input.string()?;
                 input.give_back(&string);

@@ -1,8 +1,8 @@
 //! The parts in which a value is read, and how they are collected into a [`Value`].
 
-use crate::Error;
 use crate::input::ELEMENT_BYTES;
 use crate::value::{Entry, Field, Stream, StreamId, Value};
+use crate::{Bloom, Error};
 use std::collections::HashSet;
 
 /// One part of a value. All parts of a value are of the same type. Members and field names are not
@@ -32,6 +32,8 @@ pub enum Part<'a> {
     StreamEnd(Stream),
     /// The whole text of a JSON document.
     Json(Vec<u8>),
+    /// A whole Bloom filter.
+    Bloom(Bloom),
 }
 
 /// Receives the parts of a value. An error ends the reading.
@@ -58,6 +60,7 @@ impl Collector {
         let collected = value.get_or_insert_with(|| match part {
             Part::String(_) => Value::String(Vec::new()),
             Part::Json(_) => Value::Json(Vec::new()),
+            Part::Bloom(_) => Value::Bloom(Bloom::default()),
             Part::Element(_) => Value::List(Vec::new()),
             Part::Member(_) => Value::Set(Vec::new()),
             Part::Scored(..) => Value::Sorted(Vec::new()),
@@ -68,6 +71,7 @@ impl Collector {
             (Value::String(whole), Part::String(text)) | (Value::Json(whole), Part::Json(text)) => {
                 *whole = text;
             }
+            (Value::Bloom(whole), Part::Bloom(filter)) => *whole = filter,
             (Value::List(all), Part::Element(one)) | (Value::Set(all), Part::Member(one)) => {
                 all.push(copy(one)?);
             }
@@ -90,7 +94,11 @@ impl Collector {
     pub(crate) fn finish(self) -> Result<Value, Error> {
         let value = self.value.ok_or(crate::load::EMPTY)?;
         let repeats = match &value {
-            Value::String(_) | Value::List(_) | Value::Stream(_) | Value::Json(_) => false,
+            Value::String(_)
+            | Value::List(_)
+            | Value::Stream(_)
+            | Value::Json(_)
+            | Value::Bloom(_) => false,
             Value::Set(members) => has_duplicates(members.iter()),
             Value::Sorted(members) => has_duplicates(members.iter().map(|(member, _)| member)),
             Value::Hash(fields) => has_duplicates(fields.iter().map(|field| &field.name)),

@@ -17,6 +17,8 @@ pub enum Value {
     Stream(Stream),
     /// The text of a JSON document, which is not checked here.
     Json(Vec<u8>),
+    /// A Bloom filter.
+    Bloom(crate::Bloom),
 }
 
 impl Value {
@@ -30,6 +32,7 @@ impl Value {
             Value::Hash(_) => "hash",
             Value::Stream(_) => "stream",
             Value::Json(_) => crate::JSON_TYPE,
+            Value::Bloom(_) => crate::BLOOM_TYPE,
         }
     }
 
@@ -37,7 +40,7 @@ impl Value {
     /// streams, into one order, so that equal values compare as equal wherever they come from.
     pub fn sort(&mut self) {
         match self {
-            Value::String(_) | Value::List(_) | Value::Json(_) => {}
+            Value::String(_) | Value::List(_) | Value::Json(_) | Value::Bloom(_) => {}
             Value::Set(members) => members.sort_unstable(),
             Value::Sorted(members) => members.sort_unstable_by(|a, b| a.0.cmp(&b.0)),
             Value::Hash(fields) => fields.sort_unstable_by(|a, b| a.name.cmp(&b.name)),

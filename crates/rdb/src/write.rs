@@ -2,7 +2,7 @@
 
 use crate::packed::integer_of;
 use crate::value::{Field, Idempotence, Value};
-use crate::{VERSION_VALKEY, module, stream};
+use crate::{VERSION_VALKEY, bloom, module, stream};
 
 /// Version that the values of Redis 5 need, all but streams.
 pub(crate) const VERSION_OLDEST: u16 = 9;
@@ -27,7 +27,8 @@ pub(crate) fn version_for(value: &Value) -> u16 {
         | Value::Set(_)
         | Value::Sorted(_)
         | Value::Hash(_)
-        | Value::Json(_) => VERSION_OLDEST,
+        | Value::Json(_)
+        | Value::Bloom(_) => VERSION_OLDEST,
     }
 }
 
@@ -38,7 +39,7 @@ pub(crate) fn number_for(value: &Value, version: u16) -> Option<u8> {
         Value::List(_) => 1,
         Value::Set(_) => 2,
         Value::Sorted(_) => 5,
-        Value::Json(_) => 7,
+        Value::Json(_) | Value::Bloom(_) => 7,
         Value::Hash(fields) if earliest(fields).is_none() => 4,
         Value::Hash(_) if version >= VERSION_VALKEY => 22,
         Value::Hash(_) if version >= VERSION_DEADLINES => 24,
@@ -68,6 +69,7 @@ pub(crate) fn put_value(out: &mut Vec<u8>, value: &Value, number: u8) {
         Value::Hash(fields) => put_fields(out, fields, number),
         Value::Stream(stream) => stream::put(out, stream, number),
         Value::Json(text) => module::put_json(out, text),
+        Value::Bloom(filter) => bloom::put(out, filter),
     }
 }
 

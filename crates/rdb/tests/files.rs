@@ -22,6 +22,7 @@ fn text(bytes: &[u8]) -> String {
 fn lines(value: &Value) -> Vec<String> {
     let mut lines: Vec<String> = match value {
         Value::String(string) | Value::Json(string) => return vec![text(string)],
+        Value::Bloom(filter) => return vec![format!("{filter:?}")],
         Value::List(elements) => return elements.iter().map(|element| text(element)).collect(),
         Value::Set(members) => members.iter().map(|member| text(member)).collect(),
         Value::Sorted(members) => {

@@ -74,9 +74,14 @@ fn stream() -> impl Strategy<Value = Stream> {
 fn value() -> impl Strategy<Value = Value> {
     let score = any::<f64>().prop_filter("scores are numbers", |score| !score.is_nan());
     let deadline = proptest::option::of(0..1u64 << 48);
+    let layer = (1..1_u64 << 40, 1e-9..1.0, text()).prop_map(|(capacity, error_rate, bits)| {
+        rdb::BloomLayer { capacity, error_rate, hashes: 7, items: capacity / 2, bits }
+    });
     prop_oneof![
         text().prop_map(Value::String),
         text().prop_map(Value::Json),
+        (0..4_u64, vec(layer, 1..4))
+            .prop_map(|(expansion, layers)| Value::Bloom(rdb::Bloom { expansion, layers })),
         vec(text(), 1..50).prop_map(Value::List),
         btree_set(text(), 1..50).prop_map(|all| Value::Set(all.into_iter().collect())),
         btree_map(text(), score, 1..50).prop_map(|all| Value::Sorted(all.into_iter().collect())),

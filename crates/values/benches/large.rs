@@ -39,7 +39,7 @@ fn puts(kind: Kind, from: u64, to: u64, score: impl Fn(u64) -> f64) -> Edits {
         match kind {
             Kind::Hash => edits.field(&Field { name: &name[..8], value: &name, deadline: None }),
             Kind::Sorted => edits.score(&name, score(i)),
-            Kind::List | Kind::Set | Kind::Stream | Kind::Json => edits.add(&name),
+            Kind::List | Kind::Set | Kind::Stream | Kind::Json | Kind::Bloom => edits.add(&name),
         }
     }
     edits

@@ -18,7 +18,7 @@ impl Collection {
     pub fn new(kind: Kind, seed: u64) -> Collection {
         match kind {
             Kind::Stream => Collection::Large(Large::new(Packed::new(kind), kind, seed)),
-            Kind::List | Kind::Set | Kind::Sorted | Kind::Hash | Kind::Json => {
+            Kind::List | Kind::Set | Kind::Sorted | Kind::Hash | Kind::Json | Kind::Bloom => {
                 Collection::Small(Packed::new(kind))
             }
         }
@@ -30,6 +30,12 @@ impl Collection {
             packed if packed.fits() => Collection::Small(packed),
             packed => Collection::Large(Large::new(packed, Kind::Json, seed)),
         }
+    }
+
+    /// A Bloom filter with these bytes.
+    pub fn filter(bytes: &[u8]) -> Collection {
+        let packed = Packed::of_elements(Kind::Bloom, std::iter::once(bytes));
+        Collection::Large(Large::new(packed, Kind::Bloom, 0))
     }
 
     /// A copy of what is read. A large one shares its memory until one of them changes.

@@ -32,7 +32,7 @@ pub enum Edit<'a> {
     },
     /// A change of a stream, in the encoding of its module.
     Stream(&'a [u8]),
-    /// Replaces ranges of a JSON document's text. If one is beyond its end, nothing changes.
+    /// Replaces ranges of a document or filter. If one is beyond its end, nothing changes.
     Text(Replacements<'a>),
 }
 
@@ -202,7 +202,7 @@ impl Edits {
         put_bytes(&mut self.bytes, change);
     }
 
-    /// Replaces ranges of a JSON document's text. They must be in order and must not overlap.
+    /// Replaces ranges of a document or filter. They must be in order and must not overlap.
     pub fn replace_text<'t>(&mut self, ranges: impl Iterator<Item = (Range<usize>, &'t [u8])>) {
         self.begin(TEXT);
         put_bytes(&mut self.bytes, &Replacements::encode(ranges));
@@ -230,8 +230,10 @@ pub fn decode<'a>(kind: Kind, bytes: &mut &'a [u8]) -> Result<Option<Edit<'a>>, 
         (STREAM, Kind::Stream) => {
             take_bytes(bytes).filter(|change| stream::is_valid(change)).map(Edit::Stream)
         }
-        (TEXT, Kind::Json) => take_bytes(bytes).and_then(Replacements::decode).map(Edit::Text),
-        (_, Kind::Stream | Kind::Json) => None,
+        (TEXT, Kind::Json | Kind::Bloom) => {
+            take_bytes(bytes).and_then(Replacements::decode).map(Edit::Text)
+        }
+        (_, Kind::Stream | Kind::Json | Kind::Bloom) => None,
         (PUT, _) => take_bytes(bytes).filter(|one| element::is_valid(kind, one)).map(Edit::Put),
         (DROP, Kind::Set | Kind::Sorted | Kind::Hash) => take_bytes(bytes).map(Edit::Drop),
         (SPLICE, Kind::List | Kind::Sorted) => take_splice(kind, bytes),

@@ -109,7 +109,7 @@ pub(crate) fn put_field(out: &mut Vec<u8>, field: &Field<'_>) {
 /// Whether bytes from elsewhere are an element of this type.
 pub(crate) fn is_valid(kind: Kind, element: &[u8]) -> bool {
     match kind {
-        Kind::List | Kind::Set | Kind::Json => true,
+        Kind::List | Kind::Set | Kind::Json | Kind::Bloom => true,
         Kind::Sorted => element.len() >= SCORE_BYTES && !member(element).score.is_nan(),
         Kind::Hash => {
             let mut rest = element;
@@ -125,7 +125,7 @@ pub(crate) fn is_valid(kind: Kind, element: &[u8]) -> bool {
 #[inline]
 pub(crate) fn name(kind: Kind, element: &[u8]) -> &[u8] {
     match kind {
-        Kind::List | Kind::Set | Kind::Stream | Kind::Json => element,
+        Kind::List | Kind::Set | Kind::Stream | Kind::Json | Kind::Bloom => element,
         Kind::Sorted => member(element).name,
         Kind::Hash => field(element).name,
     }

@@ -38,8 +38,8 @@ enum Form {
     },
     /// Streams.
     Stream(Stream),
-    /// JSON documents, which stay packed at any size. A change copies all of one that is shared.
-    Json(Arc<Packed>),
+    /// JSON documents and Bloom filters. A change copies all of one that is shared.
+    Buffer(Arc<Packed>),
 }
 
 impl Large {
@@ -53,8 +53,8 @@ impl Large {
                 Form::Sorted { ordered: Sequence::new(Order::Bytes), named: named(kind) }
             }
             Kind::Stream => Form::Stream(Stream::new()),
-            Kind::Json => {
-                let form = Form::Json(Arc::new(packed));
+            Kind::Json | Kind::Bloom => {
+                let form = Form::Buffer(Arc::new(packed));
                 return Large { kind, form, deadlines: Deadlines::default() };
             }
         };
@@ -77,13 +77,13 @@ impl Large {
     pub fn as_stream(&self) -> Option<&Stream> {
         match &self.form {
             Form::Stream(stream) => Some(stream),
-            Form::Plain(_) | Form::Sorted { .. } | Form::Json(_) => None,
+            Form::Plain(_) | Form::Sorted { .. } | Form::Buffer(_) => None,
         }
     }
 
-    /// The text of a document, as its only element.
+    /// The bytes of a document or filter, as its only element.
     pub(crate) fn document(&self) -> Option<&Packed> {
-        if let Form::Json(document) = &self.form { Some(document) } else { None }
+        if let Form::Buffer(document) = &self.form { Some(document) } else { None }
     }
 
     /// The elements by the hashes of their names; none of lists and streams.
@@ -91,7 +91,7 @@ impl Large {
         match &self.form {
             Form::Plain(elements) if self.kind != Kind::List => Some(elements),
             Form::Sorted { named, .. } => Some(named),
-            Form::Plain(_) | Form::Stream(_) | Form::Json(_) => None,
+            Form::Plain(_) | Form::Stream(_) | Form::Buffer(_) => None,
         }
     }
 
@@ -111,7 +111,7 @@ impl Large {
     pub(crate) fn elements(&self) -> Option<&Sequence> {
         match &self.form {
             Form::Plain(elements) | Form::Sorted { ordered: elements, .. } => Some(elements),
-            Form::Stream(_) | Form::Json(_) => None,
+            Form::Stream(_) | Form::Buffer(_) => None,
         }
     }
 
@@ -124,7 +124,7 @@ impl Large {
                 Form::Plain(elements) => elements.bytes(),
                 Form::Sorted { ordered, named } => ordered.bytes() + named.bytes(),
                 Form::Stream(stream) => stream.bytes(),
-                Form::Json(document) => 2 * size_of::<Packed>() + document.allocated_bytes(),
+                Form::Buffer(document) => 2 * size_of::<Packed>() + document.allocated_bytes(),
             }
     }
 
@@ -147,7 +147,7 @@ impl Large {
     #[doc(hidden)]
     pub fn apply_with(&mut self, edit: &Edit<'_>, hint: Hint) {
         match (&mut self.form, *edit) {
-            (Form::Json(document), Edit::Text(_)) => Arc::make_mut(document).apply(edit),
+            (Form::Buffer(document), Edit::Text(_)) => Arc::make_mut(document).apply(edit),
             (Form::Plain(list), Edit::Put(element)) if self.kind == Kind::List => {
                 list.push(element)
             }
@@ -162,7 +162,7 @@ impl Large {
                 bulk::cut_sorted(ordered, named, place(at), place(remove));
             }
             (Form::Stream(stream), Edit::Stream(change)) => stream.apply(change),
-            (Form::Stream(_) | Form::Json(_), _) | (_, Edit::Stream(_) | Edit::Text(_)) => {}
+            (Form::Stream(_) | Form::Buffer(_), _) | (_, Edit::Stream(_) | Edit::Text(_)) => {}
         }
     }
 
@@ -171,7 +171,7 @@ impl Large {
         let (named, ordered) = match &mut self.form {
             Form::Plain(named) => (named, None),
             Form::Sorted { ordered, named } => (named, Some(ordered)),
-            Form::Stream(_) | Form::Json(_) => return,
+            Form::Stream(_) | Form::Buffer(_) => return,
         };
         let hint = hint.leaf();
         debug_assert!(hint.is_none() || hint == named.search(name).1, "an outdated hint");
@@ -201,7 +201,7 @@ impl Large {
     #[inline]
     pub fn shrunk(&self) -> Option<Packed> {
         let Some(elements) = self.elements() else {
-            let text = self.document()?.view().get(0)?;
+            let text = self.document().filter(|_| self.kind == Kind::Json)?.view().get(0)?;
             let is_small = fits_packed(self.kind, 1, 2 * text.len());
             return is_small.then(|| Packed::of_elements(self.kind, std::iter::once(text)));
         };
@@ -252,7 +252,7 @@ impl Large {
             Form::Plain(elements) => [Some(elements), deadlines.as_deref_mut()],
             Form::Sorted { ordered, named } => [Some(ordered), Some(named)],
             Form::Stream(stream) => return stream.compact(from, compactor),
-            Form::Json(document) => {
+            Form::Buffer(document) => {
                 Arc::get_mut(document).into_iter().for_each(|it| it.compact(compactor));
                 return Continue(());
             }
@@ -275,7 +275,7 @@ impl Large {
                 ordered.free_some(&mut parts) || named.free_some(&mut parts)
             }
             Form::Stream(stream) => stream.free_some(parts),
-            Form::Json(_) => false,
+            Form::Buffer(_) => false,
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Collections in memory: lists, sets, sorted sets, hashes, streams and JSON documents. A small one
-//! is a run of packed bytes, a large one has memory of its own. All changes are [`Edits`], which
-//! the log and replicas repeat. Knows no key, lock, command or clock.
+//! Collections in memory: lists, sets, sorted sets, hashes, streams, JSON documents and Bloom
+//! filters. A small one is a run of packed bytes, a large one has memory of its own. All changes
+//! are [`Edits`], which the log and replicas repeat. Knows no key, lock, command or clock.
 
 mod collection;
 mod compaction;
@@ -46,14 +46,22 @@ pub enum Kind {
     Stream = 5,
     /// One element: the text of a JSON document.
     Json = 6,
+    /// One element: the bytes of a Bloom filter. It is large at any size.
+    Bloom = 7,
 }
 
 impl Kind {
     /// The type with this number.
     pub fn from_number(number: u8) -> Option<Kind> {
-        [Kind::List, Kind::Set, Kind::Sorted, Kind::Hash, Kind::Stream, Kind::Json]
+        [Kind::List, Kind::Set, Kind::Sorted, Kind::Hash, Kind::Stream, Kind::Json, Kind::Bloom]
             .into_iter()
             .find(|kind| *kind as u8 == number)
+    }
+
+    /// Whether a value is a single element, which changes by [`Replacements`].
+    #[inline]
+    pub fn is_buffer(self) -> bool {
+        matches!(self, Kind::Json | Kind::Bloom)
     }
 
     /// Name as TYPE returns it.
@@ -65,6 +73,7 @@ impl Kind {
             Kind::Hash => "hash",
             Kind::Stream => "stream",
             Kind::Json => "ReJSON-RL",
+            Kind::Bloom => "MBbloom--",
         }
     }
 }

@@ -37,7 +37,7 @@ impl<'e> Rewrite<'e> {
         match *edit {
             Edit::Put(body) => {
                 let removed = match kind {
-                    Kind::List | Kind::Stream | Kind::Json => end..end,
+                    Kind::List | Kind::Stream | Kind::Json | Kind::Bloom => end..end,
                     Kind::Set | Kind::Hash | Kind::Sorted => range_of(element::name(kind, body)),
                 };
                 let at = match kind {
@@ -110,7 +110,7 @@ pub fn edit_run(
     (edit, hint): (&Edit<'_>, Hint),
     sizes: RangeInclusive<usize>,
 ) -> Option<usize> {
-    if kind == Kind::Json {
+    if kind.is_buffer() {
         return None;
     }
     let mut elements = &buffer[..used];

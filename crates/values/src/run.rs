@@ -128,7 +128,7 @@ pub(crate) fn find<'a>(kind: Kind, bytes: &'a [u8], name: &[u8]) -> Option<(usiz
     match kind {
         Kind::Hash => all.find(|(_, span)| is_it(element::field(span.element).name)),
         Kind::Sorted => all.find(|(_, span)| is_it(element::member(span.element).name)),
-        Kind::List | Kind::Set | Kind::Stream | Kind::Json => {
+        Kind::List | Kind::Set | Kind::Stream | Kind::Json | Kind::Bloom => {
             all.find(|(_, span)| is_it(span.element))
         }
     }
@@ -202,12 +202,12 @@ impl Packed {
                 _ => return false,
             }
         }
-        rest.is_empty() && (kind != Kind::Json || len == 1)
+        rest.is_empty() && (!kind.is_buffer() || len == 1)
     }
 
     /// Whether it may stay packed.
     pub fn fits(&self) -> bool {
-        fits_packed(self.kind, self.len, self.elements.len())
+        self.kind != Kind::Bloom && fits_packed(self.kind, self.len, self.elements.len())
     }
 
     /// Its type.
@@ -253,10 +253,15 @@ impl Packed {
         self.len = rewrite.len;
     }
 
-    /// Changes the only element. Any number of ranges take one pass over it.
+    /// Changes the only element. Any number of ranges take at most one pass over it.
     fn replace_text(&mut self, replacements: Replacements<'_>) {
         let Some(text) = self.view().get(0) else { return };
         let Some(len) = replacements.len_after(text.len()) else { return };
+        if replacements.iter().all(|(old, new)| old.len() == new.len()) {
+            let start = self.elements.len() - len;
+            let text = &mut self.elements[start..];
+            return replacements.iter().for_each(|(old, new)| text[old].copy_from_slice(new));
+        }
         let (head, used) = (Number::new(len as u64), self.elements.len());
         let (after, mut ranges) = (head.len() + len, replacements.iter());
         let spare = after / TEXT_SPARE_PART;

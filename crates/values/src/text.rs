@@ -1,4 +1,4 @@
-//! Replaced ranges of a JSON document's text. Each is encoded as its distance from the previous
+//! Replaced ranges of a document or filter. Each is encoded as its distance from the previous
 //! one, the number of removed bytes, and the new bytes behind their length.
 
 use crate::run::{put_bytes, put_number, take_bytes, take_number};

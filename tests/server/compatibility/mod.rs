@@ -121,8 +121,9 @@ fn has_token(arguments: &[Argument], token: &str) -> bool {
 #[test]
 fn page_lists_the_commands_that_only_crabcache_has() {
     let own = Table::under("Only in CrabCache");
-    // Redis has the JSON commands in a module, which the facts do not cover.
-    for spec in spec::commands().filter(|spec| spec.family != spec::Family::Json) {
+    // Redis has these commands in modules, which the facts do not cover.
+    let modules = [spec::Family::Json, spec::Family::Bloom];
+    for spec in spec::commands().filter(|spec| !modules.contains(&spec.family)) {
         let is_own = facts().all(|fact| fact.command != spec.name);
         assert_eq!(own.has(spec.name), is_own, "{}", spec.name);
     }

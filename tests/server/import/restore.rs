@@ -184,7 +184,7 @@ fn what_cannot_be_replayed_is_named() {
     let (scratch, start) = (Scratch::new(), commands(&["SET a 1"]));
     let whole = commands(&["SET b 2"]);
     for (tail, text) in [
-        (commands(&["BF.ADD seen 1"]), "1 (command BF.ADD), such as 'seen'"),
+        (commands(&["CF.ADD seen 1"]), "1 (command CF.ADD), such as 'seen'"),
         (commands(&["LPUSH a 1"]), "WRONGTYPE"),
         (commands(&["MULTI", "SET b 2"]), "middle of a transaction"),
         (whole[..whole.len() - 3].to_vec(), "middle of a command"),

@@ -1,6 +1,6 @@
 //! Describes whole collections as effects, for the log and for walks: a small one as a Put, a large
-//! one as an empty Put and changes of bounded size. A JSON document is always one Put, so that
-//! nobody has a part of it. Needs no lock.
+//! one as an empty Put and changes of bounded size. A document or filter is always one Put, so
+//! that nobody has a part of it. Needs no lock.
 
 use super::store::LentLarge;
 use crate::command::Time;
@@ -26,7 +26,7 @@ impl Export {
     /// Passes the effects of the next part to `put`, and returns whether there are more parts.
     pub(super) fn step(&mut self, mut put: impl FnMut(&Effect<'_>)) -> bool {
         let (kind, key, mut edits) = (self.large.kind(), &*self.key, Edits::new());
-        if kind == Kind::Json {
+        if kind.is_buffer() {
             export_small(self.large.view(), key, self.deadline, put);
             return false;
         }

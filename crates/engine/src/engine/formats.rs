@@ -12,6 +12,8 @@ pub(super) struct Formats {
     pub(super) producers: Format,
     /// JSON documents.
     pub(super) documents: Format,
+    /// Bloom filters.
+    pub(super) filters: Format,
 }
 
 impl Formats {
@@ -21,6 +23,7 @@ impl Formats {
         if matches!(effect, Effect::Put { .. } | Effect::Change { .. }) {
             self.producers.note(|| effect.changes_producers());
             self.documents.note(|| effect.has_document());
+            self.filters.note(|| effect.has_filter());
         }
     }
 }
@@ -82,5 +85,17 @@ impl Engine {
     #[doc(hidden)]
     pub fn has_documents(&self) -> bool {
         self.formats.documents.is_used()
+    }
+
+    /// Like [`Engine::allow_producers`], for Bloom filters.
+    #[doc(hidden)]
+    pub fn allow_filters(&self, is_allowed: bool) {
+        self.formats.filters.is_refused.store(!is_allowed, Ordering::Release);
+    }
+
+    /// Whether any key or record since the node started has had a Bloom filter.
+    #[doc(hidden)]
+    pub fn has_filters(&self) -> bool {
+        self.formats.filters.is_used()
     }
 }

@@ -3,6 +3,7 @@
 
 mod admission;
 mod costs;
+mod filters;
 mod forecast;
 
 pub use admission::Growth;

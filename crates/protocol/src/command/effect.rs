@@ -409,6 +409,17 @@ impl<'a> Effect<'a> {
         )
     }
 
+    /// Whether it stores or changes a Bloom filter. That needs message version 21 and file
+    /// version 11.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_filter(&self) -> bool {
+        matches!(
+            self,
+            Effect::Put { kind: Kind::Bloom, .. } | Effect::Change { kind: Kind::Bloom, .. }
+        )
+    }
+
     /// Reads one effect from the front of `bytes` and advances `bytes` past it.
     ///
     /// # Errors

@@ -24,7 +24,7 @@ impl Large {
     pub(crate) fn put_all(&mut self, elements: &[&[u8]]) {
         let kind = self.kind;
         match &mut self.form {
-            Form::Stream(_) | Form::Json(_) => return,
+            Form::Stream(_) | Form::Buffer(_) => return,
             Form::Plain(list) if kind == Kind::List => {
                 return list.append(elements.iter().copied());
             }

@@ -41,7 +41,7 @@ fn name(kind: Kind, element: &[u8]) -> Vec<u8> {
     match kind {
         Kind::Sorted => member(element).name.to_vec(),
         Kind::Hash => field(element).name.to_vec(),
-        Kind::List | Kind::Set | Kind::Stream | Kind::Json => element.to_vec(),
+        Kind::List | Kind::Set | Kind::Stream | Kind::Json | Kind::Bloom => element.to_vec(),
     }
 }
 
@@ -89,7 +89,9 @@ fn element(kind: Kind, id: u16, value: u8, long: bool) -> Vec<u8> {
             put_field(&mut element, &Field { name: &name, value: &value, deadline });
             take_bytes(&mut &element[..]).expect("an element").to_vec()
         }
-        Kind::List | Kind::Set | Kind::Stream | Kind::Json => text(id, id.is_multiple_of(40)),
+        Kind::List | Kind::Set | Kind::Stream | Kind::Json | Kind::Bloom => {
+            text(id, id.is_multiple_of(40))
+        }
     }
 }
 
@@ -157,7 +159,7 @@ fn check_structure(large: &Large) {
             named.check();
             assert_eq!(ordered.len(), named.len());
         }
-        Form::Stream(_) | Form::Json(_) => {}
+        Form::Stream(_) | Form::Buffer(_) => {}
     }
 }
 
@@ -251,7 +253,7 @@ fn check_freed(large: &Large) {
     match &large.form {
         Form::Plain(elements) => elements.check(),
         Form::Sorted { ordered, named } => [ordered, named].into_iter().for_each(|one| one.check()),
-        Form::Stream(_) | Form::Json(_) => {}
+        Form::Stream(_) | Form::Buffer(_) => {}
     }
 }
 

@@ -31,6 +31,8 @@ pub const VERSION_SHORT_EFFECTS: u32 = 8;
 pub const VERSION_PRODUCERS: u32 = 9;
 /// Like [`VERSION_PRODUCERS`], for files that may also contain JSON documents.
 pub const VERSION_DOCUMENTS: u32 = 10;
+/// Like [`VERSION_DOCUMENTS`], for files that may also contain Bloom filters.
+pub const VERSION_FILTERS: u32 = 11;
 /// The first version that may contain the groups of pinned databases.
 pub const VERSION_DATABASES: u32 = 4;
 /// The oldest version that this program reads. Version 2 may contain collections.
@@ -77,7 +79,7 @@ pub enum HeaderError {
     /// The header is valid, but has another version.
     #[error(
         "unsupported format version {0}; this version reads {VERSION_MIN} to \
-         {VERSION_DOCUMENTS}"
+         {VERSION_FILTERS}"
     )]
     Version(u32),
     /// The checksum is wrong.
@@ -179,7 +181,7 @@ impl Header {
             FileKind::Backup => &[VERSION_APPENDIX],
         };
         let of_all =
-            matches!(u32_at(8), VERSION_MIN..=VERSION | VERSION_PRODUCERS..=VERSION_DOCUMENTS);
+            matches!(u32_at(8), VERSION_MIN..=VERSION | VERSION_PRODUCERS..=VERSION_FILTERS);
         if !of_all && !of_kind.contains(&u32_at(8)) {
             return Err(HeaderError::Version(u32_at(8)));
         }
@@ -190,7 +192,9 @@ impl Header {
 
 /// The version that a file of an engine needs now.
 pub(crate) fn version_for(kind: FileKind, engine: &Engine) -> u32 {
-    if engine.has_documents() {
+    if engine.has_filters() {
+        VERSION_FILTERS
+    } else if engine.has_documents() {
         VERSION_DOCUMENTS
     } else if engine.has_producers() {
         VERSION_PRODUCERS

@@ -65,7 +65,7 @@ fn elements_encoding(view: View<'_>, has_outgrown: bool) -> &'static str {
         Kind::Hash if fits(512, 2 * VALUE_BYTES_MAX) => "listpack",
         Kind::Hash => "hashtable",
         Kind::Stream => "stream",
-        Kind::Json => "raw",
+        Kind::Json | Kind::Bloom => "raw",
     }
 }
 

@@ -10,7 +10,8 @@ const DEAD: u8 = 0x80;
 /// Type of the value: the number of a [`Kind`], or else a form of string, usually 0.
 const KIND_MASK: u8 = 0x70;
 const KIND_SHIFT: u32 = 4;
-/// A string that is followed by zeros to grow into, and by a trailer with their number.
+/// A string that is followed by zeros to grow into, and by a trailer with their number. It is
+/// never [`BIG`], unlike a Bloom filter, which has the same number.
 const PADDED: u8 = 7 << KIND_SHIFT;
 /// Size of that trailer.
 pub(super) const TRAILER_BYTES: usize = 2;
@@ -105,7 +106,7 @@ impl<'a> Raw<'a> {
 
     #[inline]
     fn trailer(&self) -> Option<u16> {
-        let last = self.value.last_chunk().filter(|_| self.flags & KIND_MASK == PADDED)?;
+        let last = self.value.last_chunk().filter(|_| self.flags & (BIG | KIND_MASK) == PADDED)?;
         Some(u16::from_le_bytes(*last))
     }
 
@@ -113,7 +114,7 @@ impl<'a> Raw<'a> {
     #[inline]
     pub(super) fn kind(&self) -> Option<Kind> {
         match self.flags & (BIG | KIND_MASK) {
-            COUNTED => None,
+            COUNTED | PADDED => None,
             SMALL_DOCUMENT | LARGE_DOCUMENT => Some(Kind::Json),
             flags => Kind::from_number(flags >> KIND_SHIFT),
         }

@@ -4,6 +4,7 @@
 //! Only if that does not fit, a measured forecast executes the reads without keeping their replies.
 
 use super::costs::{self, ANY, Returned, Stored};
+use super::filters::{self, Filters};
 use super::{Requirements, Transaction};
 use crate::command::reply::ReplyWriter;
 use crate::command::types::{Combine, SerialisedOp, TypedOp};
@@ -79,6 +80,7 @@ impl Transaction<'_> {
     pub fn reply_bytes_max(&mut self, key: &Key<'_>, op: &KeyOp<'_>, added_bytes: u64) -> u64 {
         match *op {
             KeyOp::Typed(TypedOp::Serialised(SerialisedOp::Restore(_))) => return u64::MAX,
+            _ if filters::may_grow(op) => return u64::MAX,
             KeyOp::Typed(TypedOp::Json(op))
                 if matches!(costs::stored_by_document(op), Stored::PerMatch(..)) =>
             {
@@ -101,7 +103,14 @@ impl Transaction<'_> {
         let (added_bytes, pending, total) = Default::default();
         let mut forecaster =
             Forecaster { transaction: self, measured, added_bytes, pending, total };
+        let grows_filter =
+            |it: &Command<'_>| matches!(it, Command::Key(_, op) if filters::may_grow(op));
+        let mut filters =
+            needs.commands.iter().any(|it| grows_filter(&it.0)).then(Filters::default);
         for (command, arg_bytes) in &needs.commands {
+            if let Some(filters) = &mut filters {
+                forecaster.add_layers(filters, command);
+            }
             forecaster.add(command, *arg_bytes);
             if measured.is_some_and(|limit| forecaster.total.reply_bytes > limit.bytes) {
                 break;
@@ -284,6 +293,16 @@ impl<'c> Forecaster<'_, '_, 'c> {
         increase(&mut self.total.certain_bytes, certain);
         increase(&mut self.total.possible_bytes, possible);
         self.grow(name, certain);
+    }
+
+    /// Adds the layers that a command gives a Bloom filter.
+    fn add_layers(&mut self, filters: &mut Filters<'c>, command: &Command<'c>) {
+        let stored = |name: &[u8]| types::bloom::last_layer(self.value(name)?.elements()?);
+        let bytes = filters.follow(command, self.value_bytes_max() as usize, stored);
+        increase(&mut self.total.certain_bytes, bytes);
+        if let Command::Key(name, _) = *command {
+            self.grow(name, bytes);
+        }
     }
 
     /// By how much the value of a RESTORE is larger than its payload.

@@ -3,6 +3,7 @@
 
 mod bits;
 mod bitwise;
+pub(super) mod bloom;
 mod conditional;
 mod documents;
 mod draws;
@@ -59,6 +60,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &TypedOp<'_>, out: &mut dyn Reply
         TypedOp::Stream(op) => streams::execute(at, op, out),
         TypedOp::Serialised(op) => serialised::execute(at, op, out),
         TypedOp::Json(op) => documents::execute(at, *op, out),
+        TypedOp::Bloom(op) => bloom::execute(at, *op, out),
     };
     if let Err(refusal) = done {
         out.error(refusal.text(|| at.store.out_of_memory()));

@@ -62,7 +62,7 @@ pub(super) fn is_dense(bytes: &[u8]) -> bool {
 
 /// The register of an element, and the least value that it has with this element.
 fn register_of(element: &[u8]) -> (usize, u8) {
-    let hash = murmur(element);
+    let hash = murmur(element, SEED);
     // The bit behind the last one ends the search.
     let zeros = ((hash >> INDEX_BITS) | 1 << (64 - INDEX_BITS)).trailing_zeros() as u8 + 1;
     (hash as usize & (REGISTERS - 1), zeros)
@@ -276,11 +276,15 @@ fn sigma(mut x: f64) -> f64 {
     }
 }
 
-/// MurmurHash64A (A. Appleby, public domain) with the seed that Redis uses.
-fn murmur(bytes: &[u8]) -> u64 {
-    const M: u64 = 0xc6a4_a793_5bd1_e995;
-    const SEED: u64 = 0xadc8_3b19;
-    let mut hash = SEED ^ (bytes.len() as u64).wrapping_mul(M);
+/// The seed of Redis's HyperLogLogs.
+const SEED: u64 = 0xadc8_3b19;
+pub(super) const MURMUR_MULTIPLIER: u64 = 0xc6a4_a793_5bd1_e995;
+
+/// MurmurHash64A (A. Appleby, public domain).
+#[inline]
+pub(super) fn murmur(bytes: &[u8], seed: u64) -> u64 {
+    const M: u64 = MURMUR_MULTIPLIER;
+    let mut hash = seed ^ (bytes.len() as u64).wrapping_mul(M);
     let (words, tail) = bytes.as_chunks::<8>();
     for word in words {
         let mut k = u64::from_le_bytes(*word).wrapping_mul(M);

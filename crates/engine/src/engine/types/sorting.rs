@@ -56,7 +56,7 @@ pub(super) fn sort(
 fn selected<'l>(locked: &'l Locked<'_, '_>, op: &SortOp<'_>) -> Result<Vec<&'l [u8]>, Refusal> {
     let view = match locked.elements(0) {
         None => return Ok(Vec::new()),
-        Some(Some(view)) if !matches!(view.kind(), Kind::Hash | Kind::Stream | Kind::Json) => view,
+        Some(Some(view)) if matches!(view.kind(), Kind::List | Kind::Set | Kind::Sorted) => view,
         Some(_) => return Err(Refusal::WrongType),
     };
     let skip = usize::try_from(op.offset).unwrap_or(0).min(view.len());

@@ -70,6 +70,8 @@ const ARGUMENTS: &[&str] = &[
     "json.numincrby @json $.n 1", "json.nummultby @json $.n 2", "json.numpowby @json $.n 2",
     r#"json.strappend @json $.s "v""#, "json.arrappend @json $.a 1", "json.arrtrim @json $.a 1 1",
     "json.arrinsert @json $.a 1 1", "rename @json @new",
+
+    "bf.add @bloom v", "bf.madd @bloom v w", "bf.insert @bloom items v w", "rename @bloom @new",
 ];
 
 /// These also log each element that they choose, here one.
@@ -89,7 +91,7 @@ const WHOLE_RESULT: &[&str] = &[
     "georadius @places 0 0 999 km store @new", "georadiusbymember @places #7 999 km store @new",
     "move @text 1", "copy @text @new db 1", "copy @text elsewhere", "copy @medium @new",
     "rename @text elsewhere", "renamenx @list elsewhere", "setbit @new 800000 1",
-    "setrange @new 100000 v", "bitfield @new set u8 800000 7",
+    "setrange @new 100000 v", "bitfield @new set u8 800000 7", "bf.reserve @new 0.01 99999",
 ];
 
 /// These cannot be written as a line of words, or are not executed by the engine.
@@ -125,6 +127,7 @@ fn create(name: &str) -> Vec<String> {
         "json" => {
             vec![format!(r#"json.set @json $ {{"n":3,"b":true,"s":"{long}","a":["{long}",1]}}"#)]
         }
+        "bloom" => vec!["bf.reserve @bloom 0.01 1000000".into()],
         "few" => vec!["hset @few doc #1".into()],
         "hash" => vec![
             format!("hset @hash doc {long}{}", all(ELEMENTS, |i| format!(" {i} #{i}"))),
@@ -222,6 +225,9 @@ fn commands_that_log_more_than_their_arguments_are_documented() {
     let words: Vec<_> = section.expect("a section").split(|c: char| !c.is_alphabetic()).collect();
     for line in [CHOSEN_ELEMENTS, WHOLE_RESULT].concat() {
         let name = spec_of(line).name.to_uppercase();
-        assert!(words.contains(&&*name), "docs/operate/persistence.md does not list {name}");
+        assert!(
+            name.split('.').all(|word| words.contains(&word)),
+            "docs/operate/persistence.md does not list {name}"
+        );
     }
 }

@@ -1,6 +1,7 @@
 //! Replies of data commands in corner cases, and their newer options. The expected replies are
 //! those of Redis 8.8, or of Valkey 9.1 for its own options.
 
+mod bloom;
 mod documents;
 mod errors;
 mod geo;

@@ -72,7 +72,8 @@ pub(in crate::command) fn scan(call: Call<'_>) -> Parsed<'_> {
 
 /// A type's name as TYPE returns it, or the given text if there is no such type.
 fn type_name(given: &[u8]) -> &[u8] {
-    let names: [&[u8]; 7] = [b"string", b"list", b"set", b"zset", b"hash", b"stream", b"ReJSON-RL"];
+    let names: [&[u8]; 8] =
+        [b"string", b"list", b"set", b"zset", b"hash", b"stream", b"ReJSON-RL", b"MBbloom--"];
     names.into_iter().find(|name| name.eq_ignore_ascii_case(given)).unwrap_or(given)
 }
 

@@ -460,6 +460,8 @@ const SAMPLES: &[&str] = &[
     "setbit key 2 1",
     "restore key 0 payload",
     "bitpos key 1",
+    "bf.reserve key 0.1 1",
+    "bf.insert key items a",
     "linsert key before a b",
     "lmove key1 key2 left right",
     "lmpop 1 key1 left",

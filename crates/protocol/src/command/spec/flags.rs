@@ -202,11 +202,13 @@ pub enum Category {
     Scripting,
     /// JSON documents.
     Json,
+    /// Bloom filters.
+    Bloom,
 }
 
 impl Category {
     /// All categories, in the order of ACL CAT.
-    pub const ALL: [Category; 22] = [
+    pub const ALL: [Category; 23] = [
         Category::Keyspace,
         Category::Read,
         Category::Write,
@@ -229,6 +231,7 @@ impl Category {
         Category::Transaction,
         Category::Scripting,
         Category::Json,
+        Category::Bloom,
     ];
 
     /// Name of the category, with the `@` that COMMAND shows.
@@ -256,6 +259,7 @@ impl Category {
             Category::Transaction => "@transaction",
             Category::Scripting => "@scripting",
             Category::Json => "@json",
+            Category::Bloom => "@bloom",
         }
     }
 

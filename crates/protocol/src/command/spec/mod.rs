@@ -71,11 +71,13 @@ pub enum Family {
     Scripts,
     /// JSON documents.
     Json,
+    /// Bloom filters.
+    Bloom,
 }
 
 impl Family {
     /// All families, in order of declaration.
-    pub const ALL: [Family; 16] = [
+    pub const ALL: [Family; 17] = [
         Family::Get,
         Family::Set,
         Family::Counter,
@@ -92,6 +94,7 @@ impl Family {
         Family::Streams,
         Family::Scripts,
         Family::Json,
+        Family::Bloom,
     ];
 
     /// Index in [`Family::ALL`].
@@ -119,6 +122,7 @@ impl Family {
             Family::Streams => "stream",
             Family::Scripts => "script",
             Family::Json => "json",
+            Family::Bloom => "bloom",
         }
     }
 }

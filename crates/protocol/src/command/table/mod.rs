@@ -7,6 +7,7 @@ pub(in crate::command) mod lookup;
 mod acl;
 mod admin;
 mod bits;
+mod bloom;
 mod client;
 mod cluster;
 mod commands;
@@ -74,6 +75,7 @@ const ROWS: &[&[Spec]] = &[
     migrate::ROWS,
     hotkeys::ROWS,
     standby::ROWS,
+    bloom::ROWS,
     json::ROWS,
 ];
 

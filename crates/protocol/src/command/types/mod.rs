@@ -1,6 +1,8 @@
 //! Operations on collections, one file a family: the enum, and the parsers that make it.
 
 pub(in crate::command) mod bits;
+#[doc(hidden)]
+pub mod bloom;
 pub(in crate::command) mod conditional;
 pub(in crate::command) mod field_expiry;
 pub(in crate::command) mod geo;
@@ -63,6 +65,9 @@ pub enum TypedOp<'a> {
     /// A JSON document.
     #[doc(hidden)]
     Json(json::JsonOp<'a>),
+    /// A Bloom filter.
+    #[doc(hidden)]
+    Bloom(bloom::BloomOp<'a>),
 }
 
 /// An operation on several collections, whose keys are given apart. It is atomic on a node.

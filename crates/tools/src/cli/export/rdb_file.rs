@@ -14,6 +14,8 @@ const FIELD_TTLS: &str = "the fields were exported without them, because Redis a
     them differently: add --for redis or --for valkey";
 const DOCUMENTS: &str = "a server without the JSON module refuses a file with documents; if yours \
      has it, add --for redis or --for valkey";
+const FILTERS: &str = "a server without RedisBloom refuses a file with Bloom filters; if yours has \
+     it, use --for redis";
 const PRODUCERS: &str = "the entries were exported without them, because only Redis 8.6 and later \
     can load them: add --for redis-8.6";
 const FLAGS: &str = "the values were exported without them, because RDB files have no flags";
@@ -73,8 +75,12 @@ impl<'a> RdbFile<'a> {
             Err(reason) => return Ok(Outcome::Failed(reason.clone())),
             Ok(payload) => payload,
         };
-        if self.flavor == Flavor::Any && rdb::kind_of(payload) == rdb::JSON_TYPE {
-            return Ok(Outcome::Failed(DOCUMENTS.into()));
+        match (self.flavor, rdb::kind_of(payload).as_str()) {
+            (Flavor::Any, rdb::JSON_TYPE) => return Ok(Outcome::Failed(DOCUMENTS.into())),
+            (Flavor::Any | Flavor::Valkey, rdb::BLOOM_TYPE) => {
+                return Ok(Outcome::Failed(FILTERS.into()));
+            }
+            _ => {}
         }
         if metadata.flags != 0 {
             self.report.fail(name, "memcached flags", FLAGS);

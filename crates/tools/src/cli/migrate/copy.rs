@@ -149,7 +149,7 @@ impl<'a> Copier<'a> {
         budget: Budget,
     ) -> Result<KeyResult, MigrateError> {
         let (kind, outcome) = self.copy_in_pieces(node, key, size, budget)?;
-        if kind == rdb::JSON_TYPE && size <= budget.dump_bytes {
+        if rdb::MODULE_TYPES.contains(&&*kind) && size <= budget.dump_bytes {
             return Ok(self.copy_whole(node, &[key])?.pop().unwrap_or((kind, outcome)));
         }
         let dump_may_work = match outcome {

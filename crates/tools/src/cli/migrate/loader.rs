@@ -350,5 +350,5 @@ fn kind_of(key: &StoredKey) -> Option<Kind> {
 /// Whether CrabCache has the type of a key's value.
 fn is_supported(key: &StoredKey) -> bool {
     kind_of(key).is_some()
-        || key.payload.as_ref().is_ok_and(|it| rdb::kind_of(it) == rdb::JSON_TYPE)
+        || key.payload.as_ref().is_ok_and(|it| rdb::MODULE_TYPES.contains(&&*rdb::kind_of(it)))
 }

@@ -284,10 +284,10 @@ mod tests {
         let mut report = Report { copied: 1, bytes: 3 << 20, ..Report::default() };
         report.note("not checked: evictions".to_owned());
         assert!(report.is_complete());
-        report.fail(b"doc:\x00", "module MBbloom--", "unsupported");
+        report.fail(b"doc:\x00", "module TSDB-TYPE", "unsupported");
         assert!(!report.is_complete() && report.has_failed(0, b"doc:\x00"));
         let expected = "copied: 1 keys, 3 MiB\n\
-            not copied: 1 (module MBbloom--), such as 'doc:\\x00': unsupported\n\
+            not copied: 1 (module TSDB-TYPE), such as 'doc:\\x00': unsupported\n\
             not checked: evictions\n";
         assert_eq!(report.to_string(), expected);
 

@@ -150,6 +150,7 @@ pub(super) struct Content {
     pub(super) absent: GroupSet,
     has_producers: bool,
     has_documents: bool,
+    has_filters: bool,
     pub(super) closed: bool,
     /// Whether the current group has data already.
     pub(super) is_within_group: bool,
@@ -161,6 +162,7 @@ impl Content {
     /// See [`BackupFacts::keys_version`].
     pub(super) fn keys_version(&self) -> u32 {
         match (self.has_documents, self.has_producers) {
+            _ if self.has_filters => segment::VERSION_FILTERS,
             (true, _) => segment::VERSION_DOCUMENTS,
             (false, true) => segment::VERSION_PRODUCERS,
             (false, false) => segment::VERSION,
@@ -235,6 +237,7 @@ impl Content {
             }
             self.has_producers |= effect.changes_producers();
             self.has_documents |= effect.has_document();
+            self.has_filters |= effect.has_filter();
             self.living.apply(&effect);
         }
         Ok(())

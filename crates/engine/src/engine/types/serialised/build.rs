@@ -3,6 +3,7 @@
 
 use super::{is_live, streams};
 use crate::command::Time;
+use crate::engine::types::bloom;
 use crate::limits::{RESTORE_MEMORY_MAX, RESTORE_STEP_BYTES};
 use rdb::{Error, Part};
 use values::{Collection, Edits, Field, Hint, Kind};
@@ -57,6 +58,12 @@ impl Builder {
                     _ => Error::Data("the document is not valid JSON"),
                 })?;
                 self.built = Some(Built::Collection(Collection::document(value.text(), self.seed)));
+                self.elements = 1;
+                return Ok(());
+            }
+            Part::Bloom(filter) => {
+                let bytes = bloom::from_rdb(filter).ok_or(Error::Data("invalid Bloom filter"))?;
+                self.built = Some(Built::Collection(Collection::filter(&bytes)));
                 self.elements = 1;
                 return Ok(());
             }

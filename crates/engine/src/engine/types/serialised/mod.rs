@@ -3,7 +3,7 @@
 mod build;
 mod streams;
 
-use super::{Done, Refusal, documents};
+use super::{Done, Refusal, bloom, documents};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::streams::PRODUCERS_NEED_UPGRADE;
 use crate::command::types::{RestoreOp, SerialisedOp};
@@ -70,6 +70,7 @@ fn value_of(view: View<'_>, now: Time) -> rdb::Value {
             rdb::Value::Hash(live.map(field).collect())
         }
         Kind::Json => rdb::Value::Json(view.get(0).unwrap_or_default().to_vec()),
+        Kind::Bloom => rdb::Value::Bloom(bloom::to_rdb(view.get(0).unwrap_or_default())),
         Kind::Stream => {
             let stream = view.as_large().and_then(Large::as_stream);
             rdb::Value::Stream(stream.map(|it| streams::value_of(it, now)).unwrap_or_default())
@@ -128,11 +129,14 @@ fn restore(at: &mut Target<'_>, op: &RestoreOp<'_>, out: &mut dyn ReplyWriter) -
             {
                 return Err(Refusal::Other(PRODUCERS_NEED_UPGRADE));
             }
-            if new.view().kind() == Kind::Json {
-                documents::admit(at.store)?;
-                if new.view().iter().any(|text| text.len() > at.store.value_bytes_max()) {
-                    return Err(Refusal::Other(errors::TOO_LONG));
-                }
+            let (kind, bytes_max) = (new.view().kind(), at.store.value_bytes_max());
+            if kind.is_buffer() && new.view().iter().any(|bytes| bytes.len() > bytes_max) {
+                return Err(Refusal::Other(errors::TOO_LONG));
+            }
+            match kind {
+                Kind::Json => documents::admit(at.store)?,
+                Kind::Bloom => bloom::admit(at.store)?,
+                _ => {}
             }
             at.store.put_collection(at.key, new, op.deadline, at.now)?;
         }

@@ -102,7 +102,7 @@ fn copy_large(
     let mut copy =
         LargeCopy { source, writer, meter, key: &key.1, size, budget, has_field_ttls: false };
     let ((kind, outcome), has_field_ttls) = (copy.run(1)?, copy.has_field_ttls);
-    let needs_dump = |reason: &str| reason == CHANGED || kind == rdb::JSON_TYPE;
+    let needs_dump = |reason: &str| reason == CHANGED || rdb::MODULE_TYPES.contains(&&*kind);
     match &outcome {
         Outcome::Failed(reason) if needs_dump(reason) && size <= budget.dump_bytes => {
             return copy_whole(mirror, source, vec![key.clone()]);

@@ -20,7 +20,7 @@ use staging::Staging;
 pub(super) use staging::is_staging_name;
 
 pub(super) const UNSUPPORTED_TYPE: &str = "CrabCache does not support this type";
-const LARGE_DOCUMENT: &str = "a document is copied whole, and the source lacks the memory for that";
+const COPIED_WHOLE: &str = "this type is copied whole, and the source lacks the memory for that";
 pub(super) const CHANGED: &str =
     "it kept changing while it was copied; run again when nothing writes to it";
 
@@ -104,7 +104,7 @@ impl LargeCopy<'_> {
         *type_name = self.source.require(&[b"TYPE", self.key])?.into_text()?;
         let kind = Kind::named(type_name).ok_or_else(|| match type_name.as_str() {
             "none" => Outcome::Gone,
-            rdb::JSON_TYPE => Outcome::Failed(LARGE_DOCUMENT.to_owned()),
+            name if rdb::MODULE_TYPES.contains(&name) => Outcome::Failed(COPIED_WHOLE.to_owned()),
             _ => Outcome::Failed(UNSUPPORTED_TYPE.to_owned()),
         })?;
         let name = self.writer.name(self.key);

@@ -85,7 +85,7 @@ impl Pieces<'_> {
         let text = |number: u64| number.to_string().into_bytes();
         match part {
             Part::String(_) => unreachable!("a string is written with SET"),
-            Part::Json(_) => unreachable!("a document is written with RESTORE"),
+            Part::Json(_) | Part::Bloom(_) => unreachable!("this type is written with RESTORE"),
             Part::Element(element) => self.queue_element("RPUSH", &[element]),
             Part::Member(member) => self.queue_element("SADD", &[member]),
             Part::Scored(member, score) => {

@@ -1,0 +1,55 @@
+//! Predicts the layers that a transaction adds to Bloom filters, assuming that all items are new.
+
+use crate::command::types::TypedOp;
+use crate::command::types::bloom::BloomOp;
+use crate::command::{Command, KeyOp, KeysOp};
+use crate::engine::types::bloom::Layer;
+use std::collections::BTreeMap;
+
+/// Whether an operation can create a filter or add a layer to one.
+#[inline]
+pub(super) fn may_grow(op: &KeyOp<'_>) -> bool {
+    matches!(op, KeyOp::Typed(TypedOp::Bloom(BloomOp::Reserve(_) | BloomOp::Add { .. })))
+}
+
+/// The last layer of each key that the commands so far have changed; `None` if it has no filter.
+#[derive(Default)]
+pub(super) struct Filters<'c>(BTreeMap<&'c [u8], Option<Layer>>);
+
+impl<'c> Filters<'c> {
+    /// Follows a command, and returns the bytes that it adds to a filter. `stored` finds the last
+    /// layer that a key had before the transaction.
+    pub(super) fn follow(
+        &mut self,
+        command: &Command<'c>,
+        bytes_max: usize,
+        stored: impl Fn(&[u8]) -> Option<Layer>,
+    ) -> u64 {
+        let current = |name: &[u8]| self.0.get(name).copied().unwrap_or_else(|| stored(name));
+        match *command {
+            Command::Key(name, KeyOp::Typed(TypedOp::Bloom(op))) => {
+                let (options, items) = match op {
+                    BloomOp::Reserve(options) => (Some(options), 0),
+                    BloomOp::Add { items, options, creates, .. } => {
+                        (creates.then_some(options), items.len())
+                    }
+                    _ => return 0,
+                };
+                let old = current(name);
+                let first = old.or_else(|| Layer::first(options?, bytes_max).ok());
+                let new = first.map(|layer| layer.after(items, bytes_max));
+                self.0.insert(name, new);
+                let [old, new] = [old, new].map(|last| last.map_or(0, |last| last.end() as u64));
+                return new - old;
+            }
+            Command::Keys(KeysOp::Copy { from, to, .. }) => _ = self.0.insert(to, current(from)),
+            Command::Keys(KeysOp::Rename { from, to, .. }) => {
+                self.0.extend([(from, None), (to, current(from))]);
+            }
+            Command::Keys(op @ KeysOp::Delete(_)) => self.0.extend(op.keys().map(|it| (it, None))),
+            Command::Key(name, KeyOp::Delete) => _ = self.0.insert(name, None),
+            _ => {}
+        }
+        0
+    }
+}

@@ -1,0 +1,163 @@
+//! Commands on Bloom filters. Like a JSON document, a filter is a collection with one element,
+//! which changes by replaced ranges. Replicas and recovery therefore never hash an item.
+
+mod draft;
+mod filter;
+
+pub(in crate::engine) use filter::{Layer, from_rdb, to_rdb};
+
+use super::{Done, Refusal};
+use crate::command::Args;
+use crate::command::reply::ReplyWriter;
+use crate::command::types::bloom::{BloomOp, FilterOptions, PROPERTIES};
+use crate::engine::Store;
+use crate::engine::execute::Target;
+use crate::limits::BLOOM_UNCHECKED_BYTES;
+use draft::{Bounds, Draft};
+use filter::{ItemHash, Layers};
+use smallvec::SmallVec;
+use values::{Collection, Kind, View};
+
+const NOT_FOUND: Refusal = Refusal::Other("ERR not found");
+const EXISTS: Refusal = Refusal::Other("ERR item exists");
+const DAMAGED: Refusal = Refusal::Other("ERR the Bloom filter is damaged");
+const NEEDS_UPGRADE: Refusal = Refusal::Other(
+    "ERR Bloom filters need release 0.1.2 on all nodes and on the standby cluster; finish the \
+     upgrade first",
+);
+
+pub(super) fn execute(at: &mut Target<'_>, op: BloomOp<'_>, out: &mut dyn ReplyWriter) -> Done {
+    match op {
+        BloomOp::Reserve(_) if !at.look(Kind::Bloom)?.is_empty() => return Err(EXISTS),
+        BloomOp::Reserve(options) => {
+            edit(at, Some(options), 0, |_| Ok(()))?;
+            out.simple("OK");
+        }
+        BloomOp::Add { items, options, creates, is_array } => {
+            let Added { are_new, error } =
+                edit(at, creates.then_some(options), items.len(), |draft| add(draft, items))?;
+            if is_array {
+                out.array(are_new.len() + usize::from(error.is_some()));
+            }
+            are_new.into_iter().for_each(|is_new| out.boolean(is_new));
+            error.into_iter().for_each(|text| out.error(text));
+        }
+        BloomOp::Exists { items, is_array } => {
+            // As in RedisBloom, a key of another type contains nothing.
+            let (bytes, layers) = open(at.read(Kind::Bloom).unwrap_or(View::empty(Kind::Bloom)))?;
+            if is_array {
+                out.array(items.len());
+            }
+            for item in items.iter() {
+                out.boolean(filter::contains(&layers, ItemHash::of(item), |at| bytes[at]));
+            }
+        }
+        BloomOp::Count => out.integer(count(&open(at.read(Kind::Bloom)?)?.1) as i64),
+        BloomOp::Info(property) => info(&open(at.read(Kind::Bloom)?)?.1, property, out)?,
+    }
+    Ok(())
+}
+
+/// Checks that all readers of this node's records and files can take a filter.
+pub(super) fn admit(store: &Store) -> Done {
+    if store.formats.filters.admit() { Ok(()) } else { Err(NEEDS_UPGRADE) }
+}
+
+/// The last layer of a stored value, if that is a filter.
+pub(in crate::engine) fn last_layer(view: View<'_>) -> Option<Layer> {
+    if view.kind() == Kind::Bloom { open(view).ok()?.1.pop() } else { None }
+}
+
+/// The bytes and layers of a filter. Both are empty if the key is missing.
+fn open(view: View<'_>) -> Result<(&[u8], Layers), Refusal> {
+    let bytes = view.get(0).unwrap_or_default();
+    Ok((bytes, filter::layers(bytes).ok_or(DAMAGED)?))
+}
+
+/// Stores the result of `change`, which adds up to `items` items. A missing filter is created if
+/// there are options for it.
+fn edit<T>(
+    at: &mut Target<'_>,
+    options: Option<FilterOptions>,
+    items: usize,
+    change: impl Fn(&mut Draft<'_>) -> Result<T, Refusal>,
+) -> Result<T, Refusal> {
+    let (value_bytes, mut growth_max) = (at.store.value_bytes_max(), BLOOM_UNCHECKED_BYTES);
+    loop {
+        let (stored, layers) = open(at.look(Kind::Bloom)?)?;
+        let bounds = Bounds { value_bytes, memory_bytes: stored.len() + growth_max };
+        let (mut draft, mut created) = (Draft::new(stored, layers, items, bounds), Ok(()));
+        if stored.is_empty() {
+            let first = Layer::first(options.ok_or(NOT_FOUND)?, value_bytes);
+            created = draft.push(first.map_err(Refusal::Other)?);
+        }
+        match created.and_then(|()| change(&mut draft)) {
+            // Only hashing the items shows whether the filter grows. Make space and start again.
+            Err(Refusal::Full) => {
+                let growth = draft.growth;
+                at.store.make_room_to_grow(at.key, growth as u64, at.now)?;
+                growth_max = 2 * growth;
+            }
+            Err(refusal) => return Err(refusal),
+            Ok(result) if stored.is_empty() => {
+                let filter = Collection::filter(&draft.into_filter());
+                admit(at.store)?;
+                at.store.put_collection(at.key, filter, None, at.now)?;
+                return Ok(result);
+            }
+            Ok(result) => {
+                let edits = draft.into_edits();
+                return at.change(Kind::Bloom, &edits).map(|()| result);
+            }
+        }
+    }
+}
+
+/// The results for the items of a command, up to the first one for which the filter cannot grow.
+struct Added {
+    are_new: SmallVec<[bool; 16]>,
+    error: Option<&'static str>,
+}
+
+/// Adds items until the filter is full. Only a lack of memory fails the whole command.
+fn add(draft: &mut Draft<'_>, items: Args<'_>) -> Result<Added, Refusal> {
+    let mut are_new = SmallVec::new();
+    for item in items.iter() {
+        match draft.add(item) {
+            Err(Refusal::Other(text)) => return Ok(Added { are_new, error: Some(text) }),
+            is_new => are_new.push(is_new?),
+        }
+    }
+    Ok(Added { are_new, error: None })
+}
+
+fn count(layers: &[Layer]) -> u64 {
+    layers.iter().map(|layer| layer.items).sum()
+}
+
+fn info(layers: &[Layer], only: Option<usize>, out: &mut dyn ReplyWriter) -> Done {
+    let last = layers.last().ok_or(NOT_FOUND)?;
+    let values: [Option<u64>; PROPERTIES.len()] = [
+        Some(layers.iter().map(|layer| layer.capacity).sum()),
+        Some(last.end() as u64),
+        Some(layers.len() as u64),
+        Some(count(layers)),
+        Some(last.expansion).filter(|expansion| *expansion > 0),
+    ];
+    let selected = only.map_or(0..values.len(), |index| index..index + 1);
+    let has_names = only.is_none() || out.is_resp3();
+    match has_names {
+        true => out.map(selected.len()),
+        false => out.array(1),
+    }
+    for index in selected {
+        if has_names {
+            out.simple(PROPERTIES[index].1);
+        }
+        match values[index] {
+            Some(value) => out.integer(value as i64),
+            None => out.null(),
+        }
+    }
+    Ok(())
+}
