@@ -1,0 +1,190 @@
+//! Scans a shard for matches, ranks them, and loads the rows of the best.
+
+use smallvec::SmallVec;
+
+use super::best::{Best, Rank};
+use super::limits::{PREFETCH_DISTANCE, READ_WORK, VISIT_WORK};
+use super::matching::matches;
+use super::plan::Plan;
+use super::scoring::Scoring;
+use super::shortlist::{Location, Shortlist, is_beyond};
+use super::view::{Candidate, View};
+use super::window::Window;
+use crate::Error;
+use crate::index::{FieldIndex, PAGE_LEN};
+use crate::partial::Partial;
+use crate::request::Order;
+use crate::value::Value;
+use crate::vector::{Bounds, prefetch};
+
+/// A document without a vector comes after all others.
+const NO_VECTOR: Bounds = Bounds { lower: f64::INFINITY, upper: f64::INFINITY };
+
+#[derive(Default)]
+pub(super) struct Collector {
+    /// `None` if the request needs no scores, or has no words.
+    pub scoring: Option<Scoring>,
+    /// Without one, a document is loaded as soon as it is among the best so far.
+    pub shortlist: Option<Shortlist>,
+    pub best: Best,
+    pub partial: Partial,
+}
+
+impl Collector {
+    /// Advances `next` until the step's work is done. Returns whether the shard is finished.
+    pub(super) fn scan(
+        &mut self,
+        view: &View<'_>,
+        plan: &Plan<'_>,
+        next: &mut Location,
+    ) -> Result<bool, Error> {
+        if matches!(plan, Plan::Nothing) {
+            return Ok(true);
+        }
+        let (request, documents) = (view.request, view.index.documents());
+        let vectors = request.probes.first().and_then(|_| view.vectors(0));
+        let ranks_records = request.keep > 0 && matches!(request.order, Order::Key | Order::Score);
+        while (next.number as usize) < documents.page_count() * PAGE_LEN {
+            if view.is_spent() {
+                return Ok(false);
+            }
+            let window = view.prepare(|| Window::select(view, plan, next.number));
+            let mut ahead = window.candidates().skip(PREFETCH_DISTANCE);
+            for number in window.candidates() {
+                next.number = number;
+                if view.is_spent() {
+                    return Ok(false);
+                }
+                match (ahead.next(), vectors) {
+                    (Some(ahead), Some(vectors)) => vectors.prefetch(ahead),
+                    (Some(ahead), None) if ranks_records || !window.is_exact => {
+                        let record =
+                            documents.get(ahead).map_or(&[][..], |it| it.record.as_bytes());
+                        prefetch(&record[..record.len().min(128)]);
+                    }
+                    _ => {}
+                }
+                let Some(document) = view.document(number) else { continue };
+                let candidate = Candidate::new(number, document);
+                if !document.is_valid {
+                    self.partial.statistics.failures += 1;
+                } else if window.is_exact || matches(view, plan, &candidate) {
+                    self.partial.total += 1;
+                    if request.keep > 0 {
+                        self.consider(view, plan, &candidate, *next)?;
+                    }
+                }
+            }
+            next.number = window.end();
+        }
+        Ok(true)
+    }
+
+    #[inline]
+    fn consider(
+        &mut self,
+        view: &View<'_>,
+        plan: &Plan<'_>,
+        candidate: &Candidate<'_>,
+        location: Location,
+    ) -> Result<(), Error> {
+        let cutoff = self.shortlist.as_ref().map_or_else(|| self.best.cutoff(), Shortlist::cutoff);
+        if let Order::Distance { probe, descending: false } = view.request.order {
+            let bounds = view.bounds(probe, candidate.number).unwrap_or(NO_VECTOR);
+            if is_beyond(bounds.lower, cutoff)
+                || self.shortlist.as_mut().is_some_and(|list| list.postpone(bounds, location))
+            {
+                return Ok(());
+            }
+            return self.offer(view, plan, candidate);
+        }
+        match (self.rank(view, plan, candidate, cutoff), &mut self.shortlist) {
+            (None, _) => {}
+            (Some(rank), Some(shortlist)) => shortlist.add(rank, location),
+            (Some(rank), None) => self.load(view, plan, candidate, rank)?,
+        }
+        Ok(())
+    }
+
+    /// Loads a document from the shortlist. It may have been changed or replaced since the scan.
+    pub(super) fn revisit(
+        &mut self,
+        view: &View<'_>,
+        plan: &Plan<'_>,
+        number: u32,
+    ) -> Result<(), Error> {
+        if let Some(document) = view.document(number).filter(|it| it.is_valid)
+            && let candidate = Candidate::new(number, document)
+            && matches(view, plan, &candidate)
+            && view.request.knn.is_none_or(|knn| view.distance(knn.probe, &candidate).is_some())
+        {
+            self.offer(view, plan, &candidate)?;
+        }
+        Ok(())
+    }
+
+    fn offer(
+        &mut self,
+        view: &View<'_>,
+        plan: &Plan<'_>,
+        candidate: &Candidate<'_>,
+    ) -> Result<(), Error> {
+        let rank = self.rank(view, plan, candidate, self.best.cutoff());
+        rank.map_or(Ok(()), |rank| self.load(view, plan, candidate, rank))
+    }
+
+    /// The rank of a match, unless it is worse than the cutoff.
+    fn rank(
+        &self,
+        view: &View<'_>,
+        plan: &Plan<'_>,
+        candidate: &Candidate<'_>,
+        cutoff: Option<&Rank>,
+    ) -> Option<Rank> {
+        let number = |it: Option<f64>| it.map_or(Value::Null, Value::Number);
+        let (value, descending) = match view.request.order {
+            Order::Key => (Value::Null, false),
+            Order::Score => (Value::Number(self.score(view, plan, candidate)), true),
+            Order::Distance { probe, descending } => {
+                (number(view.distance(probe, candidate)), descending)
+            }
+            Order::Field { field, descending } => {
+                let value = match view.index.field(field) {
+                    FieldIndex::Numeric(it) => number(it.first.get(candidate.number).copied()),
+                    _ => view.read(candidate, |content| view.request.sort_value(field, content))?,
+                };
+                (value, descending)
+            }
+        };
+        view.spend(VISIT_WORK + value.bytes());
+        if cutoff.is_some_and(|it| it.beats(&value, candidate.record)) {
+            return None;
+        }
+        view.spend(8 * VISIT_WORK);
+        Some(Rank { value, descending, key: candidate.record.key().into() })
+    }
+
+    fn score(&self, view: &View<'_>, plan: &Plan<'_>, candidate: &Candidate<'_>) -> f64 {
+        let scoring = self.scoring.as_ref();
+        scoring.map_or(view.request.definition.score, |it| it.score(view, plan, candidate))
+    }
+
+    fn load(
+        &mut self,
+        view: &View<'_>,
+        plan: &Plan<'_>,
+        candidate: &Candidate<'_>,
+        rank: Rank,
+    ) -> Result<(), Error> {
+        let (request, score) = (view.request, self.score(view, plan, candidate));
+        let distances: SmallVec<[_; 2]> =
+            (0..request.probes.len()).map(|probe| view.distance(probe, candidate)).collect();
+        let row =
+            view.read(candidate, |content| request.row(&rank.key, score, &distances, content));
+        if let Some(row) = row.transpose()? {
+            view.spend(READ_WORK + row.bytes());
+            self.best.insert(rank, row);
+        }
+        Ok(())
+    }
+}

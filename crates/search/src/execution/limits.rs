@@ -1,0 +1,26 @@
+//! Limits of a query's steps. Work is measured in the time that scanning one byte of a code takes.
+
+/// A step ends with the document at which it has done this much work.
+pub(super) const STEP_WORK: usize = 512 << 10;
+/// The work of looking at a document, a term or a condition.
+pub(super) const VISIT_WORK: usize = 64;
+/// The work of finding a term or a key.
+pub(super) const LOOKUP_WORK: usize = 512;
+/// The work of reading a stored value or keeping a row, apart from its size.
+pub(super) const READ_WORK: usize = 2048;
+/// The work of parsing a byte of JSON or of a vector.
+pub(super) const PARSE_WORK: usize = 4;
+
+/// Pages of documents for which a condition is evaluated at once.
+pub(super) const WINDOW_PAGES: usize = 64;
+/// How many candidates ahead of the current one a scan prefetches.
+pub(super) const PREFETCH_DISTANCE: usize = 4;
+/// Most terms to which a query's prefixes are expanded. Beyond it, each document is tested.
+pub(super) const EXPANSIONS_MAX: usize = 1024;
+
+/// A request for more rows loads them as it finds them, without a shortlist.
+pub(super) const SHORTLIST_ROWS_MAX: usize = 2048;
+/// Most vectors whose exact distances are postponed. Further ones are calculated at once.
+pub(super) const POSTPONED_MAX: usize = 16 << 10;
+/// Most rows that one step moves into the result.
+pub(super) const DRAIN_ROWS_MAX: usize = 1024;

@@ -1,0 +1,79 @@
+//! Evaluates a plan for a single document, from its record.
+
+use super::limits::VISIT_WORK;
+use super::plan::{Plan, TermSet, Word};
+use super::view::{Candidate, View};
+use crate::index::record::{GAP, TextBody, floats, integers};
+
+pub(super) fn matches(view: &View<'_>, plan: &Plan<'_>, candidate: &Candidate<'_>) -> bool {
+    view.spend(VISIT_WORK);
+    let Candidate { number, record, .. } = *candidate;
+    match plan {
+        Plan::All | Plan::Optional(_) => true,
+        Plan::Nothing => false,
+        Plan::And(all) => all.iter().all(|it| matches(view, it, candidate)),
+        Plan::Or(any) => any.iter().any(|it| matches(view, it, candidate)),
+        Plan::Not(inner) => !matches(view, inner, candidate),
+        Plan::Weight(_, inner) => matches(view, inner, candidate),
+        Plan::Tag(set) => occurrences(view, set, record.body(set.field)) > 0,
+        Plan::Word(word) => frequency(view, word, candidate).is_some(),
+        Plan::Phrase(_, sequences) => sequences.iter().any(|(field, sequence)| {
+            let terms = TextBody::of(record.body(*field)).terms;
+            view.spend(terms.len());
+            (terms.as_chunks().0.windows(sequence.len()))
+                .any(|it| it[0] == sequence[0] && it == sequence)
+        }),
+        Plan::Numeric { field, numbers, min, max } => {
+            view.spend(record.body(*field).len());
+            let first = numbers.first.get(number).copied();
+            floats(record.body(*field)).chain(first).any(|it| (*min..=*max).contains(&it))
+        }
+        Plan::Geo { field, circle, .. } => {
+            let mut degrees = floats(record.body(*field));
+            std::iter::from_fn(|| degrees.next().zip(degrees.next())).any(
+                |(longitude, latitude)| {
+                    view.spend(4 * VISIT_WORK);
+                    circle.contains(longitude, latitude)
+                },
+            )
+        }
+        Plan::Missing(field) => record.digest(*field).is_none(),
+        Plan::VectorRange { probe, radius } => match view.bounds(*probe, number) {
+            Some(bounds) if bounds.upper <= *radius => true,
+            Some(bounds) if bounds.lower <= *radius => {
+                view.distance(*probe, candidate).is_some_and(|it| it <= *radius)
+            }
+            _ => false,
+        },
+        Plan::Documents(all) => all.binary_search(&number).is_ok(),
+    }
+}
+
+/// How often a word occurs, weighted by its fields, or `None` if it does not occur.
+pub(super) fn frequency(
+    view: &View<'_>,
+    word: &Word<'_>,
+    candidate: &Candidate<'_>,
+) -> Option<f64> {
+    let weighted = word.sets.iter().filter_map(|(weight, set)| {
+        let count = occurrences(view, set, TextBody::of(candidate.record.body(set.field)).terms);
+        (count > 0).then_some(weight * count as f64)
+    });
+    weighted.reduce(|a, b| a + b)
+}
+
+fn occurrences(view: &View<'_>, set: &TermSet<'_>, terms: &[u8]) -> usize {
+    if let ([only], []) = (&set.listed[..], &set.affixes[..]) {
+        view.spend(VISIT_WORK + terms.len());
+        return integers(terms).filter(|it| it == only).count();
+    }
+    view.spend(VISIT_WORK + terms.len() * (4 + 16 * set.affixes.len()));
+    let contains = |term: &u32| {
+        set.affixes.iter().any(|affix| {
+            let text = set.terms.text(*term);
+            view.spend(text.len());
+            affix.matches(text)
+        }) || set.listed.binary_search(term).is_ok()
+    };
+    integers(terms).filter(|it| *it != GAP).filter(contains).count()
+}

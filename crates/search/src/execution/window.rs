@@ -1,0 +1,153 @@
+//! Evaluates a plan for thousands of consecutive documents at once, from postings and columns.
+
+use super::limits::{VISIT_WORK, WINDOW_PAGES};
+use super::plan::{Plan, TermSet, Word};
+use super::view::View;
+use crate::index::{Numbers, PAGE_LEN, numbers};
+
+/// A bitmap of the documents that may match.
+#[derive(Clone)]
+pub(super) struct Window {
+    first_page: usize,
+    bits: [u64; WINDOW_PAGES],
+    /// Whether all of them are known to match. Otherwise, each has to be tested.
+    pub is_exact: bool,
+}
+
+impl Window {
+    /// The candidates among the documents from `start` on.
+    pub(super) fn select(view: &View<'_>, plan: &Plan<'_>, start: u32) -> Window {
+        let first_page = start as usize / PAGE_LEN;
+        let mut bits = std::array::from_fn(|at| view.index.documents().page(first_page + at).0);
+        bits[0] &= u64::MAX << (start as usize % PAGE_LEN);
+        let mut window = Window { first_page, bits, is_exact: true };
+        window.narrow(view, plan);
+        if let Some(knn) = view.request.knn {
+            window.keep_vectors(view, knn.probe);
+        }
+        window
+    }
+
+    fn start(&self) -> u32 {
+        (self.first_page * PAGE_LEN) as u32
+    }
+
+    pub(super) fn end(&self) -> u32 {
+        self.start() + (WINDOW_PAGES * PAGE_LEN) as u32
+    }
+
+    pub(super) fn candidates(&self) -> impl Iterator<Item = u32> {
+        let pages = (self.first_page..).zip(&self.bits).filter(|(_, bits)| **bits != 0);
+        pages.flat_map(|(page, bits)| numbers(page, *bits))
+    }
+
+    fn blank(&self) -> Window {
+        Window { first_page: self.first_page, bits: [0; WINDOW_PAGES], is_exact: true }
+    }
+
+    fn combine(&mut self, other: &Window, operator: impl Fn(u64, u64) -> u64) {
+        self.bits.iter_mut().zip(&other.bits).for_each(|(a, b)| *a = operator(*a, *b));
+        self.is_exact &= other.is_exact;
+    }
+
+    /// Adds ascending numbers, of which none is before the window. Returns how many were within it.
+    fn add(&mut self, view: &View<'_>, documents: impl Iterator<Item = u32>) -> usize {
+        let (start, mut count) = (self.start(), 0);
+        for offset in documents.map(|it| (it - start) as usize) {
+            let Some(bits) = self.bits.get_mut(offset / PAGE_LEN) else { break };
+            *bits |= 1 << (offset % PAGE_LEN);
+            count += 1;
+        }
+        view.spend(VISIT_WORK + count * size_of::<u32>());
+        count
+    }
+
+    fn narrowed(&self, view: &View<'_>, plan: &Plan<'_>) -> Window {
+        let mut window = Window { is_exact: true, ..*self };
+        window.narrow(view, plan);
+        window
+    }
+
+    fn narrow(&mut self, view: &View<'_>, plan: &Plan<'_>) {
+        view.spend(size_of::<Window>());
+        if self.bits == [0; WINDOW_PAGES] {
+            return;
+        }
+        match plan {
+            Plan::All | Plan::Optional(_) => {}
+            Plan::Nothing => *self = self.blank(),
+            Plan::And(all) => all.iter().for_each(|it| self.narrow(view, it)),
+            Plan::Or(any) => {
+                let mut union = self.blank();
+                any.iter().for_each(|it| union.combine(&self.narrowed(view, it), |a, b| a | b));
+                self.combine(&union, |a, b| a & b);
+            }
+            Plan::Not(inner) => {
+                let inner = self.narrowed(view, inner);
+                self.combine(&inner, |a, b| if inner.is_exact { a & !b } else { a });
+            }
+            Plan::Weight(_, inner) => self.narrow(view, inner),
+            Plan::Tag(set) => self.keep_terms(view, [set]),
+            Plan::Word(word) => self.keep_word(view, word),
+            Plan::Phrase(words, _) => {
+                words.iter().for_each(|word| self.keep_word(view, word));
+                self.is_exact = false;
+            }
+            Plan::Numeric { numbers, min, max, .. } => self.keep_range(view, numbers, (*min, *max)),
+            Plan::Geo { latitudes, circle, .. } => {
+                self.keep_range(view, latitudes, circle.latitudes());
+                self.is_exact = false;
+            }
+            Plan::Missing(_) => self.is_exact = false,
+            Plan::VectorRange { probe, .. } => {
+                self.keep_vectors(view, *probe);
+                self.is_exact = false;
+            }
+            Plan::Documents(all) => {
+                let (mut listed, at) = (self.blank(), all.partition_point(|it| *it < self.start()));
+                listed.add(view, all[at..].iter().copied());
+                self.combine(&listed, |a, b| a & b);
+            }
+        }
+    }
+
+    fn keep_word(&mut self, view: &View<'_>, word: &Word<'_>) {
+        self.keep_terms(view, word.sets.iter().map(|(_, set)| set));
+    }
+
+    fn keep_terms<'a>(&mut self, view: &View<'_>, sets: impl IntoIterator<Item = &'a TermSet<'a>>) {
+        let mut union = self.blank();
+        for set in sets {
+            if !set.affixes.is_empty() {
+                self.is_exact = false;
+                return;
+            }
+            for term in &set.listed {
+                union.add(view, set.terms.postings(*term).tail(self.start()));
+            }
+        }
+        self.combine(&union, |a, b| a & b);
+    }
+
+    fn keep_range(&mut self, view: &View<'_>, column: &Numbers, (min, max): (f64, f64)) {
+        let mut found = self.blank();
+        found.is_exact = found.add(view, column.several.tail(self.start())) == 0;
+        for at in (0..WINDOW_PAGES).filter(|at| self.bits[*at] != 0) {
+            let (used, values) = column.first.page(self.first_page + at);
+            view.spend(size_of_val(values) / 2);
+            let within = |it: &f64| u64::from((min <= *it) & (*it <= max));
+            // The compiler vectorises this test, which rules out most pages for a narrow range.
+            if values.iter().map(within).sum::<u64>() > 0 {
+                found.bits[at] |= used & values.iter().rfold(0, |bits, it| bits << 1 | within(it));
+            }
+        }
+        self.combine(&found, |a, b| a & b);
+    }
+
+    fn keep_vectors(&mut self, view: &View<'_>, probe: usize) {
+        let vectors = view.vectors(probe);
+        for (page, bits) in (self.first_page..).zip(&mut self.bits) {
+            *bits &= vectors.map_or(0, |it| it.present(page));
+        }
+    }
+}

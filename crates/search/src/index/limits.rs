@@ -1,0 +1,16 @@
+//! Sizes of an index's containers and of its maintenance steps.
+
+/// Most items in a chunk of a sorted set, which an insertion has to move.
+pub(super) const CHUNK_ITEMS_MAX: usize = 256;
+/// Entries in a page of a column: one for each bit of a word.
+pub(crate) const PAGE_LEN: usize = u64::BITS as usize;
+/// Most pages of documents that one step of a sweep visits.
+pub(super) const SWEEP_PAGES_MAX: usize = 64;
+/// A step of a sweep ends once it has removed records of this total size.
+pub(super) const SWEEP_BYTES_MAX: usize = 16 << 10;
+/// A document whose indexed values are larger in total is left out. This keeps the offsets in its
+/// record within 32 bits.
+pub(super) const INDEXED_BYTES_MAX: usize = 256 << 20;
+/// A document with more words, tags and other values is left out, since indexing them holds the
+/// shard's lock and cannot be refused for lack of memory.
+pub(super) const ENTRIES_MAX: usize = 100_000;

@@ -1,0 +1,276 @@
+//! One shard's index of the documents that a definition covers.
+//!
+//! A document keeps its number for as long as its key is indexed. A query visits the numbers in
+//! ascending order, so it meets every such document once, whatever changes between its steps.
+
+mod column;
+mod content;
+mod directory;
+mod field;
+pub(crate) mod heap;
+mod limits;
+mod postings;
+pub(crate) mod record;
+mod sorted;
+mod terms;
+
+use std::sync::Arc;
+
+pub(crate) use column::{Column, numbers};
+pub use content::{Content, HashFields};
+pub(crate) use field::{FieldIndex, Numbers};
+pub(crate) use limits::PAGE_LEN;
+pub(crate) use terms::Terms;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use self::column::Slab;
+use self::directory::{Directory, Name};
+use self::field::Update;
+use self::limits::{ENTRIES_MAX, INDEXED_BYTES_MAX, SWEEP_BYTES_MAX, SWEEP_PAGES_MAX};
+use self::record::{Record, RecordBuilder};
+use crate::partial::Statistics;
+use crate::schema::{Definition, FieldId, FieldKind};
+
+#[derive(Default)]
+pub(crate) struct Document {
+    pub record: Record,
+    /// `u64::MAX` if the document does not expire.
+    pub deadline: u64,
+    pub group: u16,
+    /// A document with an invalid value has no fields, and is only counted as a failure.
+    pub is_valid: bool,
+    /// The generation of the index when the document was last written.
+    generation: u32,
+}
+
+/// The index of one shard.
+pub struct Index {
+    definition: Arc<Definition>,
+    documents: Slab<Document>,
+    by_key: Directory,
+    /// One for each field of the definition, or none while there are no documents.
+    fields: Vec<FieldIndex>,
+    /// Counts the calls of [`Index::clear_group`].
+    generation: u32,
+    /// The groups that are being swept, in order, each with its first visible generation.
+    cleared: Vec<(u16, u32)>,
+    sweep_page: usize,
+    record_bytes: usize,
+    field_bytes: usize,
+}
+
+impl std::fmt::Debug for Index {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Index").field("documents", &self.len()).finish_non_exhaustive()
+    }
+}
+
+impl Index {
+    /// Creates an empty index, which allocates nothing.
+    pub fn new(definition: Arc<Definition>) -> Index {
+        Index {
+            definition,
+            documents: Slab::default(),
+            by_key: Directory::default(),
+            fields: Vec::new(),
+            generation: 0,
+            cleared: Vec::new(),
+            sweep_page: 0,
+            record_bytes: 0,
+            field_bytes: 0,
+        }
+    }
+
+    /// The definition that the index was created with.
+    pub fn definition(&self) -> &Arc<Definition> {
+        &self.definition
+    }
+
+    /// Adds or updates a document. One with an invalid value matches no query.
+    pub fn put(&mut self, key: &[u8], group: u16, deadline: Option<u64>, content: Content<'_>) {
+        if self.fields.is_empty() {
+            self.fields = self.definition.fields.iter().map(FieldIndex::new).collect();
+        }
+        let number = self.find(key).unwrap_or_else(|| {
+            let number = self.documents.add(Document::default());
+            self.by_key.insert(Name::hashed(key), number, |it| self.documents[it].record.key());
+            number
+        });
+        let (mut record, is_valid) = self.index_fields(number, key, content);
+        if !is_valid {
+            self.remove_fields(number, &record);
+            record = RecordBuilder::new(key, self.fields.len()).finish();
+        }
+        self.record_bytes += heap::allocation(record.as_bytes().len());
+        self.record_bytes -= heap::allocation(self.documents[number].record.as_bytes().len());
+        let (deadline, generation) = (deadline.unwrap_or(u64::MAX), self.generation);
+        self.documents[number] = Document { record, deadline, group, is_valid, generation };
+        self.measure_fields();
+    }
+
+    /// Indexes the fields that have changed. Returns the new record, and whether all were valid.
+    fn index_fields(&mut self, document: u32, key: &[u8], content: Content<'_>) -> (Record, bool) {
+        let (definition, old) = (&*self.definition, &self.documents[document].record);
+        let mut record = RecordBuilder::new(key, self.fields.len());
+        let budget = json::Budget::default();
+        let (mut bytes, mut entries, mut is_valid) = (0, 0, true);
+        for (id, (field, index)) in definition.fields.iter().zip(&mut self.fields).enumerate() {
+            let found =
+                if field.no_index { Ok(None) } else { content.indexed_values(field, &budget) };
+            for value in found.iter().flatten().flatten() {
+                bytes += value.len();
+                entries += index.entries(value);
+            }
+            is_valid &= found.is_ok() && bytes <= INDEXED_BYTES_MAX && entries <= ENTRIES_MAX;
+            let values = found.ok().flatten().filter(|_| is_valid);
+            let digest = (values.as_ref())
+                .map(|values| values.iter().fold(0, |seed, it| xxh3_64_with_seed(it, seed)));
+            let (body, old_body) = (record.section(digest), old.body(id));
+            let values = values.as_deref().unwrap_or_default();
+            let update = Update { definition, field, document, old_body, values };
+            if digest == old.digest(id) {
+                body.extend_from_slice(old_body);
+            } else if index.update(&update, body).is_err() {
+                index.remove(document, old_body);
+                is_valid = false;
+            }
+        }
+        (record.finish(), is_valid)
+    }
+
+    fn remove_fields(&mut self, number: u32, record: &Record) {
+        for (id, field) in self.fields.iter_mut().enumerate() {
+            field.remove(number, record.body(id));
+        }
+    }
+
+    fn measure_fields(&mut self) {
+        let contents: usize = self.fields.iter().map(FieldIndex::bytes).sum();
+        self.field_bytes = heap::buffer(&self.fields) + contents;
+    }
+
+    /// Changes when a document expires. An unknown key is ignored.
+    pub fn set_deadline(&mut self, key: &[u8], deadline: Option<u64>) {
+        if let Some(number) = self.find(key) {
+            self.documents[number].deadline = deadline.unwrap_or(u64::MAX);
+        }
+    }
+
+    /// Removes a document. An unknown key is ignored.
+    pub fn remove(&mut self, key: &[u8]) {
+        if let Some(number) = self.find(key) {
+            self.remove_number(number);
+        }
+    }
+
+    fn remove_number(&mut self, number: u32) {
+        let key_of = |it| self.documents[it].record.key();
+        self.by_key.remove(Name::hashed(key_of(number)), number, key_of);
+        let record = std::mem::take(&mut self.documents[number].record);
+        self.documents.remove(number);
+        self.remove_fields(number, &record);
+        self.record_bytes -= heap::allocation(record.as_bytes().len());
+        if self.len() == 0 {
+            (self.fields, self.cleared) = (Vec::new(), Vec::new());
+        }
+        self.measure_fields();
+    }
+
+    /// Hides the documents of a group at once. [`Index::sweep`] frees their memory.
+    pub fn clear_group(&mut self, group: u16) {
+        if self.len() == 0 {
+            return;
+        }
+        self.generation += 1;
+        self.sweep_page = 0;
+        match self.cleared.binary_search_by_key(&group, |it| it.0) {
+            Ok(at) => self.cleared[at].1 = self.generation,
+            Err(at) => self.cleared.insert(at, (group, self.generation)),
+        }
+    }
+
+    /// Removes a bounded number of hidden documents, and returns whether more may be left.
+    pub fn sweep(&mut self) -> bool {
+        if self.cleared.is_empty() {
+            return false;
+        }
+        let bytes_before = self.record_bytes;
+        for _ in 0..SWEEP_PAGES_MAX {
+            for number in numbers(self.sweep_page, self.documents().page(self.sweep_page).0) {
+                if bytes_before - self.record_bytes >= SWEEP_BYTES_MAX {
+                    return true;
+                }
+                if self.is_hidden(&self.documents[number]) {
+                    self.remove_number(number);
+                }
+            }
+            self.sweep_page += 1;
+        }
+        if self.sweep_page >= self.documents().page_count() {
+            self.cleared = Vec::new();
+        }
+        !self.cleared.is_empty()
+    }
+
+    /// The memory that the index has allocated.
+    pub fn bytes(&self) -> usize {
+        let tables = self.documents.bytes() + self.by_key.bytes() + heap::buffer(&self.cleared);
+        tables + self.record_bytes + self.field_bytes
+    }
+
+    /// The typical growth of [`Index::bytes`] for a new document of this size.
+    pub fn estimate(&self, key_bytes: usize, value_bytes: usize) -> usize {
+        let (mut fixed, mut other_bytes, mut has_terms) = (64 + key_bytes, value_bytes, false);
+        for field in self.definition.fields.iter().filter(|field| !field.no_index) {
+            fixed += 48;
+            has_terms |= matches!(field.kind, FieldKind::Text { .. } | FieldKind::Tag { .. });
+            if let FieldKind::Vector(shape) = field.kind {
+                fixed += shape.dimensions.min(value_bytes);
+                other_bytes = other_bytes.saturating_sub(shape.dimensions * shape.element.bytes());
+            }
+        }
+        // A known term takes about as much in the index as in the value.
+        fixed + if has_terms { other_bytes } else { 0 }
+    }
+
+    /// The number of documents, including hidden, expired and invalid ones.
+    pub(crate) fn len(&self) -> usize {
+        self.by_key.len()
+    }
+
+    pub(crate) fn find(&self, key: &[u8]) -> Option<u32> {
+        self.by_key.find(Name::hashed(key), |it| self.documents[it].record.key()).next()
+    }
+
+    pub(crate) fn documents(&self) -> &Column<Document> {
+        self.documents.column()
+    }
+
+    #[inline]
+    pub(crate) fn is_hidden(&self, document: &Document) -> bool {
+        let found = self.cleared.binary_search_by_key(&document.group, |it| it.0);
+        found.is_ok_and(|at| document.generation < self.cleared[at].1)
+    }
+
+    pub(crate) fn fields(&self) -> &[FieldIndex] {
+        &self.fields
+    }
+
+    pub(crate) fn field(&self, id: FieldId) -> &FieldIndex {
+        self.fields.get(id).unwrap_or(&FieldIndex::Unindexed)
+    }
+
+    pub(crate) fn add_statistics(&self, sum: &mut Statistics) {
+        sum.bytes += self.bytes() as u64;
+        for field in &self.fields {
+            match field {
+                FieldIndex::Text { terms, .. } | FieldIndex::Tag { terms, .. } => {
+                    sum.terms += terms.len() as u64;
+                    sum.records += terms.posting_count() as u64;
+                }
+                FieldIndex::Vector(vectors, _) => sum.vector_bytes += vectors.bytes() as u64,
+                _ => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! The terms of one TEXT or TAG field, and the documents that have each of them.
+
+use super::column::Slab;
+use super::directory::{Directory, Name};
+use super::heap;
+use super::postings::Postings;
+use crate::text;
+
+#[derive(Default)]
+struct Term {
+    /// The term, followed by its stem if that differs.
+    spelling: Box<[u8]>,
+    len: usize,
+    postings: Postings,
+}
+
+impl Term {
+    fn text(&self) -> &[u8] {
+        &self.spelling[..self.len]
+    }
+
+    fn stem(&self) -> &[u8] {
+        &self.spelling[self.len..]
+    }
+}
+
+/// A term has a number for as long as a document contains it.
+#[derive(Default)]
+pub(crate) struct Terms {
+    terms: Slab<Term>,
+    by_hash: Directory,
+    by_text: Directory,
+    /// The terms that differ from their stems.
+    by_stem: Directory,
+    term_bytes: usize,
+    posting_count: usize,
+}
+
+impl Terms {
+    pub(super) fn len(&self) -> usize {
+        self.by_hash.len()
+    }
+
+    pub(super) fn posting_count(&self) -> usize {
+        self.posting_count
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        let directories = self.by_hash.bytes() + self.by_text.bytes() + self.by_stem.bytes();
+        self.terms.bytes() + directories + self.term_bytes
+    }
+
+    pub(crate) fn text(&self, term: u32) -> &[u8] {
+        self.terms[term].text()
+    }
+
+    pub(crate) fn postings(&self, term: u32) -> &Postings {
+        &self.terms[term].postings
+    }
+
+    pub(crate) fn find(&self, text: &[u8]) -> Option<u32> {
+        self.by_hash.find(Name::hashed(text), |it| self.text(it)).next()
+    }
+
+    pub(crate) fn with_prefix(&self, prefix: &[u8]) -> impl Iterator<Item = u32> {
+        self.by_text.with_prefix(prefix, |it| self.text(it))
+    }
+
+    pub(crate) fn with_stem(&self, stem: &[u8]) -> impl Iterator<Item = u32> {
+        let itself = self.find(stem).filter(|it| self.terms[*it].stem().is_empty());
+        self.by_stem.find(Name::hashed(stem), |it| self.terms[it].stem()).chain(itself)
+    }
+
+    /// Finds or adds a term, which the caller must then pass to [`Terms::replace`].
+    pub(super) fn intern(&mut self, text: &[u8], is_stemmed: bool) -> u32 {
+        if let Some(number) = self.find(text) {
+            return number;
+        }
+        let stem = is_stemmed.then(|| text::stem(text)).filter(|it| it != text).unwrap_or_default();
+        let spelling = [text, &stem].concat().into_boxed_slice();
+        self.term_bytes += heap::allocation(spelling.len());
+        let number = self.terms.add(Term { spelling, len: text.len(), postings: Postings::Empty });
+        let terms = &self.terms;
+        self.by_hash.insert(Name::hashed(text), number, |it| terms[it].text());
+        self.by_text.insert(Name::lexical(text), number, |it| terms[it].text());
+        if !stem.is_empty() {
+            self.by_stem.insert(Name::hashed(&stem), number, |it| terms[it].stem());
+        }
+        number
+    }
+
+    /// Changes the terms of a document. Both lists are sorted and distinct.
+    pub(super) fn replace(&mut self, document: u32, old: &[u32], new: &[u32]) {
+        self.posting_count = self.posting_count + new.len() - old.len();
+        for term in new.iter().filter(|it| old.binary_search(it).is_err()) {
+            self.edit(*term, |postings| postings.insert(document));
+        }
+        for term in old.iter().filter(|it| new.binary_search(it).is_err()) {
+            self.edit(*term, |postings| postings.remove(document));
+        }
+    }
+
+    fn edit(&mut self, number: u32, change: impl FnOnce(&mut Postings)) {
+        let postings = &mut self.terms[number].postings;
+        self.term_bytes -= postings.bytes();
+        change(postings);
+        self.term_bytes += postings.bytes();
+        if postings.is_empty() {
+            self.forget(number);
+        }
+    }
+
+    fn forget(&mut self, number: u32) {
+        let (terms, term) = (&self.terms, &self.terms[number]);
+        self.by_hash.remove(Name::hashed(term.text()), number, |it| terms[it].text());
+        self.by_text.remove(Name::lexical(term.text()), number, |it| terms[it].text());
+        if !term.stem().is_empty() {
+            self.by_stem.remove(Name::hashed(term.stem()), number, |it| terms[it].stem());
+        }
+        self.term_bytes -= heap::allocation(term.spelling.len());
+        self.terms.remove(number);
+    }
+}

@@ -1,0 +1,31 @@
+//! Search over hashes and JSON documents. Knows no lock, connection or clock.
+//!
+//! A [`Definition`] describes an index, and each shard keeps an [`Index`] of its own documents.
+//! Every node parses the same [`Request`], and an [`Execution`] turns it into that node's
+//! [`Partial`] result. The client's node runs a [`Merge`] of those and writes the [`Results`].
+
+mod arguments;
+mod error;
+mod execution;
+mod index;
+mod limits;
+mod partial;
+mod pipeline;
+mod query;
+mod request;
+mod results;
+mod scanner;
+mod schema;
+mod text;
+mod value;
+mod vector;
+
+pub use error::Error;
+pub use execution::{Execution, Shard};
+pub use index::{Content, HashFields, Index};
+pub use limits::KEYS_PER_NODE_MAX;
+pub use partial::Partial;
+pub use pipeline::Merge;
+pub use request::{CursorOptions, Operation, Request};
+pub use results::{Results, Writer};
+pub use schema::{Definition, Source};

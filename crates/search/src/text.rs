@@ -1,0 +1,115 @@
+//! Turns text into terms, tags, numbers and points, for documents and queries alike.
+
+use frostem::{Algorithm, Stemmer};
+
+/// The usual English stop words, sorted.
+const STOP_WORDS: [&[u8]; 33] = [
+    b"a", b"an", b"and", b"are", b"as", b"at", b"be", b"but", b"by", b"for", b"if", b"in", b"into",
+    b"is", b"it", b"no", b"not", b"of", b"on", b"or", b"such", b"that", b"the", b"their", b"then",
+    b"there", b"these", b"they", b"this", b"to", b"was", b"will", b"with",
+];
+
+/// Longer terms are not English words, and are their own stems.
+const STEMMED_BYTES_MAX: usize = 64;
+
+/// The latitude at which the Web Mercator projection ends, as for GEOADD.
+const LATITUDE_MAX: f64 = 85.051_128_78;
+
+/// The words that are left out of documents and queries.
+#[derive(Clone, Debug)]
+pub(crate) enum StopWords {
+    Default,
+    /// Sorted, and in lower case.
+    Custom(Vec<Vec<u8>>),
+}
+
+impl StopWords {
+    pub(crate) fn contains(&self, term: &[u8]) -> bool {
+        match self {
+            StopWords::Default => term.len() <= 5 && STOP_WORDS.binary_search(&term).is_ok(),
+            StopWords::Custom(words) => words.binary_search_by(|word| word[..].cmp(term)).is_ok(),
+        }
+    }
+}
+
+/// Whether a byte belongs to a word without being escaped.
+pub(crate) fn is_word_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii()
+}
+
+/// Converts to lower case. Text that is not UTF-8 changes only in its ASCII letters.
+pub(crate) fn fold(text: &mut Vec<u8>) {
+    text.make_ascii_lowercase();
+    if !text.is_ascii()
+        && let Ok(string) = str::from_utf8(text)
+    {
+        // Each character is converted alone, so that a prefix stays a prefix.
+        *text = string.chars().flat_map(char::to_lowercase).collect::<String>().into_bytes();
+    }
+}
+
+/// Visits the terms of a text in order: in lower case, unescaped, and without stop words.
+pub(crate) fn words(text: &[u8], stop_words: &StopWords, mut visit: impl FnMut(&[u8])) {
+    let mut term = Vec::new();
+    let mut bytes = text.iter().copied();
+    while bytes.len() > 0 {
+        term.clear();
+        while let Some(byte) = bytes.next() {
+            match byte {
+                b'\\' => term.extend(bytes.next()),
+                _ if is_word_byte(byte) => term.push(byte),
+                _ => break,
+            }
+        }
+        fold(&mut term);
+        if !term.is_empty() && !stop_words.contains(&term) {
+            visit(&term);
+        }
+    }
+}
+
+/// The English stem of a term, which may be the term itself.
+pub(crate) fn stem(term: &[u8]) -> Vec<u8> {
+    match str::from_utf8(term) {
+        Ok(word) if word.len() <= STEMMED_BYTES_MAX => {
+            Stemmer::new(Algorithm::English).stem(word).into_owned().into_bytes()
+        }
+        _ => term.to_vec(),
+    }
+}
+
+/// Visits the tags of a value without the spaces around them, including empty and repeated ones.
+pub(crate) fn tags(
+    value: &[u8],
+    separator: Option<u8>,
+    case_sensitive: bool,
+    mut visit: impl FnMut(&[u8]),
+) {
+    for tag in value.split(|&byte| Some(byte) == separator) {
+        let tag = if separator.is_some() { tag.trim_ascii() } else { tag };
+        if case_sensitive || tag.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
+            visit(tag);
+        } else {
+            let mut tag = tag.to_vec();
+            fold(&mut tag);
+            visit(&tag);
+        }
+    }
+}
+
+/// Reads a number, which may be infinite but is never NaN.
+pub(crate) fn number(text: &[u8]) -> Option<f64> {
+    str::from_utf8(text).ok()?.parse().ok().filter(|number: &f64| !number.is_nan())
+}
+
+/// Reads a longitude and a latitude, separated by a comma or a space.
+pub(crate) fn point(text: &[u8]) -> Option<(f64, f64)> {
+    let middle = text.iter().position(|byte| b", ".contains(byte))?;
+    let (longitude, latitude) =
+        (number(&text[..middle])?, number(text[middle + 1..].trim_ascii())?);
+    is_point(longitude, latitude).then_some((longitude, latitude))
+}
+
+pub(crate) fn is_point(longitude: f64, latitude: f64) -> bool {
+    longitude.abs() <= 180.0 && latitude.abs() <= LATITUDE_MAX
+}

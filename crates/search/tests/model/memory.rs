@@ -1,0 +1,86 @@
+//! Compares the memory that an index reports with a counting allocator.
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+
+use fastrand::Rng;
+use search::{Content, Index};
+
+use crate::documents::Schema;
+use crate::node::{GROUPS, define};
+
+thread_local! {
+    static ALLOCATED: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Counts the memory of each thread, in the units of 16 bytes that allocators hand out.
+struct Counting;
+
+// SAFETY: it passes every call on to the system's allocator.
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        ALLOCATED.set(ALLOCATED.get().wrapping_add(layout.size().next_multiple_of(16)));
+        // SAFETY: the caller's guarantees are the same.
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        ALLOCATED.set(ALLOCATED.get().wrapping_sub(layout.size().next_multiple_of(16)));
+        // SAFETY: the caller's guarantees are the same.
+        unsafe { System.dealloc(pointer, layout) }
+    }
+}
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+#[test]
+fn bytes_equal_the_allocations_and_fall_with_removals() {
+    for seed in [4, 7] {
+        let (mut rng, schema) = (Rng::with_seed(seed as u64), Schema::new(seed));
+        let definition = define(&schema.options());
+        let mut keys: Vec<u16> = (0..3000).collect();
+        let before = ALLOCATED.get();
+        let check = |it: &Index| assert_eq!(it.bytes(), ALLOCATED.get().wrapping_sub(before));
+        let mut index = Index::new(definition);
+        for (version, key) in keys.iter().chain(&keys[..1000]).enumerate() {
+            check(&index);
+            let value = schema.encode(&schema.document(&mut rng, version));
+            index.put(&key.to_be_bytes(), key % GROUPS, None, value.content());
+        }
+        let full = index.bytes();
+        rng.shuffle(&mut keys);
+        for key in &keys[..2400] {
+            index.remove(&key.to_be_bytes());
+            check(&index);
+        }
+        assert!(index.bytes() < full * 6 / 10, "{} of {full} are left", index.bytes());
+        (0..GROUPS).for_each(|group| index.clear_group(group));
+        assert!(index.sweep(), "one step removes only a part");
+        while index.sweep() {
+            check(&index);
+        }
+        check(&index);
+        assert_eq!(index.bytes(), 0);
+    }
+}
+
+#[test]
+fn typical_record_is_small_and_near_the_estimate() {
+    const COUNT: usize = 6000;
+    let fields = "$.id TAG $.city TAG $.kind TAG $.age NUMERIC $.time NUMERIC $.text TEXT";
+    let mut index = Index::new(define(&format!("ON JSON SCHEMA {fields}")));
+    let (mut rng, mut estimate) = (Rng::with_seed(1), 0);
+    for id in 0..COUNT {
+        let text = [(); 12].map(|()| format!("word{}", rng.u16(..1000))).join(" ");
+        let (key, city) = (format!("user:{id}"), id % 50);
+        let value = format!(
+            r#"{{"id":"u{id}","city":"c{city}","kind":"a","age":7,"time":{id},"text":"{text}"}}"#
+        );
+        estimate += index.estimate(key.len(), value.len());
+        index.put(key.as_bytes(), 0, None, Content::Json(value.as_bytes()));
+    }
+    println!("{} bytes per document", index.bytes() / COUNT);
+    assert!(index.bytes() < 450 * COUNT);
+    assert!((index.bytes()..2 * index.bytes()).contains(&estimate), "{}", estimate / COUNT);
+}
