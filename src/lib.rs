@@ -47,6 +47,7 @@ pub use crabcache_wal::wal;
 pub mod api;
 #[doc(hidden)]
 pub mod audit;
+mod catalog;
 #[doc(hidden)]
 pub mod cli;
 #[doc(hidden)]

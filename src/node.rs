@@ -18,6 +18,7 @@ mod handovers;
 mod history;
 mod huge_replicas;
 mod incomplete;
+mod indexes;
 mod last_save;
 mod listen;
 mod maintenance;
@@ -33,6 +34,7 @@ mod shard_filters;
 mod shared;
 mod shares;
 mod signals;
+mod spread;
 mod storage;
 mod streams;
 mod subscriber_counts;
@@ -156,7 +158,7 @@ pub fn run_with(
     let ready = Arc::new(AtomicBool::new(false));
     prepared(&shared, &addresses);
     let storage = Storage::open(&config, files)?.map(Arc::new);
-    storage.as_ref().map_or(Ok(()), |_| keep_functions(&shared, &config.data.dir))?;
+    storage.as_ref().map_or(Ok(()), |it| load_definitions(&config, &shared, it))?;
     // Serve nothing before it is known which groups belong to this node.
     shared.status.set_loading(storage.is_some() || membership.is_some());
     let (end, mut ending) = watch::channel(false);
@@ -192,6 +194,7 @@ pub fn run_with(
     let cluster = member.map(|m| Cluster::start(&config, m, &shared, given, &ready)).transpose()?;
     shared.status.set_loading(is_ending);
     if cluster.is_none() && !is_ending {
+        indexes::start_single(&config, &shared, &ending)?;
         serve_alone(&ready, storage.is_some());
     }
 
@@ -243,10 +246,11 @@ fn run_nonblocking<T>(runtime: &runtime::Runtime, task: impl Future<Output = T>)
     runtime.block_on(task)
 }
 
-/// Lets the node keep the libraries of functions in a folder, and loads those that are there.
-fn keep_functions(shared: &Shared, folder: &Path) -> Result<(), NodeError> {
-    let kept = shared.scripting.keep_in(folder);
-    kept.map_err(|reason| NodeError::Data(folder.to_owned(), reason))
+/// Loads the function libraries and search indexes of the data directory.
+fn load_definitions(config: &Config, shared: &Shared, storage: &Storage) -> Result<(), NodeError> {
+    let kept = shared.scripting.keep_in(&config.data.dir);
+    kept.map_err(|reason| NodeError::Data(config.data.dir.clone(), reason))?;
+    indexes::load(config, shared, &storage.history)
 }
 
 /// Lets a node without a cluster serve. `loaded` means that it did not from the start.

@@ -42,9 +42,10 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "peer", "wal", "security", "config", "engine", "command", "clock", "nonblocking", "logging",
         "limits",
     ]),
+    ("catalog", &["engine", "limits"]),
     ("dispatch", &[
         "trace", "acl", "audit", "wal", "config", "messages", "script", "engine", "resp", "command",
-        "metrics", "clock", "nonblocking", "limits",
+        "metrics", "clock", "nonblocking", "limits", "catalog",
     ]),
     (
         "forward",
@@ -62,7 +63,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("server", &[
         "standby", "insight", "trace", "acl", "audit", "worker", "dispatch", "wal", "security",
         "config", "messages", "engine", "resp", "command", "vitals", "metrics", "clock", "limits",
-        "guard",
+        "guard", "catalog",
     ]),
     ("http", &[
         "insight", "guard", "security", "wal", "engine", "vitals", "metrics", "spare",
@@ -76,7 +77,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "standby", "insight", "trace", "acl", "api", "control", "guard", "http", "server", "worker",
         "forward", "dispatch", "replication", "peer", "wal", "security", "config", "messages",
         "engine", "script", "resp", "command", "vitals", "metrics", "clock", "folder",
-        "nonblocking", "limits",
+        "nonblocking", "limits", "catalog",
     ]),
     ("cli", &[
         "insight", "node", "engine", "command", "wal", "security", "config", "resp", "vitals",
@@ -92,6 +93,7 @@ const PURE: &[&str] = &[
     "cluster/src",
     "crates/json/src",
     "crates/rdb/src",
+    "crates/search/src",
     "crates/values/src",
 ];
 

@@ -67,6 +67,8 @@ call_kinds! {
     /// Requests the positions of groups from their primary, and reports reads of their replicas;
     /// see [`crate::freshness`].
     Freshness = 37,
+    /// Waits until a node has a version (u64) of the index definitions. The reply is empty.
+    Indexes = 44,
 }
 
 #[cfg(test)]
@@ -93,6 +95,7 @@ mod tests {
             (29, CallKind::Shards),
             (35, CallKind::Evict),
             (37, CallKind::Freshness),
+            (44, CallKind::Indexes),
         ];
         let known =
             (0..=u8::MAX).filter_map(|number| Some((number, CallKind::from_number(number)?)));

@@ -4,6 +4,7 @@
 pub use crate::features::DATABASES_PROTOCOL;
 
 use crate::slot::{GROUPS, Group, Slot};
+use serde::{Deserialize, Deserializer, Serialize, de};
 use std::fmt;
 
 /// Number of pinned databases, which are numbered from 1.
@@ -12,7 +13,7 @@ pub const PINNED_DATABASES: u8 = 16;
 pub const DATABASES: usize = PINNED_DATABASES as usize + 1;
 
 /// One of [`DATABASES`] databases, by its real number. A listener may show it under another one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct Database(u8);
 
 impl Database {
@@ -92,6 +93,12 @@ impl fmt::Display for Database {
     }
 }
 
+impl<'de> Deserialize<'de> for Database {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Database, D::Error> {
+        Database::new(u8::deserialize(from)?).ok_or_else(|| de::Error::custom("no such database"))
+    }
+}
+
 /// Names databases, given in ascending order, for people: `databases 1 to 4, 7`.
 pub fn name_databases(databases: &[Database]) -> String {
     let run = |run: &[Database]| match run {
@@ -147,7 +154,7 @@ impl Numbering {
 }
 
 /// A set of databases.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseSet(u32);
 
 impl DatabaseSet {

@@ -63,6 +63,8 @@ pub const DOCUMENTS_PROTOCOL: u16 = 19;
 pub const DIRECT_FORWARDING_PROTOCOL: u16 = 20;
 /// Bloom filters, in replicated records and in copies of groups.
 pub const FILTERS_PROTOCOL: u16 = 21;
+/// The definitions of search indexes, and forwarded queries.
+pub const SEARCH_PROTOCOL: u16 = 22;
 
 /// The version that another running node must support: that of the previous release.
 pub const OLDEST_PEER_PROTOCOL: u16 = STANDBY_PROTOCOL;
@@ -71,7 +73,7 @@ pub const OLDEST_PEER_RELEASE: &str = "0.1.1";
 
 /// The versions of the clusters in which this release can run. A cluster that an earlier release
 /// has stored keeps its version until all its nodes have started again, so this begins at 1.
-pub const PROTOCOLS: Protocols = Protocols { min: 1, max: FILTERS_PROTOCOL };
+pub const PROTOCOLS: Protocols = Protocols { min: 1, max: SEARCH_PROTOCOL };
 
 #[cfg(test)]
 mod tests {
@@ -103,6 +105,7 @@ mod tests {
         assert_eq!(super::DOCUMENTS_PROTOCOL, 19);
         assert_eq!(super::DIRECT_FORWARDING_PROTOCOL, 20);
         assert_eq!(super::FILTERS_PROTOCOL, 21);
-        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 21));
+        assert_eq!(super::SEARCH_PROTOCOL, 22);
+        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 22));
     }
 }

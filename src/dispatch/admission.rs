@@ -112,9 +112,10 @@ pub(super) fn admission(
     if caller.is_replica && spec.is_write() && !is_script && !is_redirected {
         return Admission::Refuse(REPLICA_ADDRESS.into());
     }
-    // Each cluster of a pair has its own function libraries.
-    let is_library = matches!(spec.session_op(), Some(SessionOp::Function(_)));
-    if node.is_standby && spec.is_write() && !is_script && !is_library {
+    // Each cluster of a pair has its own function libraries and search indexes.
+    let is_definition =
+        matches!(spec.session_op(), Some(SessionOp::Function(_) | SessionOp::Search(_)));
+    if node.is_standby && spec.is_write() && !is_script && !is_definition {
         return Admission::Refuse(STANDBY.into());
     }
     let waits = match place {

@@ -6,18 +6,20 @@
 use super::{HeldBytes, NodeContext};
 use crate::command::Arg;
 use crate::config::Config;
+use crate::limits::queries::RESULTS_BYTES_MIN;
 use crate::limits::{
     BUFFERS_ANSWER_BYTES_MIN, BUFFERS_ANSWER_PART, BUFFERS_BYTES_MIN, BUFFERS_BYTES_UNBOUNDED,
     BUFFERS_COMMAND_BYTES_MIN, BUFFERS_COMMAND_PART, BUFFERS_COMMAND_TIMES, BUFFERS_PART,
     BUFFERS_QUEUE_PART, TRACKING_PART,
 };
 use crate::messages::TrackingLimits;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Bytes in the buffers of all connections of a node.
 #[derive(Debug, Default)]
 pub struct Buffers {
-    used: AtomicU64,
+    used: Arc<AtomicU64>,
     /// What the node holds for the clients of other nodes, which has a limit of its own.
     pub(crate) for_peers: HeldBytes,
 }
@@ -63,9 +65,42 @@ impl Buffers {
             self.used.fetch_add(new.wrapping_sub(old), Ordering::Relaxed);
         }
     }
+
+    /// An empty charge, for memory that no connection holds.
+    pub(crate) fn charge(&self) -> BufferCharge {
+        BufferCharge { used: self.used.clone(), bytes: 0 }
+    }
+}
+
+/// Bytes that count among the buffers until this is dropped.
+pub(crate) struct BufferCharge {
+    used: Arc<AtomicU64>,
+    bytes: usize,
+}
+
+impl BufferCharge {
+    /// Changes the bytes, and returns the previous number.
+    pub(crate) fn set(&mut self, bytes: usize) -> usize {
+        let old = std::mem::replace(&mut self.bytes, bytes);
+        if old != bytes {
+            self.used.fetch_add((bytes as u64).wrapping_sub(old as u64), Ordering::Relaxed);
+        }
+        old
+    }
+}
+
+impl Drop for BufferCharge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
 }
 
 impl Left {
+    /// Most bytes of the results of a search query.
+    pub(super) fn for_results(self) -> usize {
+        bytes(self.shared).max(RESULTS_BYTES_MIN)
+    }
+
     /// Most unsent reply bytes of a connection. It executes no command until the client has
     /// received some.
     #[inline]

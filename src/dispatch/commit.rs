@@ -1,6 +1,7 @@
 //! Decides when the replies of a batch may be sent: after the log and, in synchronous groups, the
 //! replicas have what they depend on, and only if the node has kept its lease.
 
+use super::search::IndexRemoval;
 use super::{ClientSession, ClusterView, Dispatch, Held, NodeContext, ReplyState};
 use crate::clock;
 use crate::limits::{COMMIT_WAIT_MS_MAX, FORWARD_CALL_MS_MAX};
@@ -34,6 +35,8 @@ struct Waits {
     commits: Vec<CommitWait>,
     /// When the wait for these began.
     since_ms: Option<u64>,
+    /// The search indexes of the last flush, until they are gone.
+    indexes: Option<IndexRemoval>,
 }
 
 impl Waits {
@@ -51,7 +54,12 @@ impl Waits {
                 ReplyState::Waiting | ReplyState::Lost => return ReplyState::Lost,
             }
         }
-        if self.records.is_empty() { ReplyState::Ready } else { ReplyState::Waiting }
+        self.indexes.take_if(|removal| node.has_removed(removal));
+        if self.records.is_empty() && self.indexes.is_none() {
+            ReplyState::Ready
+        } else {
+            ReplyState::Waiting
+        }
     }
 
     fn is_late(&mut self) -> bool {
@@ -106,7 +114,15 @@ impl Dispatch<'_> {
             self.end_sample();
         }
         self.write_audit_entries();
+        if self.drops_indexes.get() {
+            self.wait_for_dropped_indexes();
+        }
         self.condition
+    }
+
+    #[cold]
+    fn wait_for_dropped_indexes(&mut self) {
+        self.condition.waits.get_or_insert_default().indexes = self.node.pending_index_removal();
     }
 
     /// Records that a command has used a group. `seq` returns the group's last record.
@@ -198,6 +214,7 @@ impl ReplyCondition {
         let waits = self.waits.get_or_insert_default();
         waits.records.append(&mut later.records);
         waits.commits.append(&mut later.commits);
+        waits.indexes = later.indexes.or(waits.indexes.take());
     }
 
     /// Whether the replies have to wait for the log or for replicas.

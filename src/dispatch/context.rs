@@ -2,11 +2,12 @@
 
 use super::admission::NodeState;
 use super::{
-    Buffers, GroupLoads, Left, NodeFlags, NodeStatus, Origin, ReplicaLedger, Views, Waiters,
-    WatchTickets, WriteDelay,
+    Buffers, GroupLoads, Left, NodeFlags, NodeStatus, Origin, Queries, ReplicaLedger, Views,
+    Waiters, WatchTickets, WriteDelay,
 };
 use crate::acl::Acl;
 use crate::audit::Audit;
+use crate::catalog::Catalog;
 use crate::clock;
 use crate::command::spec::Spec;
 use crate::engine::Engine;
@@ -53,6 +54,9 @@ pub struct NodeContext {
     pub watch_tickets: Arc<WatchTickets>,
     /// Scripts and functions.
     pub scripting: Scripting,
+    /// The definitions of search indexes.
+    pub(crate) catalog: Catalog,
+    pub(crate) queries: Queries,
     /// Users and their permissions.
     pub acl: Acl,
     /// The audit log.

@@ -189,6 +189,7 @@ impl<'a> Dispatch<'a> {
         self.invalidate_if_flush(command);
         let rest = done?;
         if is_flush(spec) {
+            self.drop_indexes_if_flush(command);
             self.audit_flush(spec, Via::Resp, client, OK);
         }
         // A client that stays blocked has no reply, and must not miss a wakeup while the log syncs.
@@ -227,6 +228,7 @@ impl<'a> Dispatch<'a> {
                     None => transaction.run(command, out)?,
                 }
                 self.invalidate_if_flush(command);
+                self.drop_indexes_if_flush(command);
                 Ok(())
             }
             _ => unreachable!("callers pass only plans on data"),

@@ -40,6 +40,7 @@ mod replica_reads;
 mod reply_budget;
 mod route;
 mod script;
+mod search;
 mod slot_maps;
 pub(crate) mod spare_buffers;
 mod stats;
@@ -53,6 +54,7 @@ pub(crate) use admission::{Admission, ExecutedAt};
 pub(crate) use answer::is_outage;
 pub use answer::{Answer, encoded};
 pub(crate) use audit::{audited_name, is_flush, outcome_of};
+pub(crate) use buffers::BufferCharge;
 pub use buffers::{Buffers, Left};
 pub use caller::{Caller, Origin, Reports};
 pub(crate) use caller::{ClientSession, NoSession, SessionCommand};
@@ -75,6 +77,10 @@ pub(crate) use remote_waiters::RemoteWaiters;
 pub use remote_waiters::{Notice, Registration, RemoteWait};
 pub use replica_ledger::ReplicaLedger;
 pub(crate) use route::{Elsewhere, NOT_IN_CLUSTER};
+pub(crate) use search::{
+    NodeResults, Pace, Queries, QueryFailure, client_command, decode_part, is_query_part,
+    query_part,
+};
 pub use slot_maps::ListenerMap;
 pub(crate) use stats::{Tally, command_index, uses_database};
 pub(crate) use transaction::{EXEC, ExecFailure, WOULD_WAIT, exec_aborted};
@@ -118,6 +124,8 @@ pub(crate) struct Dispatch<'a> {
     has_further_checks: bool,
     /// Whether audit entries wait to be written until the shards are unlocked.
     has_audit_entries: Cell<bool>,
+    /// Whether a flush has begun to drop search indexes.
+    drops_indexes: Cell<bool>,
     /// The cluster, if there is one.
     pub(crate) view: Option<&'a ClusterView>,
     /// Whether the node had its lease when the batch began. Always true without a cluster.
@@ -172,6 +180,7 @@ impl<'a> Dispatch<'a> {
             is_restricted,
             has_further_checks: is_restricted || user.is_some() || view.is_some(),
             has_audit_entries: Cell::new(false),
+            drops_indexes: Cell::new(false),
             view,
             is_leased,
             serves_led_groups: is_leased && !caller.is_replica,

@@ -58,7 +58,10 @@ pub(crate) fn command_index(spec: &Spec) -> CommandIndex {
 /// node do not, so that probes and operators neither raise nor hide a problem.
 #[inline]
 pub(crate) fn uses_database(spec: &Spec) -> bool {
-    matches!(spec.session_op(), None | Some(SessionOp::Run(_) | SessionOp::Transaction(_)))
+    matches!(
+        spec.session_op(),
+        None | Some(SessionOp::Run(_) | SessionOp::Transaction(_) | SessionOp::Search(_))
+    )
 }
 
 impl Dispatch<'_> {

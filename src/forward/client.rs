@@ -15,7 +15,7 @@ use crate::command::error_codes::QUEUE_FULL;
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
 use crate::dispatch::{
     Awaited, Caller, ClusterView, Registration, RemoteReplies, RemoteRequest, RemoteWait,
-    ReplyCondition, WakeupBudget, needs_worker, primary_wait_ms,
+    ReplyCondition, WakeupBudget, is_query_part, needs_worker, primary_wait_ms,
 };
 use crate::limits::{
     FORWARD_CALL_BYTES_MAX, FORWARD_GRACE_MS, FORWARD_LATE_MS_MAX, FORWARD_REPLY_BYTES_MAX,
@@ -53,6 +53,7 @@ pub struct Exchange {
 struct CallClass {
     is_script: bool,
     is_sync: bool,
+    is_query: bool,
 }
 
 /// Commands that are sent together: several with one group each, or one on all keys of some groups.
@@ -217,7 +218,8 @@ impl Exchange {
         let is_script = needs_worker(&unit.request, unit.is_transaction);
         let is_sync =
             view.synchronous().contains(unit.caller.database) || view.has_sync(&unit.groups);
-        let queue = self.queue(owner, CallClass { is_script, is_sync });
+        let is_query = is_query_part(&unit.request);
+        let queue = self.queue(owner, CallClass { is_script, is_sync, is_query });
         match queue.push(message, attempt.reader()) {
             Some(ticket) => Sent::Away(owner, ticket),
             None => Sent::Over(Err(NotDone::failed(QUEUE_FULL))),
@@ -587,7 +589,7 @@ pub(super) fn values(reply: &Bytes) -> impl Iterator<Item = Bytes> + '_ {
 }
 
 /// Combines several replies; a single one is not copied.
-fn together(mut answers: Vec<Bytes>) -> Bytes {
+pub(super) fn together(mut answers: Vec<Bytes>) -> Bytes {
     match &mut answers[..] {
         [one] => std::mem::take(one),
         _ => answers.concat().into(),

@@ -3,7 +3,7 @@
 use super::client::Long;
 use super::request::Attempt;
 use super::{Course, Exchange};
-use crate::dispatch::{Caller, DirectReplies, RemoteRequest, RequestTag};
+use crate::dispatch::{Caller, DirectReplies, RemoteRequest, RequestTag, is_query_part};
 use crate::limits::{FORWARD_BATCH_REPLY_BYTES_MAX, FORWARD_FRAME_BYTES_MAX};
 use crate::resp::{Forwarding, Routed, Scope};
 use cluster::node::NodeId;
@@ -53,14 +53,15 @@ impl Exchange {
         drop(self.channels.as_ref().map(|channels| channels.resume(tag)));
     }
 
-    /// Requests that are long, or take long, use calls, which delay no other request.
+    /// Requests that are long, or take long, use calls, which delay no other request. A search
+    /// query runs in short turns, so it does not count as taking long.
     pub(super) fn send_on_channel(
         &self,
         node: NodeId,
         attempt: &Attempt<'_>,
         waker: Waker,
     ) -> Option<RequestTag> {
-        let fits = attempt.request.groups.is_none()
+        let fits = (attempt.request.groups.is_none() || is_query_part(attempt.request.commands))
             && attempt.request.commands.len() <= FORWARD_FRAME_BYTES_MAX;
         let channels = self.channels.as_ref().filter(|_| fits)?;
         channels.send((node, attempt.reader()), waker, |frame| attempt.encode(frame))

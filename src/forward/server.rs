@@ -13,7 +13,7 @@ use super::{ClusterAccess, channels};
 use crate::acl::UserId;
 use crate::dispatch::{
     Caller, HeldBytes, NoSession, NodeContext, Origin, RemoteReplies, RemoteRequest,
-    ReplyCondition, WakeupBudget, needs_worker, spare_buffers,
+    ReplyCondition, WakeupBudget, is_query_part, needs_worker, spare_buffers,
 };
 use crate::engine::Prefetcher;
 use crate::limits::{
@@ -138,8 +138,10 @@ impl ForwardServer {
                 _ if out.len() >= FORWARD_REPLY_BYTES_MAX => Err(Undone::Refused),
                 // The user is gone, or so new that the sender's next attempt will find it.
                 (None, _) => Err(Undone::Refused),
-                (Some(user), Some(_)) => self.execute_on_all_keys(bytes.clone(), user).await?,
-                (Some(user), None) => {
+                (Some(user), Some(_)) if !is_query_part(forward.request) => {
+                    self.execute_on_all_keys(bytes.clone(), user).await?
+                }
+                (Some(user), _) => {
                     let mut request = request(&forward, user)?;
                     (request.caller.id, request.caller.reports) = (id, reports);
                     request.reply_bytes_max = reply_bytes_max;
@@ -253,6 +255,10 @@ impl ForwardServer {
 
     /// Executes the first commands of a request on this thread, unless it needs a worker.
     async fn execute_part(&self, request: RemoteRequest<'_>, sender: Option<NodeId>) -> Executed {
+        if request.groups.is_some() && is_query_part(request.commands) {
+            // Its large future would otherwise be a part of every forwarded request.
+            return Box::pin(request.execute_query(self.node())).await;
+        }
         if !needs_worker(request.commands, request.is_transaction) {
             return self.execute_on_this_thread(request);
         }

@@ -2,7 +2,7 @@
 //! groups in order, wherever they are. KEYS collects the names in steps, as SCAN does, because its
 //! reply begins with their number. A listener with its own slots covers only these.
 
-use super::client::{Exchange, NONSENSE, RetryDeadline, Unit, harmless};
+use super::client::{Exchange, NONSENSE, RetryDeadline, Unit, harmless, together};
 use super::keys::sum;
 use super::{PARTLY_DONE, Request, error};
 use crate::clock;
@@ -21,7 +21,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 impl Exchange {
-    /// Carries out DBSIZE, SCAN, RANDOMKEY, FLUSHALL or FLUSHDB.
+    /// Carries out DBSIZE, SCAN, RANDOMKEY, FLUSHALL or FLUSHDB, or the parts of a search query.
     pub(super) async fn on_all_keys(&self, spec: &Spec, command: &Request) -> Bytes {
         let put_together = match spec.name {
             "scan" => return self.scan(command, &self.visible_groups(command, true)).await,
@@ -29,6 +29,11 @@ impl Exchange {
                 return self.on_pinned(command).await;
             }
             "randomkey" => return self.random_key(command).await,
+            // Cluster clients ask only one node, so a query covers the slots of all listeners.
+            "ft.search" => {
+                let parts = self.everywhere(spec, command, GroupSet::of(command.caller.database));
+                return parts.await.map_or_else(|error| error, together);
+            }
             "dbsize" => sum,
             _ => |_: &[Bytes]| Some(Bytes::from_static(b"+OK\r\n")),
         };

@@ -31,3 +31,9 @@ pub const HOTKEYS_PARTS: usize = 8;
 pub const HOTKEYS_KEY_BYTES_MAX: usize = 256;
 
 const _: () = assert!(REPEATED_BYTES_MIN <= REPEATED_BYTES_FORWARDED);
+
+/// How long a command such as MIGRATE waits on a single node for the end of a pause or a long
+/// script, or for space in the log.
+pub const OWN_REQUEST_WAIT_MS_MAX: u64 = 2000;
+/// Pause between tries during that wait.
+pub const OWN_REQUEST_RETRY_MS: u64 = 5;

@@ -14,9 +14,5 @@ pub const MIGRATE_COMMAND_MS_MAX: u64 = 10 * 60_000;
 pub const MIGRATE_KEY_BYTES_MAX: usize = VALUE_BYTES_MAX_RELAXED;
 /// Longest reply of a target.
 pub const MIGRATE_REPLY_BYTES_MAX: u64 = 4096;
-/// Longest wait of a single node for the end of a pause or a long script, or for space in the log.
-pub const MIGRATE_SOURCE_WAIT_MS_MAX: u64 = 2000;
-/// Pause between tries during that wait.
-pub const MIGRATE_SOURCE_RETRY_MS: u64 = 5;
 
 const _: () = assert!(MIGRATE_CALL_MS_MAX <= FORWARD_WATCH_MS_MAX, "a watch outlasts a transfer");

@@ -12,6 +12,7 @@ use super::forward;
 use super::functions::Functions;
 use super::handovers::{self, Handovers};
 use super::history::DataHistory;
+use super::indexes::ReplicatedIndexes;
 use super::messages::Post;
 use super::neighbours::{self, Neighbourhood};
 use super::returned::Returned;
@@ -144,8 +145,7 @@ impl Cluster {
         let (followers, heard) = (Arc::new(Followers::default()), Arc::new(Heard::default()));
         let replicas = Arc::<LocalReplicas>::default();
         let control = start_control(config, &membership, replicas.clone(), announced, run)?;
-        let _ = shared.others.admin.set(Box::new(Admin(control.clone())));
-        let functions = Functions::new(control.clone(), shared.clone(), &config.data.dir);
+        let (functions, indexes) = attach(&control, shared, config);
         let (asked, here) = (snapshots.cloned(), forward::server(shared));
         let (notified, pressed) = (shared.clone(), shared.clone());
         let (told, post) = ((followers.clone(), heard.clone()), Post::new(shared));
@@ -164,7 +164,7 @@ impl Cluster {
             save_copy: save_copy(shared, snapshots),
             // If a snapshot is being written, another one will follow.
             on_copied: Box::new(move || asked.iter().for_each(|it| _ = it.begin(Purpose::Rewrite))),
-            calls: calls(&control, forwarded, shared, told, (post.clone(), &functions), &server),
+            calls: calls(&control, forwarded, shared, told, (&post, &functions, &indexes), &server),
             on_endpoint: opening(shared.clone(), (here, call_thread.clone()), post),
             backlog_bytes: backlog_bytes(config),
             standby: standby.backlog(),
@@ -182,6 +182,7 @@ impl Cluster {
         introduce(&known, &server);
         let (refused, (stop, stopped)) = (Arc::<OnceLock<_>>::default(), watch::channel(false));
         functions.start(replicator.endpoint().clone(), stopped.clone())?;
+        indexes.start(membership.history.as_deref(), known.endpoint.clone(), stopped.clone())?;
         let pair = standby.start(stopped.clone()).map_err(NodeError::System)?;
         let glue = Glue {
             me,
@@ -203,6 +204,7 @@ impl Cluster {
             withdrawal: RefCell::default(),
             history: membership.history,
             standby,
+            indexes,
         };
         let (glue, replicator) = (glue.start(proposals, stopped)?, Arc::new(replicator));
         Ok(Cluster { control, replicator, call_thread, known, stop, refused, glue, pair })
@@ -249,6 +251,17 @@ impl Parted {
         self.control.shutdown();
         self.refused
     }
+}
+
+/// Lets clients change the cluster's state: its membership and settings, libraries and indexes.
+fn attach(
+    control: &Arc<Control>,
+    shared: &Arc<Shared>,
+    config: &Config,
+) -> (Arc<Functions>, Arc<ReplicatedIndexes>) {
+    let _ = shared.others.admin.set(Box::new(Admin(control.clone())));
+    let functions = Functions::new(control.clone(), shared.clone(), &config.data.dir);
+    (functions, ReplicatedIndexes::new(control, shared))
 }
 
 /// Creates the node's part in a pair of clusters, and the backlog that replication fills for it.
@@ -328,10 +341,11 @@ fn calls(
     (here, call_thread): (Arc<ForwardServer>, Arc<CallThread>),
     shared: &Arc<Shared>,
     (followers, heard): (Arc<Followers>, Arc<Heard>),
-    (post, functions): (Arc<Post>, &Arc<Functions>),
+    (post, functions, indexes): (&Arc<Post>, &Arc<Functions>, &Arc<ReplicatedIndexes>),
     server: &Arc<Server>,
 ) -> Calls {
-    let (control, shared, functions) = (control.clone(), shared.clone(), functions.clone());
+    let (control, shared) = (control.clone(), shared.clone());
+    let (post, functions, indexes) = (post.clone(), functions.clone(), indexes.clone());
     let server = Arc::downgrade(server);
     let queries = neighbours::Answerer::new(move |query| server.upgrade()?.answer_neighbour(query));
     Arc::new(move |from, kind, body| match CallKind::from_number(kind) {
@@ -364,6 +378,7 @@ fn calls(
         Some(CallKind::View) => handovers::answer(shared.clone(), body),
         Some(CallKind::Query) => queries.answer(body),
         Some(CallKind::Functions) => functions.answer(body),
+        Some(CallKind::Indexes) => indexes.answer(body),
         // Of a later version.
         None => Box::pin(async { None }),
     })
@@ -467,6 +482,7 @@ struct Glue {
     withdrawal: RefCell<Withdrawal>,
     history: Option<Arc<DataHistory>>,
     standby: Arc<Standby>,
+    indexes: Arc<ReplicatedIndexes>,
 }
 
 /// The settings with which this node would form a cluster.

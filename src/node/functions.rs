@@ -1,11 +1,8 @@
 //! Gives all nodes of a cluster the same libraries of functions. The cluster's state has them. Each
 //! node takes them over when they change, and proposes what its clients change.
-//!
-//! ```text
-//! Functions call   version u64, with an empty answer once the node has these libraries or later
-//! ```
 
 use super::NodeError;
+use super::spread::Spread;
 use crate::clock;
 use crate::config;
 use crate::control::{Control, ControlError};
@@ -16,11 +13,10 @@ use crate::limits::{
 use crate::peer::{Answer, Endpoint};
 use crate::script::Edit;
 use crate::worker::{Librarian, LibraryChange, Shared};
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use cluster::call::CallKind;
 use cluster::control::{ControlCommand, ControlState, FunctionsChange, Outcome, Rejection};
 use cluster::features::FUNCTIONS_PROTOCOL;
-use futures_util::future::join_all;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -31,6 +27,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
+const SPREAD: Spread = Spread { kind: CallKind::Functions, wait_ms_max: FUNCTION_SPREAD_MS_MAX };
 const NO_MEMBER: &str = "this node does not belong to a cluster yet";
 /// In the folder of the control plane: the libraries of this node are those of the cluster.
 const MARK: &str = "functions.joined";
@@ -239,14 +236,8 @@ impl Functions {
     }
 
     /// Waits for the call of another node until these libraries are here.
-    pub(super) fn answer(&self, mut body: Bytes) -> Answer {
-        let mut taken = self.taken.subscribe();
-        Box::pin(async move {
-            let version = body.try_get_u64_le().ok()?;
-            let longest = Duration::from_millis(FUNCTION_SPREAD_MS_MAX);
-            let is_here = timeout(longest, taken.wait_for(|taken| *taken >= version)).await;
-            matches!(is_here, Ok(Ok(_))).then(Bytes::new)
-        })
+    pub(super) fn answer(&self, body: Bytes) -> Answer {
+        SPREAD.answer(&self.taken, body)
     }
 }
 
@@ -273,21 +264,8 @@ impl Desk {
             Refusal::Cluster(reason) => unchanged(reason),
         })?;
         self.functions.take_over().map_err(unchanged)?;
-        self.spread(version).await;
+        SPREAD.wait(shared, &self.endpoint, version).await;
         Ok(name)
-    }
-
-    /// Waits until the other nodes that are up have these libraries, for a limited time.
-    async fn spread(&self, version: u64) {
-        let Some(view) = self.functions.shared.views.get() else { return };
-        let nodes = view.state().nodes.iter().filter(|(_, node)| node.is_member());
-        let others = nodes.map(|(id, _)| *id).filter(|id| *id != view.me() && view.is_up(*id));
-        let longest = Duration::from_millis(FUNCTION_SPREAD_MS_MAX);
-        let body = Bytes::copy_from_slice(&version.to_le_bytes());
-        let asked = others.map(|node| {
-            self.endpoint.call(node, CallKind::Functions.number(), body.clone(), longest)
-        });
-        join_all(asked).await;
     }
 }
 

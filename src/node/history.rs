@@ -53,6 +53,10 @@ impl DataHistory {
         })
     }
 
+    pub(super) fn directory(&self) -> &Path {
+        &self.dir
+    }
+
     /// Whether a cluster wrote the data last, so that other nodes may have what is damaged here.
     pub(super) fn is_replicated(&self) -> bool {
         let Record { cluster, restored, detached } = self.record;
@@ -60,7 +64,7 @@ impl DataHistory {
     }
 
     /// Whether the node continues as a member of the cluster that wrote the data.
-    fn is_restart(&self) -> bool {
+    pub(super) fn is_restart(&self) -> bool {
         self.is_member && self.is_replicated()
     }
 
@@ -108,6 +112,7 @@ impl DataHistory {
         let groups: Vec<HeldGroup> = whole.map(held).collect();
         let origin = self.origin(engine, &groups, found)?;
         let mut seed = SeedData { holdings: Holdings { origin, groups }, ..SeedData::default() };
+        seed.indexes = (*shared.catalog.stored()).clone();
         if !matches!(origin, Origin::Other(_)) {
             seed.users = previous_users(config).map_err(io::Error::other)?;
             seed.functions = functions::previous(&self.dir, shared);

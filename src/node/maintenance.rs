@@ -99,7 +99,7 @@ impl OverheadMeter {
             limit,
             resident: self.resident.bytes(),
             data: engine.accounted_bytes() + simulation_bytes,
-            large_collections: engine.large_collection_bytes(),
+            large_collections: engine.large_collection_bytes() + engine.search_bytes(),
             known: shared.scripting.runtime_bytes()
                 + shared.buffers.used()
                 + shared.mailboxes.bytes(),

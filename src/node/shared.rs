@@ -73,6 +73,8 @@ pub(super) fn share(
         waiters: Arc::default(),
         watch_tickets: WatchTickets::new(),
         scripting,
+        catalog: Default::default(),
+        queries: Default::default(),
         acl,
         audit: Arc::default(),
         tracer: Tracer::default(),

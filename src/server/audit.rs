@@ -29,7 +29,7 @@ pub(super) fn kind_of(call: &Call<'_>) -> Option<Kind> {
         SessionOp::Connection(_)
         | SessionOp::Help
         | SessionOp::Standby(StandbyOp::Read | StandbyOp::State)
-        | SessionOp::Backup(BackupOp::Read | BackupOp::Status) => return None,
+        | SessionOp::Backup(BackupOp::Read | BackupOp::Status | BackupOp::Indexes) => return None,
         SessionOp::Acl(AclOp::SetUser | AclOp::DelUser | AclOp::Load | AclOp::Save)
         | SessionOp::Backup(BackupOp::Start | BackupOp::Done)
         | SessionOp::Client(
@@ -55,6 +55,7 @@ pub(super) fn kind_of(call: &Call<'_>) -> Option<Kind> {
         SessionOp::Crabcache(CrabcacheOp::Settings) => call.args.len() > 3,
         SessionOp::Standby(StandbyOp::Status) => false,
         SessionOp::Crabcache(_) | SessionOp::Standby(_) => true,
+        SessionOp::Search(_) => return call.spec.is_write().then_some(Kind::Change),
         SessionOp::Debug => is_sub("workers") && call.args.len() > 2,
         SessionOp::Message(MessageOp::Monitor) | SessionOp::Migrate => false,
         // Sentinel clients ask for the primary whenever they connect.

@@ -10,6 +10,7 @@ use crate::command::session::BackupOp;
 use crate::dispatch::Answer;
 use crate::limits::BACKUP_IDLE_MS_MAX;
 use crate::wal::backup::{BackupStream, Interruption};
+use crate::wal::indexes;
 use crate::wal::recovery::group_name;
 use cluster::record::Salt;
 use cluster::slot::Group;
@@ -94,6 +95,7 @@ impl Server {
     pub fn sweep(&self) {
         self.backups.update(clock::monotonic_nanos(), |_| {});
         self.standby.get().inspect(|standby| standby.sweep());
+        self.search.sweep();
     }
 
     /// Executes a subcommand of BACKUP; `args` exclude both names.
@@ -103,6 +105,7 @@ impl Server {
             BackupOp::Start => self.begin(backup, args, nanos, out),
             BackupOp::Status => status(backup.as_ref(), nanos, out),
             BackupOp::Read => read(backup, args, nanos, out),
+            BackupOp::Indexes => out.bulk(&indexes::encode(&self.shared.catalog.stored())),
             BackupOp::Done => match self.backups.record_success() {
                 Ok(()) => out.simple("OK"),
                 Err(error) => out.error(&format!("ERR cannot write {MARK}: {error}")),

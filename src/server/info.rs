@@ -238,7 +238,7 @@ fn memory(text: &mut Text, reading: &Reading) {
          mem_clients_slaves:0 mem_clients_normal mem_cluster_links:0 mem_aof_buffer:0 \
          mem_allocator:mimalloc active_defrag_running lazyfree_pending_objects:0 \
          lazyfreed_objects:0 mem_subscriptions mem_tracking mem_watches mem_blocked mem_messages \
-         mem_counted_overhead mem_fragmented mem_compacted",
+         mem_counted_overhead mem_fragmented mem_search search_number_of_indexes mem_compacted",
     );
 }
 
@@ -313,7 +313,7 @@ fn cpu(text: &mut Text, reading: &Reading) {
 }
 
 /// The modules of Redis whose commands are built in, with the versions that clients look for.
-const MODULES: [(&str, i64); 2] = [("ReJSON", 20803), ("bf", 20802)];
+const MODULES: [(&str, i64); 3] = [("ReJSON", 20803), ("bf", 20802), ("search", 21005)];
 
 fn modules(text: &mut Text, _: &Reading) {
     for (name, version) in MODULES {

@@ -24,6 +24,7 @@ mod keyspace;
 mod migrate;
 mod noisy;
 mod open_files;
+mod own_requests;
 mod peers;
 mod primary;
 mod pubsub;
@@ -32,6 +33,7 @@ mod redirects;
 mod remote_clients;
 mod reports;
 mod saving;
+mod search;
 mod sentinel;
 mod settings;
 mod shared_settings;
@@ -94,6 +96,7 @@ pub struct Server {
     /// `None` if data is kept in memory only.
     snapshots: Option<Arc<Snapshotter>>,
     backups: Backups,
+    search: search::SearchState,
     /// Set when a node of a cluster has started.
     standby: OnceLock<Arc<Standby>>,
     /// Held while CLUSTER SLOT-STATS counts keys, so that it takes one thread at most.
@@ -157,6 +160,7 @@ impl Server {
             tokens: Tokens::new(&config.server.tokens),
             sentinels: sentinel::Sentinels::new(&config, &shared.entrances),
             backups: Backups::new(&config.data.dir),
+            search: search::SearchState::default(),
             standby: OnceLock::new(),
             config: Mutex::new(config),
             changing_config: Mutex::default(),
@@ -269,6 +273,7 @@ impl Server {
                 self.shared.scripting.script_command(op, args.from(2), out);
             }
             SessionOp::Function(op) => return self.function(op, call, session, out),
+            SessionOp::Search(op) => return self.search_command(op, call, session, out),
             SessionOp::ModuleList => info::write_modules(out),
         }
         None

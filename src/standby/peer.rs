@@ -63,6 +63,9 @@ pub struct Summary {
     pub diverged: BTreeSet<u16>,
     /// The settings that decide what a cluster can keep, by name.
     pub settings: BTreeMap<String, String>,
+    /// A hash of each search index and alias, by `DATABASE:NAME`. Release 0.1.1 has none.
+    #[serde(default)]
+    pub indexes: BTreeMap<String, u64>,
 }
 
 /// The parts of a description that seldom change.

@@ -183,6 +183,7 @@ impl Shared {
             waiters_bytes: clients.bytes(ClientTable::Blocked),
             messages_bytes: self.mailboxes.bytes(),
             buffers_bytes: self.buffers.used(),
+            search_bytes: self.engine.search_bytes(),
             fragmented_bytes: self.metrics.compaction.fragmented_bytes.get(),
             counted_overhead_bytes: self.engine.overhead_bytes(),
         }

@@ -341,7 +341,7 @@ impl Session {
     }
 
     /// Like [`Session::answer_later`], for the replies to several commands.
-    pub(super) fn answer_in_parts(&mut self, commands: Vec<CommandIndex>, answer: Later) {
+    pub(crate) fn answer_in_parts(&mut self, commands: Vec<CommandIndex>, answer: Later) {
         let pending = Pending {
             answer,
             is_wanted: true,

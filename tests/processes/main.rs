@@ -32,6 +32,7 @@ mod operator_api;
 mod outcomes;
 mod production;
 mod rest_api;
+mod search;
 mod server_sent_events;
 mod shared_settings;
 mod shell;

@@ -8,7 +8,7 @@ use crabcache::node::{Environment, NodeError, run_with};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::thread::{self, JoinHandle};
-use testkit::nodes::{Nodes, check_answered};
+use testkit::nodes::{Nodes, answered, check_answered};
 use testkit::{eventually, ports};
 
 /// Keys that are written before anything happens.
@@ -203,5 +203,29 @@ fn seeds_form_no_cluster_until_the_one_that_is_too_old_is_upgraded() {
     world.stop(3);
     world.start(3, 1, CURRENT);
     world.until_well(CURRENT);
+    (1..=3).for_each(|number| world.stop(number));
+}
+
+#[test]
+fn indexes_are_refused_until_the_last_node_is_upgraded() {
+    const CREATE: [&str; 5] = ["FT.CREATE", "index", "SCHEMA", "n", "NUMERIC"];
+    let mut world = World { nodes: Nodes::prepare(3, &[], (0, "")), running: BTreeMap::new() };
+    for (number, max) in [(1, CURRENT), (2, CURRENT), (3, OLDEST_PEER_PROTOCOL)] {
+        world.start(number, 1, max);
+    }
+    world.until_well(OLDEST_PEER_PROTOCOL);
+    world.nodes.steady_from_now();
+    let mut client = world.nodes.plain(1);
+    let refusal = answered(&mut client, &CREATE);
+    assert!(refusal.starts_with("-ERR") && refusal.contains("upgraded"), "{refusal}");
+    check_answered(&mut client, &["FLUSHALL"], "+OK\r\n");
+    assert!(!world.nodes.folder(1).join("data/indexes").exists());
+
+    world.nodes.hurry();
+    world.stop(3);
+    world.start(3, 1, CURRENT);
+    world.until_well(CURRENT);
+    check_answered(&mut client, &CREATE, "+OK\r\n");
+    check_answered(&mut world.nodes.plain(3), &["FT.SEARCH", "index", "*"], "*1\r\n:0\r\n");
     (1..=3).for_each(|number| world.stop(number));
 }

@@ -122,8 +122,9 @@ fn changes_have_keyspace_events_of_the_module_class() {
 fn module_is_reported_and_has_an_acl_category() {
     let node = Node::start(&[]);
     let mut client = node.connect();
-    let module = "*2¶*8¶$4¶name¶$6¶ReJSON¶$3¶ver¶:20803¶$4¶path¶$0¶¶$4¶args¶*0¶\
-        *8¶$4¶name¶$2¶bf¶$3¶ver¶:20802¶$4¶path¶$0¶¶$4¶args¶*0¶";
+    let module = "*3¶*8¶$4¶name¶$6¶ReJSON¶$3¶ver¶:20803¶$4¶path¶$0¶¶$4¶args¶*0¶\
+        *8¶$4¶name¶$2¶bf¶$3¶ver¶:20802¶$4¶path¶$0¶¶$4¶args¶*0¶\
+        *8¶$4¶name¶$6¶search¶$3¶ver¶:21005¶$4¶path¶$0¶¶$4¶args¶*0¶";
     check(&mut client, "MODULE LIST", module);
     check(&mut client, "ACL SETUSER app on nopass ~app:* +@json -@write +json.mset", "+OK¶");
     check(&mut client, "AUTH app any", "+OK¶");

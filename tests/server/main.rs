@@ -34,6 +34,7 @@ mod formats;
 mod full_node;
 mod hotkeys;
 mod import;
+mod index_definitions;
 mod insight;
 mod introspection;
 mod limits;
@@ -61,6 +62,8 @@ mod script_memory;
 mod script_transactions;
 #[cfg(feature = "scripts")]
 mod scripts;
+#[cfg(feature = "scripts")]
+mod search;
 mod server_sent_events;
 mod shell;
 mod signals;

@@ -327,6 +327,8 @@ fn cluster_uses_short_effects_only_once_no_node_can_return_to_the_previous_relea
         .collect();
     assert!(refusals.iter().all(|line| line.starts_with("-ERR ")));
     assert!(refusals.iter().any(|line| line.starts_with(JSON_NEEDS_UPGRADE)));
+    let refusal = answered(&mut client, &["FT.CREATE", "index", "SCHEMA", "n", "TAG"]);
+    assert!(refusal.starts_with("-ERR search indexes are not available"), "{refusal}");
     assert!(!(1..=3).any(|number| has_newest_log(&nodes, number)));
     for number in 1..=2 {
         nodes.stop(number);

@@ -3,6 +3,7 @@
 
 use super::command::{ControlCommand, Credential, Outcome, Rejection, Token, TokenHash};
 use super::functions::FunctionsChange;
+use super::indexes::IndexesChange;
 use super::pinned_moves::first_target;
 use super::settings::{ExtendedSettings, Settings, SettingsError};
 use super::shared::SharedChange;
@@ -12,8 +13,8 @@ use super::users::UsersChange;
 use super::voters::wanted_voters;
 use super::{Health, NODES_MAX, TOKENS_MAX, VOTERS_MAX};
 use crate::features::{
-    DATABASES_PROTOCOL, FUNCTIONS_PROTOCOL, SHARED_SETTINGS_PROTOCOL, STANDBY_PROTOCOL,
-    SYNC_PROTOCOL, USERS_PROTOCOL,
+    DATABASES_PROTOCOL, FUNCTIONS_PROTOCOL, SEARCH_PROTOCOL, SHARED_SETTINGS_PROTOCOL,
+    STANDBY_PROTOCOL, SYNC_PROTOCOL, USERS_PROTOCOL,
 };
 use crate::mutant::Mutant;
 use crate::node::{ClusterId, Incarnation, Member, Node, NodeId, Phase, Protocols, Registration};
@@ -30,13 +31,7 @@ impl ControlState {
     /// Applies the next entry of the control log. All nodes apply the entries in the same order and
     /// reach the same state. An invalid command is rejected and never panics.
     pub fn apply(&mut self, command: &ControlCommand) -> Outcome {
-        let forms = matches!(
-            command,
-            ControlCommand::Form { .. }
-                | ControlCommand::FormExtended(..)
-                | ControlCommand::Found(_)
-        );
-        if !forms && !self.is_formed() {
+        if !command.forms_cluster() && !self.is_formed() {
             return Outcome::Rejected(Rejection::NotFormed);
         }
         // Never the command's own `settings.extended`, which only its proposer has.
@@ -49,6 +44,9 @@ impl ControlState {
                 self.form(*cluster, &with(settings, *extended), nodes)
             }
             ControlCommand::Found(founding) => self.found(founding).map(|()| Outcome::Done),
+            ControlCommand::FoundIndexed(founding, indexes) => {
+                self.found_indexed(founding, indexes).map(|()| Outcome::Done)
+            }
             ControlCommand::Register(registration) => self.register(registration),
             ControlCommand::Join { registration, credential } => {
                 self.join(registration, *credential)
@@ -86,6 +84,7 @@ impl ControlState {
             ControlCommand::Voters(nodes) => self.set_voters(nodes),
             ControlCommand::Functions { at, change } => self.set_functions(*at, change),
             ControlCommand::Users { at, change } => self.set_users(*at, change),
+            ControlCommand::Indexes { at, change } => self.set_indexes(*at, change),
             ControlCommand::Stopped(member) => {
                 self.note_stopped(*member).and_then(|changed| self.touch(changed))
             }
@@ -401,6 +400,20 @@ impl ControlState {
         let changes = !self.users.has(change);
         if changes {
             self.users = Arc::new(self.users.with(change).ok_or(Rejection::Users)?);
+        }
+        self.touch(changes)
+    }
+
+    fn set_indexes(&mut self, at: u64, change: &IndexesChange) -> Decision {
+        if self.protocol < SEARCH_PROTOCOL {
+            return Err(Rejection::Protocol);
+        }
+        if self.indexes.version != at {
+            return Err(Rejection::Revision);
+        }
+        let changes = !self.indexes.has(change);
+        if changes {
+            self.indexes = Arc::new(self.indexes.with(change).or(Err(Rejection::Indexes))?);
         }
         self.touch(changes)
     }

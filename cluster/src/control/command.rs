@@ -2,6 +2,7 @@
 
 use super::founding::Founding;
 use super::functions::FunctionsChange;
+use super::indexes::{Indexes, IndexesChange};
 use super::settings::{ExtendedSettings, Settings, SettingsError};
 use super::shared::SharedChange;
 use super::users::UsersChange;
@@ -109,6 +110,15 @@ pub enum ControlCommand {
     },
     /// Replaces the pairing. It is rejected unless it has the next version.
     Pair(Pairing),
+    /// Changes the search indexes.
+    Indexes {
+        /// The expected version of the indexes. A mismatch rejects the command.
+        at: u64,
+        /// The definitions and aliases to add, replace or remove.
+        change: IndexesChange,
+    },
+    /// [`ControlCommand::Found`] with the search indexes that the nodes already have.
+    FoundIndexed(Box<Founding>, Indexes),
 }
 
 impl ControlCommand {
@@ -128,6 +138,14 @@ impl ControlCommand {
             true => ControlCommand::SettingsExtended(settings, extended, at),
             false => ControlCommand::Settings { settings, at },
         }
+    }
+
+    /// Whether it is the first entry of a control log.
+    pub(super) fn forms_cluster(&self) -> bool {
+        matches!(
+            self,
+            Self::Form { .. } | Self::FormExtended(..) | Self::Found(_) | Self::FoundIndexed(..)
+        )
     }
 
     /// Whether only nodes that speak [`super::SYNC_PROTOCOL`] can decode it.
@@ -301,7 +319,7 @@ pub enum Rejection {
     LastNode,
     /// The settings are refused.
     Settings(SettingsError),
-    /// The settings, a node's phase, the libraries, users or pairing were changed concurrently.
+    /// What the command changes, such as the settings or the users, was changed concurrently.
     Revision,
     /// The group has changed meanwhile.
     Version,
@@ -329,4 +347,6 @@ pub enum Rejection {
     Users,
     /// The shared settings would be too large.
     SharedSettings,
+    /// The search indexes would exceed a limit.
+    Indexes,
 }

@@ -1,16 +1,17 @@
 //! Forms a cluster from what its seeds hold: each group continues from its most complete copy.
 
-use super::command::Rejection;
+use super::command::{ControlCommand, Rejection};
 use super::functions::Functions;
 use super::history::{
     Conflict, HeldGroup, History, HistoryId, Holdings, Origin, common_origin, missing_groups,
 };
+use super::indexes::Indexes;
 use super::placement::place;
 use super::settings::{ExtendedSettings, Replication, Settings};
 use super::state::{ControlState, GroupConfig};
 use super::users::Users;
 use crate::database::DatabaseSet;
-use crate::features::RECOVERY_PROTOCOL;
+use crate::features::{RECOVERY_PROTOCOL, SEARCH_PROTOCOL};
 use crate::node::{ClusterId, Member, NodeId, Registration};
 use crate::record::Epoch;
 use crate::slot::{GROUPS, GROUPS_WITH_PINNED};
@@ -30,6 +31,9 @@ pub struct SeedData {
     /// The databases that were synchronous there. Messages carry them separately.
     #[serde(skip)]
     pub synchronous: DatabaseSet,
+    /// The search indexes of its data. Messages carry them separately.
+    #[serde(skip)]
+    pub indexes: Indexes,
 }
 
 /// The first entry of a cluster's control log.
@@ -42,11 +46,14 @@ pub struct Founding {
     seeds: Vec<(Registration, Holdings)>,
     users: Users,
     functions: Functions,
+    /// Only the proposer has them here; see [`Founding::into_command`].
+    #[serde(skip)]
+    indexes: Indexes,
 }
 
 impl Founding {
-    /// Combines the data of these seeds. The newest users and libraries of its origin are kept, and
-    /// synchronous databases stay synchronous.
+    /// Combines the data of these seeds. The newest users, libraries and indexes of its origin are
+    /// kept, and synchronous databases stay synchronous.
     ///
     /// # Errors
     /// When two seeds have data of different origins.
@@ -61,6 +68,7 @@ impl Founding {
         let related = || seeds.iter().map(|(_, data)| data).filter(is_related);
         let users = related().map(|data| &data.users).max_by_key(|it| it.version);
         let functions = related().map(|data| &data.functions).max_by_key(|it| it.version);
+        let indexes = related().map(|data| &data.indexes).max_by_key(|it| it.version);
         let previous: DatabaseSet = related().flat_map(|data| data.synchronous.iter()).collect();
         if previous == DatabaseSet::ALL {
             settings.replication = Replication::Sync;
@@ -75,8 +83,29 @@ impl Founding {
             settings,
             users: users.cloned().unwrap_or_default(),
             functions: functions.cloned().unwrap_or_default(),
+            indexes: indexes.cloned().unwrap_or_default(),
             seeds: seeds.into_iter().map(|(it, data)| (it, data.holdings)).collect(),
         })
+    }
+
+    /// The command that forms the cluster, in the oldest form that can hold its data.
+    ///
+    /// # Errors
+    /// A seed whose release does not support the search indexes that the data has.
+    pub fn into_command(mut self) -> Result<ControlCommand, NodeId> {
+        let indexes = std::mem::take(&mut self.indexes);
+        if indexes.entries.is_empty() {
+            return Ok(ControlCommand::Found(Box::new(self)));
+        }
+        match self.seed_without_search() {
+            Some(node) => Err(node),
+            None => Ok(ControlCommand::FoundIndexed(Box::new(self), indexes)),
+        }
+    }
+
+    fn seed_without_search(&self) -> Option<NodeId> {
+        let older = self.seeds.iter().find(|(seed, _)| seed.protocol.max < SEARCH_PROTOCOL);
+        older.map(|(seed, _)| seed.node)
     }
 
     /// How many groups of a previous cluster no seed has. They start empty.
@@ -121,6 +150,20 @@ impl ControlState {
         if origin.is_some() {
             self.adopt(founding.copies());
         }
+        Ok(())
+    }
+
+    /// Like [`ControlState::found`], for data that has search indexes.
+    pub(super) fn found_indexed(
+        &mut self,
+        founding: &Founding,
+        indexes: &Indexes,
+    ) -> Result<(), Rejection> {
+        if founding.seed_without_search().is_some() {
+            return Err(Rejection::Protocol);
+        }
+        self.found(founding)?;
+        self.indexes = Arc::new(indexes.clone());
         Ok(())
     }
 

@@ -13,6 +13,7 @@ mod founding;
 mod functions;
 mod health;
 mod history;
+mod indexes;
 mod load;
 pub mod majority;
 mod moves;
@@ -51,6 +52,10 @@ pub use health::{Health, Position, Replicas};
 pub use history::{
     Conflict, HeldGroup, History, HistoryId, Holdings, Origin, common_origin, fingerprint,
     missing_groups,
+};
+pub use indexes::{
+    INDEX_ALIASES_MAX, INDEXES_BYTES_MAX, INDEXES_MAX, IndexEntry, IndexLimit, IndexName, Indexes,
+    IndexesChange, indexes_change_bytes,
 };
 pub use load::{Advice, Balancer, NodeLoad};
 pub use pinned::PinnedState;

@@ -4,6 +4,7 @@
 use super::command::{Token, TokenHash};
 use super::functions::Functions;
 use super::history::History;
+use super::indexes::Indexes;
 use super::restarted::Restarted;
 use super::settings::Settings;
 use super::shared::SharedSettings;
@@ -47,6 +48,9 @@ pub struct ControlState {
     /// The settings that all nodes share. Encoded apart from the state.
     #[serde(skip)]
     pub shared: Arc<SharedSettings>,
+    /// The search indexes. Encoded apart from the state.
+    #[serde(skip)]
+    pub indexes: Arc<Indexes>,
     /// The cluster's role in a pair with a standby. Encoded apart from the state.
     #[serde(skip)]
     pub pairing: Pairing,
@@ -158,6 +162,7 @@ impl ControlState {
             functions: Arc::default(),
             users: Arc::default(),
             shared: Arc::default(),
+            indexes: Arc::default(),
             pairing: Pairing::default(),
             stored_history: None,
             stopped: BTreeMap::new(),

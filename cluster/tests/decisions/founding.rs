@@ -4,8 +4,10 @@
 
 use cluster::control::{
     Conflict, ControlCommand, ControlState, Founding, HeldGroup, History, HistoryId, Holdings,
-    Origin, Outcome, SeedData, Settings,
+    IndexEntry, Indexes, Origin, Outcome, Rejection, SeedData, Settings,
 };
+use cluster::database::Database;
+use cluster::features::SEARCH_PROTOCOL;
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::record::{Epoch, Seq};
 use cluster::slot::Group;
@@ -70,4 +72,31 @@ fn cluster_accepts_only_data_that_it_wrote_or_was_formed_from() {
 #[test]
 fn history_of_an_older_cluster_never_changes() {
     assert_eq!(History::of_older_cluster(ClusterId(7)).id.to_string(), "8768e9897f78d9fe");
+}
+
+#[test]
+fn newest_indexes_are_kept_and_need_seeds_that_support_them() {
+    let entries = [((Database::SPREAD, vec![1]), IndexEntry::Alias(vec![2]))].into();
+    let indexes = Indexes { version: 2, entries };
+    let command = |empty_version, protocol| {
+        let empty = Indexes { version: empty_version, ..Indexes::default() };
+        let seeds = [(1, indexes.clone()), (2, empty)].map(|(number, indexes)| {
+            let mut node = Registration::current(NodeId::new(number).unwrap(), number);
+            node.protocol.max = protocol;
+            (node, SeedData { indexes, ..SeedData::default() })
+        });
+        let history = HistoryId::from_random(9);
+        let founding = Founding::new(ClusterId(1), history, Settings::default(), seeds.into());
+        founding.unwrap().into_command()
+    };
+    let change = |at| ControlCommand::Indexes { at, change: Default::default() };
+    let mut state = ControlState::blank();
+    assert_eq!(state.apply(&command(1, SEARCH_PROTOCOL).unwrap()), Outcome::Done);
+    assert_eq!(*state.indexes, indexes);
+    assert_eq!(state.apply(&change(1)), Outcome::Rejected(Rejection::Revision));
+
+    assert!(command(1, SEARCH_PROTOCOL - 1).is_err());
+    let mut older = ControlState::blank();
+    assert_eq!(older.apply(&command(3, SEARCH_PROTOCOL - 1).unwrap()), Outcome::Done);
+    assert_eq!(older.apply(&change(0)), Outcome::Rejected(Rejection::Protocol));
 }

@@ -273,6 +273,15 @@ pub const BLOOM_HASHES_MAX: u64 = 256;
 /// New layers up to this size are built before it is known whether the node has memory for them.
 pub const BLOOM_UNCHECKED_BYTES: usize = 1024 * 1024;
 
+// Search indexes.
+
+/// A step of building an index ends after this many bytes of documents.
+pub const INDEX_BUILD_BYTES_MAX: usize = 16 * 1024;
+/// What each document counts towards that beyond its size.
+pub const INDEX_DOCUMENT_WORK_BYTES: usize = 256;
+/// What each examined key counts towards it.
+pub const INDEX_NAME_WORK_BYTES: usize = 16;
+
 // JSON documents.
 
 /// Most text that JSON.MGET returns from several documents. Its reply is not written in steps.

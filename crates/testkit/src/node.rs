@@ -1,5 +1,6 @@
 //! A single node in a process of its own.
 
+use crate::process::QUERY_TIMEOUT;
 use crate::resident::status_bytes;
 use crate::wait::Stopwatch;
 use crate::{Client, PATIENCE, binary, eventually};
@@ -66,7 +67,7 @@ impl Node {
     /// A node from a command line that has all its settings.
     pub fn start_as(mut command: Command) -> Node {
         command.env_clear().stdout(Stdio::piped()).stderr(Stdio::piped()).stdin(Stdio::null());
-        let mut child = command.spawn().expect("the binary runs");
+        let mut child = command.envs([QUERY_TIMEOUT]).spawn().expect("the binary runs");
         let log = Arc::new(Log::default());
         collect(child.stdout.take().expect("a pipe"), log.clone());
         collect(child.stderr.take().expect("a pipe"), log.clone());

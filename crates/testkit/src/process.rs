@@ -12,12 +12,15 @@ pub fn binary() -> PathBuf {
     })
 }
 
+/// Keeps search queries from timing out on a busy machine.
+pub(crate) const QUERY_TIMEOUT: (&str, &str) = ("CRABCACHE_TEST_QUERY_MS_DEFAULT", "60000");
+
 /// A command that runs [`binary`] with these arguments and none of the caller's environment.
 pub fn crabcache(words: &[&str]) -> Command {
     let mut command = Command::new(binary());
     command.args(words).env_clear().stdin(Stdio::null());
     // On a busy machine, a demo's nodes can need longer to join than a user would wait.
-    command.env("CRABCACHE_TEST_DEMO_START_MS_MAX", "300000");
+    command.env("CRABCACHE_TEST_DEMO_START_MS_MAX", "300000").envs([QUERY_TIMEOUT]);
     command
 }
 

@@ -28,6 +28,8 @@ pub const SNAPSHOT_LOG_BYTES_MIN: u64 = 512 * 1024 * 1024;
 pub const BACKUP_CHUNK_BYTES: usize = 256 * 1024;
 /// Most bytes of the function libraries, users and settings in a backup.
 pub const BACKUP_APPENDIX_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// Most bytes that are read from the file of index definitions. A valid one is shorter.
+pub const INDEXES_FILE_BYTES_MAX: u64 = 2 * cluster::control::INDEXES_BYTES_MAX as u64;
 /// Most keys of one group that are remembered while the keys of a backup are counted.
 pub const BACKUP_COUNTED_KEYS_MAX: usize = 50_000;
 /// Most walk steps for one reply.

@@ -244,6 +244,8 @@ impl Glue {
         let serves = serves && self.returned.get().admits && !is_leaving;
         let serves =
             serves && self.control.reachability().admits_clients(&self.control.published());
+        // Until then, a node that has just started would report existing indexes as unknown.
+        let serves = serves && self.indexes.has_adopted();
         self.ready.store(serves, Ordering::Release);
         if lease.until_ms > 0 && lease.applied_index > self.told_index.get() {
             return;

@@ -514,6 +514,7 @@ pub(super) fn explain(rejection: Rejection) -> Cow<'static, str> {
         Rejection::Floor => "too few complete replicas would be left",
         Rejection::Target => "the list of nodes for the group is invalid",
         Rejection::Mode => "the replication mode does not allow this change",
+        Rejection::Indexes => "the search indexes would exceed a limit",
         Rejection::Functions => "the function libraries would exceed the size limit",
         Rejection::Users => "the users would exceed the size limit",
         Rejection::SharedSettings => settings::TOO_LARGE,

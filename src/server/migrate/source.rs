@@ -1,21 +1,14 @@
 //! Reads and deletes the keys of a MIGRATE, with the requests by which nodes forward transactions.
-//! They go to the primary of a key in a cluster, and straight to `dispatch` on a single node.
 
 use super::Failure;
-use crate::clock;
 use crate::command::spec::{self, CommandId};
-use crate::dispatch::{Caller, NoSession, Origin, RemoteRequest};
-use crate::limits::migrate::{MIGRATE_SOURCE_RETRY_MS, MIGRATE_SOURCE_WAIT_MS_MAX};
+use crate::dispatch::Caller;
 use crate::resp::{Forwarding, Scope, Version, number, outcomes, write_command};
+use crate::server::own_requests::OwnRequests;
 use crate::worker::Shared;
 use bytes::Bytes;
-use futures_util::StreamExt;
 use std::sync::Arc;
-use std::time::Duration;
 
-const NO_CLUSTER: &str = "CLUSTERDOWN This node cannot reach the other nodes yet";
-const BUSY: &str = "ERR MIGRATE timed out waiting for a pause, a script or the log";
-const NOT_DURABLE: &str = "ERR MIGRATE failed because the log was not written";
 const INVALID_REPLY: &str = "ERR invalid reply from another node";
 
 /// Rows that tell forwarding whether a request may be sent twice.
@@ -23,10 +16,7 @@ const READS: CommandId = spec::id_of("dump");
 const WRITES: CommandId = spec::id_of("del");
 
 /// The database that a client has selected.
-pub(super) struct Source {
-    shared: Arc<Shared>,
-    caller: Caller,
-}
+pub(super) struct Source(OwnRequests);
 
 /// The watch of a key. One that is never returned expires.
 pub(super) struct Ticket(String);
@@ -40,13 +30,11 @@ pub(super) struct Dump {
 
 impl Source {
     pub(super) fn new(shared: Arc<Shared>, client: Caller) -> Source {
-        let Caller { no_touch, database, numbering, .. } = client;
-        let caller = Caller::remote(Origin::Loopback, Version::Resp2, false, no_touch);
-        Source { shared, caller: Caller { database, numbering, ..caller } }
+        Source(OwnRequests::new(shared, client, "MIGRATE"))
     }
 
     pub(super) fn shared(&self) -> &Arc<Shared> {
-        &self.shared
+        &self.0.shared
     }
 
     /// The memory that a key takes, if it exists.
@@ -104,40 +92,10 @@ impl Source {
         for words in commands {
             write_command(words.iter().copied(), &mut request);
         }
-        if !self.shared.views.is_on() {
-            return self.execute_here(&request).await;
-        }
-        let forwarder =
-            self.shared.others.forwarder.get().ok_or_else(|| Failure::command(NO_CLUSTER))?;
-        let scope = Scope::Group(self.caller.database.group_of(key));
+        let scope = Scope::Group(self.0.caller.database.group_of(key));
         let forwarding = Forwarding::new(Version::Resp2, false);
         let forwarding = forwarding.of_transaction(spec::by_id(row), scope, request);
-        // The reply to a transaction comes in one part.
-        Ok(forwarder.forward(self.caller, forwarding).next().await.unwrap_or_default())
-    }
-
-    /// Executes a request on a node without a cluster.
-    async fn execute_here(&self, commands: &[u8]) -> Result<Bytes, Failure> {
-        let (node, caller) = (&self.shared.node, self.caller);
-        let request = RemoteRequest::transaction(caller, commands);
-        let deadline = clock::monotonic_nanos() + MIGRATE_SOURCE_WAIT_MS_MAX * 1_000_000;
-        while clock::monotonic_nanos() < deadline {
-            // MIGRATE leaves the second half of the log's buffer to clients, which all stop when it
-            // is full.
-            if let Some(log) = node.log.as_deref().filter(|log| log.is_half_full()) {
-                log.ring();
-            } else if let Ok(done) = request.execute(node, None, &mut NoSession) {
-                drop(done.wakeup);
-                let is_durable = done.condition.wait(node).await;
-                return if is_durable {
-                    Ok(done.replies.into())
-                } else {
-                    Err(Failure::command(NOT_DURABLE))
-                };
-            }
-            tokio::time::sleep(Duration::from_millis(MIGRATE_SOURCE_RETRY_MS)).await;
-        }
-        Err(Failure::command(BUSY))
+        self.0.run(forwarding).await.map_err(|text| Failure::command(&text))
     }
 }
 

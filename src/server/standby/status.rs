@@ -8,6 +8,7 @@ use crate::standby::{Details, PeerState, Summary};
 use cluster::database::{Database, name_databases};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use xxhash_rust::xxh3::xxh3_64;
 
 impl Pair {
     pub(super) async fn status(&self) -> Outcome {
@@ -31,6 +32,7 @@ impl Pair {
                 if let Some(theirs) = &peer.summary {
                     let own = self.summary(&view, &reports);
                     described["differing_settings"] = differing_settings(&own, theirs);
+                    described["differing_indexes"] = differing_names(&own.indexes, &theirs.indexes);
                     status["diverged_keys"] = diverged_keys(&own, theirs);
                 }
                 described
@@ -62,7 +64,15 @@ impl Pair {
             ("replication_factor", Some(state.settings.factor.to_string())),
         ];
         let settings = settings.into_iter().filter_map(|(name, value)| Some((name.into(), value?)));
-        Summary { keys: reports.keys(), diverged: reports.diverged(), settings: settings.collect() }
+        let indexes = state.indexes.entries.iter().map(|((database, name), entry)| {
+            (format!("{database}:{}", String::from_utf8_lossy(name)), xxh3_64(entry.text()))
+        });
+        Summary {
+            keys: reports.keys(),
+            diverged: reports.diverged(),
+            settings: settings.collect(),
+            indexes: indexes.collect(),
+        }
     }
 
     /// The eviction policies of all databases; `None` while a long command holds one of them.
@@ -80,6 +90,12 @@ impl Pair {
             policies.iter().map(|(name, of)| format!(", {name} in {}", name_databases(of)));
         Some([usual.to_owned()].into_iter().chain(others).collect())
     }
+}
+
+/// The names that only one cluster has, or whose hashes differ.
+fn differing_names(own: &BTreeMap<String, u64>, theirs: &BTreeMap<String, u64>) -> Value {
+    let names: BTreeSet<&String> = own.keys().chain(theirs.keys()).collect();
+    names.into_iter().filter(|name| own.get(*name) != theirs.get(*name)).cloned().collect()
 }
 
 fn differing_settings(own: &Summary, theirs: &Summary) -> Value {
@@ -104,14 +120,12 @@ fn describe(peer: &PeerState, own: &Details) -> Value {
     let users = |details: &Details| {
         BTreeSet::from_iter(details.users.iter().filter(|name| *name != "default").cloned())
     };
-    let names: BTreeSet<&String> = own.libraries.keys().chain(theirs.libraries.keys()).collect();
-    let differs = |name: &&String| own.libraries.get(*name) != theirs.libraries.get(*name);
     json!({
         "history": peer.side.history.to_string(),
         "role": peer.side.pairing.role.name(),
         "term": peer.side.pairing.term,
         "backlog_ms": peer.backlog_ms,
         "differing_users": Vec::from_iter(users(own).symmetric_difference(&users(theirs))),
-        "differing_libraries": Vec::from_iter(names.into_iter().filter(differs)),
+        "differing_libraries": differing_names(&own.libraries, &theirs.libraries),
     })
 }

@@ -136,7 +136,7 @@ fn slowest_words(request: &[u8]) -> Option<(&'static Spec, Vec<Vec<u8>>)> {
         let Ok(parsed) = parse::parse(args, Time(0), 0) else { continue };
         let words = || (parsed.spec, logged_words(parsed.spec, args));
         match &parsed.action {
-            Action::Session(SessionOp::Run(_)) => return Some(words()),
+            Action::Session(SessionOp::Run(_) | SessionOp::Search(_)) => return Some(words()),
             Action::Data(command) if is_slow(command) => return Some(words()),
             Action::Data(_) => first = first.or_else(|| Some(words())),
             Action::Session(_) => {}

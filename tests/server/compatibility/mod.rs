@@ -121,9 +121,8 @@ fn has_token(arguments: &[Argument], token: &str) -> bool {
 #[test]
 fn page_lists_the_commands_that_only_crabcache_has() {
     let own = Table::under("Only in CrabCache");
-    // Redis has these commands in modules, which the facts do not cover.
-    let modules = [spec::Family::Json, spec::Family::Bloom];
-    for spec in spec::commands().filter(|spec| !modules.contains(&spec.family)) {
+    // Redis has the commands with a dot in modules, which the facts do not cover.
+    for spec in spec::commands().filter(|spec| !spec.name.contains('.')) {
         let is_own = facts().all(|fact| fact.command != spec.name);
         assert_eq!(own.has(spec.name), is_own, "{}", spec.name);
     }

@@ -78,7 +78,9 @@ fn a_node_without_a_limit_returns_the_memory_of_deleted_collections() {
 
 /// How far a node overshoots depends on whether its background threads get CPU time.
 mod quiet {
+    use super::phases::{Phase, Type};
     use super::{Growth, LIMIT, MEMORY, Workload, shift};
+    use testkit::acl::ok;
     use testkit::nodes::Nodes;
     use testkit::{Node, Rng, Slots, seed};
 
@@ -119,6 +121,34 @@ mod quiet {
             let peak = growth.peak_bytes() as f64 / LIMIT as f64;
             // One page of the allocator is 3 % of the limit. Uncounted, the gaps take 40 %.
             assert!((0.9..=1.25).contains(&peak), "{policy}: {peak}");
+        }
+    }
+
+    #[test]
+    fn indexed_hashes_and_then_strings() {
+        let _slots = Slots::all();
+        for policy in ["noeviction", "allkeys-lru"] {
+            let node = Node::start(&[MEMORY, &format!("memory.policy={policy}")]);
+            let (mut growth, mut client) = (Growth::of(node.process()), node.connect());
+            let vector = "VECTOR FLAT 6 TYPE FLOAT32 DIM 256 DISTANCE_METRIC L2";
+            ok(&mut client, &format!("FT.CREATE all SCHEMA tags TAG text TEXT vector {vector}"));
+            let (mut random, vector) = (Rng::with_seed(seed()), "A".repeat(1024));
+            let mut word = || format!("{:x}", random.u128(..));
+            for _ in 0..600 {
+                let lines = (0..100).map(|_| {
+                    let [key, tags, text] =
+                        [1, 8, 8].map(|n| Vec::from_iter((0..n).map(|_| word())).join(","));
+                    format!("HSET {key} tags {tags} text {text} vector {vector}\r\n")
+                });
+                client.send(lines.collect::<String>());
+                client.skip(100);
+            }
+            assert!(client.info("mem_search") > LIMIT / 4);
+            let strings =
+                Phase::Fill { kind: Type::Text, elements: 1, element_bytes: 3000, percent: 110 };
+            Workload::new(node.address().port(), LIMIT).run(strings);
+            let peak = growth.peak_bytes() as f64 / LIMIT as f64;
+            assert!((0.9..=1.15).contains(&peak), "{policy}: {peak}");
         }
     }
 

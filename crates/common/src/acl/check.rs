@@ -145,6 +145,27 @@ impl User {
         Err(worst)
     }
 
+    /// Checks a command that may read, and with `writes` also change, any key under these prefixes.
+    ///
+    /// # Errors
+    /// A denied prefix, unless one selector allows both the command and all of them.
+    pub fn check_prefixes<'a>(
+        &self,
+        (spec, writes): (&Spec, bool),
+        database: Database,
+        prefixes: &'a [Vec<u8>],
+    ) -> Checked<'a> {
+        let needed = if writes { Access::BOTH } else { Access::READ };
+        let mut denial = Denial::new(Reason::Command, spec.name.as_bytes());
+        for selector in self.selectors_in(Some(database)).filter(|it| it.allows_command(spec.id)) {
+            match prefixes.iter().find(|prefix| !selector.allows_prefix(prefix, needed)) {
+                Some(prefix) => denial = Denial::new(Reason::Key, prefix),
+                None => return Ok(()),
+            }
+        }
+        Err(denial)
+    }
+
     /// Whether one selector allows all that a command uses, whether or not it allows the command.
     pub fn may_access_all_of(&self, request: &Request<'_, '_>) -> bool {
         self.all_selectors().any(|selector| selector.check_arguments(request).is_ok())
@@ -267,7 +288,7 @@ impl Selector {
             (Some(SessionOp::Cluster(ClusterOp::GetKeysInSlot)), _) => {
                 check(database).and_then(|()| check(Database::SPREAD))
             }
-            (None, _) => check(database),
+            (None | Some(SessionOp::Search(_)), _) => check(database),
             (Some(SessionOp::Message(_)), _) => Ok(()),
             (Some(_), _) if !spec.key_specs.is_empty() => check(database),
             (Some(_), _) => Ok(()),

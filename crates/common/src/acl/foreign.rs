@@ -12,7 +12,7 @@ const NAMES: &str = "arcount ardel ardelrange arget argetrange argrep arinfo ari
     module|loadex module|unload pfdebug pfselftest psync replconf replicaof \
     restore-asking script|debug slaveof stralgo sync trimslots vadd vcard vdim \
     vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim \
-    xnack @array @cms @cuckoo @search @tdigest \
+    xnack @array @cms @cuckoo @tdigest \
     @timeseries @topk";
 
 /// What precedes the dot in the commands of those modules.

@@ -29,6 +29,13 @@ impl Pattern {
         self.prefix_len == Some(0)
     }
 
+    /// Whether it is certain to match every name that begins with `prefix`.
+    pub(super) fn matches_all_under(&self, prefix: &[u8]) -> bool {
+        // A final star matches whatever follows, unless it is escaped or inside an open class.
+        let Some(start) = self.text.strip_suffix('*') else { return false };
+        !start.contains(['[', '\\']) && self.matches(prefix)
+    }
+
     #[inline]
     pub(super) fn matches(&self, name: &[u8]) -> bool {
         match (self.short_prefix, name.first_chunk()) {

@@ -247,6 +247,10 @@ impl Selector {
         self.keys.iter().any(|(access, pattern)| access.includes(needed) && pattern.matches_all())
     }
 
+    pub(super) fn allows_prefix(&self, prefix: &[u8], needed: Access) -> bool {
+        self.keys.iter().any(|(access, it)| access.includes(needed) && it.matches_all_under(prefix))
+    }
+
     pub(super) fn allows_all_channels(&self) -> bool {
         self.channels.iter().any(Pattern::matches_all)
     }

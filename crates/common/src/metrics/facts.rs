@@ -239,6 +239,8 @@ pub struct NodeFacts {
     pub compacted_bytes: u64,
     /// Whether collections are being compacted.
     pub is_compacting: bool,
+    /// The search indexes of all databases.
+    pub search_indexes: u64,
     /// Scripts and functions.
     pub scripts: ScriptFacts,
     /// Refused connections and certificates.

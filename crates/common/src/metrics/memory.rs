@@ -37,6 +37,12 @@ pub(super) const METRICS: &[Metric] = &[
     )
     .whole(|r| r.facts.memory.fragmented_bytes)
     .info("mem_fragmented"),
+    Metric::gauge("crabcache_memory_search_bytes", "Memory of search indexes.")
+        .whole(|r| r.facts.memory.search_bytes)
+        .info("mem_search"),
+    Metric::gauge("crabcache_search_indexes", "Search indexes of all databases.")
+        .whole(|r| r.facts.search_indexes)
+        .info("search_number_of_indexes"),
     Metric::counter("crabcache_compaction_moved_bytes_total", "Bytes moved by compaction.")
         .whole(|r| r.facts.compacted_bytes)
         .info("mem_compacted"),

@@ -23,7 +23,9 @@ pub(super) const FORMAT_HISTORY: u8 = 8;
 pub(super) const FORMAT_SHARED: u8 = 9;
 /// Format version of what contains a pairing with another cluster.
 pub(super) const FORMAT_PAIRING: u8 = 10;
-const FORMAT_LATEST: u8 = FORMAT_PAIRING;
+/// Format version of what contains search indexes.
+pub(super) const FORMAT_INDEXES: u8 = 11;
+const FORMAT_LATEST: u8 = FORMAT_INDEXES;
 
 /// Why bytes cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -344,6 +344,7 @@ fn may_propose(state: &ControlState, from: &Caller, command: &ControlCommand) ->
         | ControlCommand::Join { .. }
         | ControlCommand::FormExtended(..)
         | ControlCommand::Found(_)
+        | ControlCommand::FoundIndexed(..)
         | ControlCommand::Stopped(_)
         | ControlCommand::CreateDatabases(_) => false,
         ControlCommand::SetPhase { .. }
@@ -357,6 +358,7 @@ fn may_propose(state: &ControlState, from: &Caller, command: &ControlCommand) ->
         | ControlCommand::Voters(_)
         | ControlCommand::PlaceDatabase { .. }
         | ControlCommand::Users { .. }
+        | ControlCommand::Indexes { .. }
         | ControlCommand::Functions { .. } => is_member(state, from),
     }
 }

@@ -9,8 +9,8 @@ use crate::limits::{CONTROL_CONFLICT_LINGER_MS, CONTROL_HISTORY_MS_MAX};
 use crate::{clock, logging};
 use bytes::Bytes;
 use cluster::control::{
-    Conflict, ControlCommand, ControlState, Founding, History, HistoryId, Origin, SeedData,
-    Settings, common_origin, missing_groups,
+    Conflict, ControlCommand, ControlState, Founding, History, HistoryId, Indexes, Origin,
+    SeedData, Settings, common_origin, missing_groups,
 };
 use cluster::database::{DatabaseSet, name_groups};
 use cluster::discard::{Grounds, may_discard};
@@ -43,6 +43,8 @@ enum Report {
     Formed(History),
     /// Like `Seed`, with the databases that were synchronous in its previous cluster.
     SynchronousSeed(u64, Box<SeedData>, DatabaseSet),
+    /// Like `SynchronousSeed`, from a node that has had search indexes.
+    IndexedSeed(u64, Box<SeedData>, DatabaseSet, Indexes),
 }
 
 impl Core {
@@ -52,9 +54,15 @@ impl Core {
 
     fn report(&self) -> Report {
         let (start, data) = (self.registration.start, &self.options.data.seed);
-        let seed = || match data.synchronous.is_empty() {
-            true => Report::Seed(start, data.clone().into()),
-            false => Report::SynchronousSeed(start, data.clone().into(), data.synchronous),
+        let seed = || {
+            let seed = Box::new(data.clone());
+            if data.indexes.version > 0 {
+                Report::IndexedSeed(start, seed, data.synchronous, data.indexes.clone())
+            } else if data.synchronous.is_empty() {
+                Report::Seed(start, seed)
+            } else {
+                Report::SynchronousSeed(start, seed, data.synchronous)
+            }
         };
         self.state().history().map_or_else(seed, Report::Formed)
     }
@@ -103,6 +111,11 @@ impl Core {
                 Ok(Report::Seed(start, data)) if start == seed.start => found.push((seed, *data)),
                 Ok(Report::SynchronousSeed(start, data, synchronous)) if start == seed.start => {
                     found.push((seed, SeedData { synchronous, ..*data }));
+                }
+                Ok(Report::IndexedSeed(start, data, synchronous, indexes))
+                    if start == seed.start =>
+                {
+                    found.push((seed, SeedData { synchronous, indexes, ..*data }));
                 }
                 Err(_) if self.without.lock().contains(address) || is_late && !seed.restored => {
                     found.push((seed, SeedData::default()));
@@ -180,7 +193,9 @@ impl Core {
                  `crabcache import` can add their keys from a backup"
             );
         }
-        Ok(ControlCommand::Found(Box::new(founding)))
+        founding.into_command().map_err(|node| {
+            format!("the seeds' data has search indexes: upgrade node {} first", node.number())
+        })
     }
 
     /// Checks this node's data against the cluster of the member at `address`, before it joins.
@@ -194,7 +209,7 @@ impl Core {
             Affiliation::Member { cluster: ClusterId(0), .. } | Affiliation::Blank { .. } => None,
             Affiliation::Member { .. } => match self.ask_history(address).await? {
                 Report::Formed(history) => Some(history),
-                Report::Seed(..) | Report::SynchronousSeed(..) => None,
+                Report::Seed(..) | Report::SynchronousSeed(..) | Report::IndexedSeed(..) => None,
             },
         };
         let history = history.ok_or("the cluster is being formed")?;

@@ -6,7 +6,8 @@ use super::disk::{Disk, Row, StoredState, Write};
 use super::types::{Entry, Group, LogId, StorageError, Vote};
 use crate::limits::RAFT_PAYLOAD_ENTRIES_MAX;
 use cluster::control::{
-    ControlCommand, FUNCTIONS_CHANGE_BYTES_MAX, change_bytes, shared_change_bytes,
+    ControlCommand, FUNCTIONS_CHANGE_BYTES_MAX, change_bytes, indexes_change_bytes,
+    shared_change_bytes,
 };
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{
@@ -263,11 +264,14 @@ impl RaftLogStorage<Group> for Log {
     }
 }
 
-/// Bytes of the function libraries or users in an entry. All else is small.
+/// Bytes of the function libraries, users, settings or indexes in an entry. All else is small.
 fn text_bytes(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(ControlCommand::Functions { change, .. }) => change_bytes(change),
         EntryPayload::Normal(ControlCommand::Users { change, .. }) => change.bytes(),
+        EntryPayload::Normal(ControlCommand::Indexes { change, .. }) => {
+            indexes_change_bytes(change)
+        }
         EntryPayload::Normal(ControlCommand::Configure { shared, .. }) => {
             shared_change_bytes(shared)
         }
@@ -282,6 +286,9 @@ fn format_of(entry: &Entry) -> u8 {
         EntryPayload::Normal(ControlCommand::Found(_)) => codec::FORMAT_HISTORY,
         EntryPayload::Normal(ControlCommand::Configure { .. }) => codec::FORMAT_SHARED,
         EntryPayload::Normal(ControlCommand::Pair(_)) => codec::FORMAT_PAIRING,
+        EntryPayload::Normal(ControlCommand::Indexes { .. } | ControlCommand::FoundIndexed(..)) => {
+            codec::FORMAT_INDEXES
+        }
         EntryPayload::Normal(command) if command.is_extended() => codec::FORMAT_EXTENDED,
         EntryPayload::Normal(command) if command.mentions_databases() => codec::FORMAT_DATABASES,
         EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => {

@@ -7,7 +7,7 @@ use super::log::{Log, bytes, failed};
 use super::types::{
     Answer, Entry, Group, LogId, Membership, Snapshot, SnapshotMeta, StorageError, node,
 };
-use cluster::control::{ControlState, Functions, SharedSettings};
+use cluster::control::{ControlState, Functions, Indexes, SharedSettings};
 use cluster::node::NodeId;
 use cluster::standby::Pairing;
 use openraft::storage::RaftStateMachine;
@@ -190,10 +190,15 @@ pub(super) fn encoded(state: &ControlState) -> Result<Vec<u8>, CodecError> {
             if state.is_extended()
                 || state.stored_history.is_some()
                 || state.shared.version > 0
+                || state.indexes.version > 0
                 || state.pairing.version > 0 =>
         {
             let parts = (state, functions, pinned, &*state.users, state.extension());
             match &state.stored_history {
+                history if state.indexes.version > 0 => {
+                    let all = (parts, history, &*state.shared, state.pairing, &*state.indexes);
+                    codec::encode_as(codec::FORMAT_INDEXES, &all)
+                }
                 history if state.pairing.version > 0 => {
                     let all = (parts, history, &*state.shared, state.pairing);
                     codec::encode_as(codec::FORMAT_PAIRING, &all)
@@ -233,17 +238,23 @@ pub(super) fn decoded(bytes: &[u8]) -> Result<ControlState, CodecError> {
             state.users = Arc::new(users);
             (state, functions)
         }
-        Some(&format @ codec::FORMAT_EXTENDED..=codec::FORMAT_PAIRING) => {
+        Some(&format @ codec::FORMAT_EXTENDED..=codec::FORMAT_INDEXES) => {
             let (none, mut pairing) = (SharedSettings::default(), Pairing::default());
+            let mut indexes = Indexes::default();
             let (parts, history, shared) = match format {
                 codec::FORMAT_EXTENDED => (codec::decode(bytes)?, None, none),
                 codec::FORMAT_HISTORY => {
                     codec::decode(bytes).map(|(parts, history)| (parts, Some(history), none))?
                 }
                 codec::FORMAT_SHARED => codec::decode(bytes)?,
-                _ => {
+                codec::FORMAT_PAIRING => {
                     let (parts, history, shared, stored) = codec::decode(bytes)?;
                     pairing = stored;
+                    (parts, history, shared)
+                }
+                _ => {
+                    let (parts, history, shared);
+                    (parts, history, shared, pairing, indexes) = codec::decode(bytes)?;
                     (parts, history, shared)
                 }
             };
@@ -255,7 +266,7 @@ pub(super) fn decoded(bytes: &[u8]) -> Result<ControlState, CodecError> {
                 _,
             ) = parts;
             (state.stored_history, state.pairing) = (history, pairing);
-            state.shared = Arc::new(shared);
+            (state.shared, state.indexes) = (Arc::new(shared), Arc::new(indexes));
             pinned.into_iter().for_each(|pinned| state.restore_pinned(pinned));
             state.users = Arc::new(users);
             state.restore_extension(extension);

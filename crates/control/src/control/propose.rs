@@ -14,7 +14,7 @@ use crate::limits::{
 };
 use cluster::control::{ControlCommand, Outcome};
 use cluster::features::{
-    SHARED_SETTINGS_PROTOCOL, STANDBY_PROTOCOL, SYNC_PROTOCOL, USERS_PROTOCOL,
+    SEARCH_PROTOCOL, SHARED_SETTINGS_PROTOCOL, STANDBY_PROTOCOL, SYNC_PROTOCOL, USERS_PROTOCOL,
 };
 use cluster::node::NodeId;
 use openraft::error::{ClientWriteError, RaftError};
@@ -110,11 +110,17 @@ impl Core {
         if matches!(command, ControlCommand::Pair(_)) && self.state().protocol < STANDBY_PROTOCOL {
             return Proposed::Refused("not all nodes support standby clusters yet".into());
         }
-        let is_large =
-            changes_users || configures || matches!(command, ControlCommand::Functions { .. });
+        let changes_indexes = matches!(command, ControlCommand::Indexes { .. });
+        if changes_indexes && self.state().protocol < SEARCH_PROTOCOL {
+            return Proposed::Refused("not all nodes support search indexes yet".into());
+        }
+        let is_large = changes_indexes
+            || changes_users
+            || configures
+            || matches!(command, ControlCommand::Functions { .. });
         if is_large && self.log.text_bytes() >= RAFT_FUNCTIONS_BYTES_MAX {
             return Proposed::Refused(
-                "function libraries, users or settings are changed too often".into(),
+                "function libraries, indexes, users or settings are changed too often".into(),
             );
         }
         // Each command takes two syncs, so a new leader's failovers must not queue behind other

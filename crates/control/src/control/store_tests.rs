@@ -7,8 +7,8 @@ use super::log::Log;
 use super::machine::{Applied, Machine, Watcher, decoded, encoded};
 use super::types::{Entry, Group, LogId, MemberStore, StorageError, Vote};
 use cluster::control::{
-    ControlCommand, ControlState, FUNCTIONS_CHANGE_BYTES_MAX, Functions, FunctionsChange, LoginKey,
-    Rules, Settings, Source, UsersChange,
+    ControlCommand, ControlState, FUNCTIONS_CHANGE_BYTES_MAX, Functions, FunctionsChange,
+    IndexEntry, IndexesChange, LoginKey, Rules, Settings, Source, UsersChange,
 };
 use cluster::features::{DATABASES_PROTOCOL, USERS_PROTOCOL};
 use cluster::node::{ClusterId, NodeId, Phase, Protocols, Registration};
@@ -387,6 +387,32 @@ fn a_pairing_has_a_format_of_its_own() {
     let stored = include_bytes!("../../tests/data/control_state_10.bin");
     assert_eq!((stored[0], decoded(stored).unwrap()), (10, state.clone()));
     assert_eq!(encoded(&state).unwrap(), stored);
+}
+
+#[test]
+fn search_indexes_have_a_format_of_their_own() {
+    let mut state = decoded(include_bytes!("../../tests/data/control_state_10.bin")).unwrap();
+    let name = |name: &str| (cluster::database::Database::STANDALONE, name.into());
+    let change = IndexesChange::from([
+        (name("a"), Some(IndexEntry::Alias("i".into()))),
+        (name("i"), Some(IndexEntry::Definition(Source(b"text".as_slice().into())))),
+    ]);
+    state.indexes = Arc::new(state.indexes.with(&change).unwrap());
+    let stored = include_bytes!("../../tests/data/control_state_11.bin");
+    assert_eq!((stored[0], decoded(stored).unwrap()), (11, state.clone()));
+    assert_eq!(encoded(&state).unwrap(), stored);
+
+    let mut entry = Entry::from_app_data(ControlCommand::Indexes { at: 3, change });
+    entry.log_id = id(1, 5);
+    let dir = tempfile::tempdir().unwrap();
+    block(async {
+        let mut open = Open::at(folder(dir.path()));
+        open.log.blocking_append([entry]).await.unwrap();
+        open.close();
+    });
+    let (_, held, _) = Disk::open(folder(dir.path()), 7).unwrap();
+    let bytes = b"\x0b\x01\x07\x05\x01\x14\x03\x02\x10\x01a\x01\x01\x01i\x10\x01i\x01\x00\x04text";
+    assert_eq!(held.log, [(5, bytes.to_vec())]);
 }
 
 #[test]

@@ -33,6 +33,7 @@ mod pool;
 mod prebuilt;
 mod prefetcher;
 mod published;
+mod queries;
 mod quotas;
 mod reclaim;
 mod repeats;
@@ -78,6 +79,8 @@ pub use policy::Policy;
 #[doc(hidden)]
 pub use prefetcher::Prefetcher;
 pub use published::StatsReader;
+#[doc(hidden)]
+pub use queries::{Query, QueryStop};
 pub use replica::{Count, FollowError, Followed};
 pub use room::{Reservation, Room};
 pub use served::{Duty, Unserved};

@@ -31,6 +31,7 @@ pub(super) struct Published {
     /// The last log record of each group that is stored completely.
     positions: Mutex<Vec<(Group, Seq)>>,
     large_collection_bytes: AtomicU64,
+    search_bytes: AtomicU64,
     /// Items in the groups that this node is the primary of.
     primary_items: AtomicU64,
     /// Fields of hashes that were removed after their deadline.
@@ -47,6 +48,7 @@ impl Store {
         self.published
             .large_collection_bytes
             .store(self.large_collection_bytes(), Ordering::Relaxed);
+        self.published.search_bytes.store(self.search_bytes(), Ordering::Relaxed);
         self.published.is_held.store(false, Ordering::Relaxed);
     }
 
@@ -162,6 +164,12 @@ impl Engine {
     /// Memory that counts against the limit, without the overhead. Takes no lock.
     pub fn data_bytes(&self) -> u64 {
         self.pool.charged() + self.extents.loose_bytes()
+    }
+
+    /// Memory of search indexes as of the last maintenance. Takes no lock.
+    #[doc(hidden)]
+    pub fn search_bytes(&self) -> u64 {
+        self.published.iter().map(|shard| shard.search_bytes.load(Ordering::Relaxed)).sum()
     }
 
     /// Memory of large collections as of the last maintenance. Takes no lock.

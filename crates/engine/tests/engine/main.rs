@@ -15,6 +15,7 @@ mod engine_ops;
 mod engine_replica;
 mod engine_room;
 mod engine_scripts;
+mod engine_search;
 mod engine_standby;
 mod engine_threads;
 mod engine_whole_collections;

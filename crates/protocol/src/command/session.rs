@@ -61,6 +61,8 @@ pub enum SessionOp {
     HotKeys(HotKeysOp),
     /// STANDBY.
     Standby(StandbyOp),
+    /// FT.SEARCH and the other commands on search indexes.
+    Search(SearchOp),
 }
 
 impl MessageOp {
@@ -106,6 +108,21 @@ operations! {
         Discard: "DISCARD.",
         Watch: "WATCH.",
         Unwatch: "UNWATCH.",
+    }
+
+    /// Commands on search indexes.
+    SearchOp {
+        Create: "FT.CREATE.",
+        Alter: "FT.ALTER.",
+        DropIndex: "FT.DROPINDEX.",
+        AliasAdd: "FT.ALIASADD.",
+        AliasUpdate: "FT.ALIASUPDATE.",
+        AliasDel: "FT.ALIASDEL.",
+        List: "`FT._LIST`.",
+        Info: "FT.INFO.",
+        Search: "FT.SEARCH.",
+        Aggregate: "FT.AGGREGATE.",
+        Cursor: "FT.CURSOR.",
     }
 
     /// Commands about channels.
@@ -211,6 +228,7 @@ operations! {
         Read: "BACKUP READ.",
         End: "BACKUP END.",
         Done: "BACKUP DONE.",
+        Indexes: "BACKUP INDEXES.",
     }
 
     /// Subcommands of STANDBY.

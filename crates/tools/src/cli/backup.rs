@@ -230,11 +230,13 @@ pub(super) fn describe(facts: &BackupFacts) -> String {
         0 => groups.to_string(),
         absent => format!("{} of {groups}", usize::from(*groups) - absent),
     };
-    let Appendix { functions, users, settings } = &facts.appendix;
+    let Appendix { functions, users, settings, indexes } = &facts.appendix;
     let mut parts = vec![format!("{items} items, {groups} groups, {bytes} bytes")];
     parts.extend(functions.as_ref().map(|all| format!("{} function libraries", all.len())));
     parts.extend(users.as_ref().map(|all| format!("{} users", all.len())));
     parts.extend(settings.as_ref().map(|_| "cluster settings".to_owned()));
+    let indexes = indexes.as_ref().map(|all| all.definitions().count());
+    parts.extend(indexes.map(|count| format!("{count} search indexes")));
     parts.join(", ")
 }
 

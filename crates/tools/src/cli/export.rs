@@ -10,7 +10,7 @@ use super::backup::{BackupFailure, Progress};
 use super::client::ServerOptions;
 use super::completeness::{Evidence, Policy};
 use super::files::{Output, Temporary, is_standard, report_on, with_input};
-use super::migrate::{FileSource, MigrateError, Report, exit_code};
+use super::migrate::{FileSource, MigrateError, Report, exit_code, indexes_left_behind};
 use crate::wal::backup::{Appendix, DatabaseMap, KeyFile, Renumbering};
 use clap::Args;
 use cluster::database::Database;
@@ -128,6 +128,10 @@ fn convert(
         report.note("the backup was made without function libraries".into());
     }
     report.note("an RDB file holds no users or settings; ACL LIST shows the users".into());
+    let indexes = file.contents.appendix.indexes.iter().flat_map(|all| all.definitions());
+    let names = indexes.map(|((database, name), _)| (database.number().into(), name.as_slice()));
+    let selected = names.filter(|(number, _)| options.db.is_none_or(|it| it == *number));
+    indexes_left_behind(selected).into_iter().for_each(|line| report.note(line));
 
     let (pattern, quiet) = (options.pattern.as_deref(), options.quiet);
     let mut target = RdbFile::new(output, options.flavor, report, load)?;

@@ -108,6 +108,7 @@ struct Peer {
     backlog_ms: Option<u64>,
     differing_users: Vec<String>,
     differing_libraries: Vec<String>,
+    differing_indexes: Vec<String>,
     differing_settings: Vec<DifferingSetting>,
 }
 
@@ -259,6 +260,9 @@ impl Status {
             }
             if !peer.differing_users.is_empty() {
                 row("users", &format!("only in one cluster: {}", printable(&peer.differing_users)));
+            }
+            if !peer.differing_indexes.is_empty() {
+                row("indexes", &format!("not the same: {}", printable(&peer.differing_indexes)));
             }
             if !peer.differing_libraries.is_empty() {
                 row(

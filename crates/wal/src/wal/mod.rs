@@ -15,6 +15,7 @@ pub mod commits;
 pub mod files;
 mod gather;
 pub mod history;
+pub mod indexes;
 pub mod intact;
 pub mod lane;
 pub mod lock;

@@ -35,6 +35,8 @@ pub const VERSION_DOCUMENTS: u32 = 10;
 pub const VERSION_FILTERS: u32 = 11;
 /// The first version that may contain the groups of pinned databases.
 pub const VERSION_DATABASES: u32 = 4;
+/// The version of backups whose appendix has search indexes. It adds nothing to their frames.
+pub const VERSION_INDEXES: u32 = 12;
 /// The oldest version that this program reads. Version 2 may contain collections.
 pub const VERSION_MIN: u32 = 1;
 
@@ -178,7 +180,7 @@ impl Header {
         let of_kind: &[u32] = match kind {
             FileKind::Segment => &[VERSION_UPSTREAM, VERSION_SHORT_EFFECTS],
             FileKind::Snapshot => &[VERSION_UPSTREAM],
-            FileKind::Backup => &[VERSION_APPENDIX],
+            FileKind::Backup => &[VERSION_APPENDIX, VERSION_INDEXES],
         };
         let of_all =
             matches!(u32_at(8), VERSION_MIN..=VERSION | VERSION_PRODUCERS..=VERSION_FILTERS);

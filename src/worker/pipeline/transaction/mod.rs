@@ -128,6 +128,7 @@ fn may_be_queued(spec: &Spec, op: SessionOp) -> bool {
         | SessionOp::Shutdown
         | SessionOp::Debug
         | SessionOp::Backup(_)
+        | SessionOp::Search(_)
         | SessionOp::Standby(_) => false,
         SessionOp::Help
         | SessionOp::Wait

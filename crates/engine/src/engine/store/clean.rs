@@ -103,6 +103,7 @@ impl Store {
             more |= self.compact_step();
         }
         more |= self.promote_step(now);
+        more |= self.sweep_indexes_step() || self.build_indexes_step(now);
         self.segments.work().assert_bounded();
         more
     }
@@ -312,6 +313,7 @@ impl Store {
         self.garbage.extend(self.bigs.take_all());
         self.larges.remove_all();
         self.fields.forget_all();
+        self.groups.iter().enumerate().for_each(|(i, group)| self.search.clear_group(group, i));
         self.cleaning = Cleaning::default();
         self.evicting = super::evict::Hands::default();
         self.limit_open_segments();

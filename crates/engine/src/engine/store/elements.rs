@@ -69,6 +69,9 @@ impl Store {
         if edits.is_empty() {
             return Ok(());
         }
+        if self.search.any() {
+            self.make_room_in_indexes(key, (kind, added_bytes(kind, edits)), now)?;
+        }
         // The command relies on what it has read, of this key and others, so nothing is evicted.
         self.editing(|store| store.apply_edits(key, kind, (edits, hint), now))
     }
@@ -221,6 +224,11 @@ impl Store {
         now: Time,
     ) -> Result<(), Full> {
         let view = new.view();
+        if self.search.any() {
+            let packed_bytes = || view.iter().map(<[u8]>::len).sum();
+            let bytes = view.as_large().map_or_else(packed_bytes, Large::element_bytes);
+            self.make_room_in_indexes(key, (view.kind(), bytes as u64), now)?;
+        }
         let first = if view.kind() == Kind::Hash { view.first_deadline() } else { None };
         match new {
             Collection::Small(packed) => {
@@ -438,6 +446,9 @@ impl Store {
         origin: Option<Origin<'_>>,
     ) {
         self.tell(key.bytes, Change::Value);
+        if self.search.any() {
+            self.index_changed(key);
+        }
         // Groups are recovered and replicated apart, and making room may have evicted the origin.
         let origin = origin.filter(|origin| origin.key.group() == key.group());
         let origin = origin.filter(|origin| self.find(&origin.key).is_some());
@@ -474,6 +485,9 @@ impl Store {
     fn log_change(&mut self, key: &Key<'_>, kind: Kind, edits: &[u8]) {
         if self.listeners.any() {
             self.tell(key.bytes, change_of(kind, edits));
+        }
+        if self.search.any() {
+            self.index_changed(key);
         }
         if self.keeps_field_values {
             return self.log_field_deadline(key, edits);

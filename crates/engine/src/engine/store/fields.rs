@@ -80,10 +80,14 @@ impl FieldDeadlines {
         true
     }
 
+    /// Whether any timer has run out.
+    pub(super) fn has_due(&self, now: Time) -> bool {
+        self.by_time.first().is_some_and(|(at, _)| *at <= now)
+    }
+
     /// Whether a key is to be looked at now.
     fn is_due(&self, key: &[u8], now: Time) -> bool {
-        self.by_time.first().is_some_and(|(at, _)| *at <= now)
-            && self.by_key.get(key).is_some_and(|at| *at <= now)
+        self.has_due(now) && self.by_key.get(key).is_some_and(|at| *at <= now)
     }
 
     /// A key to be looked at now.
@@ -163,7 +167,8 @@ impl Store {
     fn remove_expired_fields(&mut self, name: &[u8], now: Time) -> usize {
         let key = self.key(name);
         if self.follows_log(key.group()) {
-            // Its primary removes them.
+            // Its primary removes them, but a standby answers queries in the meantime.
+            self.index_live_fields(&key, now);
             self.fields.add(name, Time(now.0 + REPLICA_EXPIRY_MS));
             return 0;
         }

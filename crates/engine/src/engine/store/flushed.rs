@@ -16,6 +16,7 @@ impl Store {
             return self.drop_all();
         }
         self.index.detach(self.local(group));
+        self.search.clear_group(group, self.local(group));
         // Most groups are small enough to be freed at once.
         self.segments.begin_step();
         self.free_flushed_step();
@@ -56,7 +57,10 @@ impl Store {
     /// any.
     pub(in crate::engine) fn free_unused_step(&mut self) -> bool {
         self.segments.begin_step();
-        self.free_flushed_step() || self.larges.free_step() || self.free_graveyard_step()
+        self.free_flushed_step()
+            || self.larges.free_step()
+            || self.free_graveyard_step()
+            || self.sweep_indexes_step()
     }
 
     fn free_flushed_item(&mut self, offset: u64) {

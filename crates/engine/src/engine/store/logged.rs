@@ -104,6 +104,9 @@ impl Store {
     /// An item's deadline was changed.
     pub(super) fn log_deadline(&mut self, key: &Key<'_>, deadline: Option<Time>) {
         self.tell(key.bytes, Change::Deadline);
+        if self.search.any() {
+            self.index_deadline(key, deadline);
+        }
         let local = self.local(key.group());
         if let Some(journal) = &mut self.journal {
             let effect = Effect::Deadline { key: key.bytes, deadline };

@@ -28,6 +28,7 @@ mod replica_reads;
 mod roles;
 mod room;
 mod sampler;
+mod searchable;
 mod segments;
 mod several;
 mod short;
@@ -81,6 +82,7 @@ use larges::Larges;
 use replica_reads::ReplicaReads;
 use roles::Roles;
 use sampler::{Sampler, Trigger};
+use searchable::SearchIndexes;
 use segments::{Region, Segments};
 use stats::Counters;
 use std::collections::HashMap;
@@ -164,6 +166,7 @@ pub struct Store {
     /// Results of PFCOUNT by the offset of the item. They are valid only for marked items.
     counts: HashMap<u64, u64>,
     fields: FieldDeadlines,
+    search: SearchIndexes,
     account: grant::Account,
     rotation: hand::Rotation,
     /// Most entries of a new block of a stream.
@@ -217,6 +220,7 @@ impl Store {
             run: Vec::new(),
             counts: HashMap::new(),
             fields: FieldDeadlines::default(),
+            search: SearchIndexes::default(),
             account: grant::Account::new(pool, shard, groups.database()),
             rotation: hand::Rotation::default(),
             stream_block_entries: BLOCK_ENTRIES_MAX,
@@ -453,6 +457,9 @@ impl Store {
     fn replace(&mut self, at: &SlotRef, offset: u64, draft: &Draft<'_>, hash: u64) {
         let word = self.index.get(at);
         let old = word.offset();
+        if self.search.any() {
+            self.unindex(old, draft.kind);
+        }
         let outside = self.segments.item(old).outside();
         self.index.set(at, word.at(offset).with_deadline(draft.deadline.is_some()));
         self.segments.kill(old);
@@ -547,6 +554,9 @@ impl Store {
 
     /// Marks an item as dead that is no longer in the index.
     fn bury(&mut self, offset: u64) {
+        if self.search.any() {
+            self.unindex(offset, None);
+        }
         self.fields.forget(self.segments.item(offset).key);
         self.drop_outside(self.segments.item(offset).outside());
         self.segments.kill(offset);

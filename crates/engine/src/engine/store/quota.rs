@@ -25,7 +25,8 @@ impl Store {
 
     /// Frees the index, open segments and statistics of a pinned database that has stayed empty.
     pub(super) fn release_if_empty(&mut self, now: Time) {
-        if !self.database().is_pinned() || !self.is_empty() || self.used_bytes() == 0 {
+        let is_released = || self.used_bytes() == self.search_bytes();
+        if !self.database().is_pinned() || !self.is_empty() || is_released() {
             self.account.empty_since = None;
         } else if self.account.empty_since.get_or_insert(now).0.abs_diff(now.0) >= EMPTY_MS {
             self.drop_all();

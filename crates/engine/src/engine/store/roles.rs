@@ -160,9 +160,18 @@ impl Store {
     /// Whether reads can be answered here, by the primary or a complete replica.
     pub(in crate::engine) fn serves_reads(&self, group: Group) -> bool {
         let state = &self.roles.groups[self.local(group)];
-        let lacks_keys = self.roles.is_read_only
-            && self.journal.as_ref().is_some_and(|journal| journal.upstream(group).is_copying);
-        (state.role == Role::Replica && !state.copying || self.serves(group)) && !lacks_keys
+        (state.role == Role::Replica && !state.copying || self.serves(group))
+            && !self.is_copying_from_active(group)
+    }
+
+    /// Whether this node is the group's primary and has all its keys, even during a handover.
+    pub(super) fn leads_whole(&self, group: Group) -> bool {
+        self.role(group) == Role::Primary && !self.is_copying_from_active(group)
+    }
+
+    fn is_copying_from_active(&self, group: Group) -> bool {
+        self.roles.is_read_only
+            && self.journal.as_ref().is_some_and(|journal| journal.upstream(group).is_copying)
     }
 
     /// See [`Roles::follows_log`].
@@ -397,9 +406,10 @@ impl Store {
             .sum();
         let all = self.segments.live_items();
         let (others, items) = (all - copies.items, items.min(all - copies.items));
-        let held = self.segments.live_bytes() + self.bigs.bytes();
-        let index =
-            (self.index.blocks() * self.arena.block_bytes() + self.index.heap_bytes()) as u64;
+        let larges = self.larges.bytes() - self.larges.freeing_bytes();
+        let held = self.segments.live_bytes() + self.bigs.bytes() + larges;
+        let table = self.index.blocks() * self.arena.block_bytes() + self.index.heap_bytes();
+        let index = table as u64 + self.search_bytes();
         let part = |bytes: u64, of: u64| {
             let part = u128::from(bytes) * u128::from(items) / u128::from(of.max(1));
             u64::try_from(part).unwrap_or(bytes)

@@ -342,7 +342,7 @@ impl Store {
             self.segments.count(|work| work.items += LARGE_PARTS_PER_STEP.min(left));
             return true;
         }
-        if self.expire_step(now) {
+        if self.expire_step(now) || self.search.any() && self.sweep_indexes_step() {
             return true;
         }
         let is_cleaning = self.excess_dead_bytes() > 0 && self.clean_step(now, 1);

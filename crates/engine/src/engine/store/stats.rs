@@ -132,7 +132,7 @@ impl Store {
         let admission = self.admission.as_ref().map_or(0, Admission::bytes);
         let heap = self.index.heap_bytes() + admission;
         let outside = self.bigs.bytes() + self.larges.bytes() + self.fields.bytes();
-        (blocks * self.arena.block_bytes() + heap) as u64 + outside
+        (blocks * self.arena.block_bytes() + heap) as u64 + outside + self.search.bytes()
     }
 
     /// Memory of the large collections.

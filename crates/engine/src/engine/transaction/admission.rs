@@ -43,7 +43,8 @@ impl Transaction<'_> {
     #[inline]
     pub fn has_room(&mut self, growth: Growth) -> bool {
         let (Growth::Adds(bytes) | Growth::Moves(bytes) | Growth::Declared(bytes)) = growth;
-        let wanted = bytes.saturating_add(self.engine.arena.block_bytes() as u64);
+        let indexed = self.guards.first().map_or(0, |shard| shard.store.index_growth(bytes));
+        let wanted = bytes.saturating_add(indexed + self.engine.arena.block_bytes() as u64);
         self.has_room_for_items(growth)
             && (self.engine.pool.share(self.engine.database).free() >= signed(wanted)
                 || self.can_obtain(wanted, growth))

@@ -106,6 +106,12 @@ const NOT_MEASURED: &[(&str, &str)] = &[
     ("function|restore", "stores libraries outside of the log"),
     ("function|delete", "stores libraries outside of the log"),
     ("function|flush", "stores libraries outside of the log"),
+    ("ft.create", "stores definitions outside of the log"),
+    ("ft.alter", "stores definitions outside of the log"),
+    ("ft.aliasadd", "stores definitions outside of the log"),
+    ("ft.aliasupdate", "stores definitions outside of the log"),
+    ("ft.aliasdel", "stores definitions outside of the log"),
+    ("ft.dropindex", "logs the deletion of its documents"),
 ];
 
 fn element(number: usize) -> String {

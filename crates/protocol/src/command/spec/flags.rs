@@ -204,11 +204,13 @@ pub enum Category {
     Json,
     /// Bloom filters.
     Bloom,
+    /// Search indexes.
+    Search,
 }
 
 impl Category {
     /// All categories, in the order of ACL CAT.
-    pub const ALL: [Category; 23] = [
+    pub const ALL: [Category; 24] = [
         Category::Keyspace,
         Category::Read,
         Category::Write,
@@ -232,6 +234,7 @@ impl Category {
         Category::Scripting,
         Category::Json,
         Category::Bloom,
+        Category::Search,
     ];
 
     /// Name of the category, with the `@` that COMMAND shows.
@@ -260,6 +263,7 @@ impl Category {
             Category::Scripting => "@scripting",
             Category::Json => "@json",
             Category::Bloom => "@bloom",
+            Category::Search => "@search",
         }
     }
 

@@ -73,11 +73,13 @@ pub enum Family {
     Json,
     /// Bloom filters.
     Bloom,
+    /// Search indexes.
+    Search,
 }
 
 impl Family {
     /// All families, in order of declaration.
-    pub const ALL: [Family; 17] = [
+    pub const ALL: [Family; 18] = [
         Family::Get,
         Family::Set,
         Family::Counter,
@@ -95,6 +97,7 @@ impl Family {
         Family::Scripts,
         Family::Json,
         Family::Bloom,
+        Family::Search,
     ];
 
     /// Index in [`Family::ALL`].
@@ -123,6 +126,7 @@ impl Family {
             Family::Scripts => "script",
             Family::Json => "json",
             Family::Bloom => "bloom",
+            Family::Search => "search",
         }
     }
 }

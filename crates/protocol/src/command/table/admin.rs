@@ -103,6 +103,12 @@ pub(super) const ROWS: &[Spec] = &[
             &Docs::new("Records that a complete backup was stored just now.", "7.4.0", "server")
                 .complexity("O(1)"),
         ),
+    Spec::session("backup|indexes", 2, Family::Server, SessionOp::Backup(BackupOp::Indexes))
+        .flags(&[Admin, NoScript])
+        .docs(
+            &Docs::new("Returns the definitions of all search indexes.", "7.4.0", "server")
+                .complexity("O(N) where N is the size of the definitions"),
+        ),
     Spec::session("backup|help", 2, Family::Server, SessionOp::Help).flags(&[Loading, Stale]).docs(
         &Docs::new("Returns helpful text about the different subcommands.", "7.4.0", "server")
             .complexity("O(1)"),

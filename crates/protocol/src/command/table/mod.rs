@@ -25,6 +25,7 @@ mod migrate;
 mod probes;
 mod pubsub;
 mod scripting;
+mod search;
 mod server;
 mod sets;
 mod sketches;
@@ -77,6 +78,7 @@ const ROWS: &[&[Spec]] = &[
     standby::ROWS,
     bloom::ROWS,
     json::ROWS,
+    search::ROWS,
 ];
 
 /// Size of the hash table of names: several times the number of commands.

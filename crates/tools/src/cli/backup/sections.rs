@@ -1,11 +1,12 @@
-//! Reads the function libraries, users and cluster settings for a backup. It uses the ordinary
-//! commands, so a backup has nothing that its user could not read anyway.
+//! Reads the function libraries, users, cluster settings and search indexes for a backup. It uses
+//! ordinary commands, so a backup has nothing that its user could not read anyway.
 
 use super::{BackupFailure, is_single_node};
 use crate::cli::client::{Client, ClientError, Reply};
 use crate::cli::cluster::document::{self, Settings};
 use crate::limits::BACKUP_APPENDIX_BYTES_MAX;
 use crate::wal::backup::Appendix;
+use crate::wal::indexes;
 use clap::ValueEnum;
 use std::fmt;
 
@@ -15,6 +16,7 @@ pub(in crate::cli) enum Section {
     Functions,
     Users,
     Settings,
+    Indexes,
 }
 
 impl Section {
@@ -24,6 +26,7 @@ impl Section {
             Section::Functions => ("functions", ["FUNCTION", "DUMP"]),
             Section::Users => ("users", ["ACL", "LIST"]),
             Section::Settings => ("settings", ["CRABCACHE", "SETTINGS"]),
+            Section::Indexes => ("indexes", ["BACKUP", "INDEXES"]),
         }
     }
 
@@ -32,6 +35,7 @@ impl Section {
             Section::Functions => appendix.functions.as_ref().is_some_and(|all| !all.is_empty()),
             Section::Users => appendix.users.is_some(),
             Section::Settings => appendix.settings.is_some(),
+            Section::Indexes => appendix.indexes.is_some(),
         }
     }
 
@@ -53,6 +57,10 @@ impl Section {
                 let Settings { mut settings, fixed } = document::read(&reply.into_text()?)?;
                 settings.retain(|name, _| !fixed.contains(name));
                 appendix.settings = Some(settings);
+            }
+            Section::Indexes => {
+                let all = indexes::decode(&reply.into_bulk()?).or(Err(ClientError::Protocol))?;
+                appendix.indexes = Some(all).filter(|all| !all.entries.is_empty());
             }
         }
         Ok(())
@@ -104,6 +112,8 @@ pub(super) fn read(
         match client.call(&command.map(str::as_bytes)) {
             Err(ClientError::Refused(_))
                 if *section == Section::Settings && has_no_cluster(client) => {}
+            Err(ClientError::Refused(text))
+                if *section == Section::Indexes && has_no_indexes(client, &text) => {}
             Err(ClientError::Refused(text)) if text.ends_with("does not support scripts") => {
                 appendix.functions = Some(Vec::new());
             }
@@ -118,6 +128,19 @@ pub(super) fn read(
 
 fn has_no_cluster(client: &mut Client) -> bool {
     client.call(&[b"CRABCACHE", b"STATUS"]).is_err_and(|error| is_single_node(&error))
+}
+
+/// Whether a node that has refused BACKUP INDEXES is too old to have any, or reports that it has
+/// none. A user with rights for single subcommands then needs no further one.
+fn has_no_indexes(client: &mut Client, refusal: &str) -> bool {
+    if !refusal.starts_with("NOPERM ") {
+        return refusal.to_ascii_lowercase().starts_with("err unknown ");
+    }
+    let info = client.call(&[b"INFO", b"everything"]).and_then(Reply::into_text);
+    info.is_ok_and(|info| {
+        let count = info.lines().find_map(|line| line.strip_prefix("search_number_of_indexes:"));
+        count.is_none_or(|count| count == "0")
+    })
 }
 
 /// Whether an error concerns only this command, so that the keys can still be saved.

@@ -117,6 +117,7 @@ fn other_memory(memory: &OtherMemory) -> Option<String> {
         ("subscriptions", memory.subscriptions_bytes),
         ("unread messages", memory.messages_bytes),
         ("client buffers", memory.buffers_bytes),
+        ("search indexes", memory.search_bytes),
         ("fragmentation", memory.fragmented_bytes),
         ("process overhead charged to the limit", memory.counted_overhead_bytes),
     ];

@@ -5,7 +5,7 @@ use super::appendix::{AppendixOptions, Changes};
 use super::evictions::Evictions;
 use super::loader::{Loader, WriteOptions};
 use super::target::Target;
-use super::{FileSource, MigrateError, Report, Sink, endpoint, exit_code, verify};
+use super::{FileSource, MigrateError, Report, Sink, endpoint, exit_code, indexes, verify};
 use crate::cli::SharedCheck;
 use crate::cli::backup::Progress;
 use crate::cli::client::ConnectOptions;
@@ -13,6 +13,7 @@ use crate::cli::completeness::Evidence;
 use crate::cli::files::with_input;
 use crate::wal::backup::{DatabaseMap, KeyFile, Renumbering, StoredKey, describe_sources};
 use clap::Args;
+use cluster::control::Indexes;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -38,7 +39,7 @@ pub(in crate::cli) struct ImportOptions {
     /// Give a database another number, such as 0=16 for the standalone port. May be repeated.
     #[arg(long, value_name = "FROM=TO")]
     map: Vec<Renumbering>,
-    /// Overwrite keys and function libraries that already exist.
+    /// Overwrite keys, function libraries and search indexes that already exist.
     #[arg(long)]
     replace: bool,
     /// Exit with 0 although the file has only one node's part of a cluster's data.
@@ -46,7 +47,7 @@ pub(in crate::cli) struct ImportOptions {
     allow_partial: bool,
     #[command(flatten)]
     appendix: AppendixOptions,
-    /// Import no keys and no function libraries, but only --users or --settings.
+    /// Import no keys, function libraries or search indexes, but only --users or --settings.
     #[arg(long, requires = "appendix", conflicts_with_all = ["pattern", "db", "map"])]
     no_keys: bool,
     /// Verify the file and count what would be imported, without writing.
@@ -90,6 +91,9 @@ fn import(
         if !is_dry_run {
             changes.apply_storage_settings(&mut loader.writer.target, &mut loader.report)?;
         }
+        if let Some(selected) = selected_indexes(options, &file) {
+            indexes::import(selected, &routes, &mut loader)?;
+        }
         written =
             send(&FileSource { file: &file, routes, pattern, rate, quiet }, &mut loader, load);
     }
@@ -104,6 +108,11 @@ fn import(
     written.map(|()| is_complete)
 }
 
+/// The search indexes of a backup, unless the user asked for only some keys.
+fn selected_indexes<'a>(options: &ImportOptions, file: &'a KeyFile) -> Option<&'a Indexes> {
+    file.contents.appendix.indexes.as_ref().filter(|_| options.pattern.is_none())
+}
+
 /// For each database of the file that is imported, its number on the target's port.
 fn routes(
     options: &ImportOptions,
@@ -113,7 +122,10 @@ fn routes(
     let (mut map, offer) =
         (DatabaseMap::new(None, &options.map)?, loader.writer.target.databases()?);
     let is_chosen = |number: &u64| options.db.is_none_or(|chosen| chosen == *number);
-    let chosen = || file.contents.databases.iter().copied().filter(is_chosen);
+    let mut in_use = file.contents.databases.clone();
+    let names = selected_indexes(options, file).into_iter().flat_map(|all| all.entries.keys());
+    in_use.extend(names.map(|(database, _)| u64::from(database.number())));
+    let chosen = || in_use.iter().copied().filter(is_chosen);
     if let Some(number) = options.db.filter(|_| chosen().next().is_none()) {
         return Err(MigrateError::Usage(format!(
             "--db: the file has no keys in database {number}"

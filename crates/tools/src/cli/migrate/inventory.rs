@@ -24,7 +24,7 @@ pub(super) struct Route {
 
 /// The databases that are copied.
 pub(super) struct Plan {
-    map: DatabaseMap,
+    pub(super) map: DatabaseMap,
     pub(super) routes: Vec<Route>,
     /// Databases of the source that have no place on the target, with the reason.
     refused: BTreeMap<u64, String>,

@@ -13,6 +13,7 @@ mod evictions;
 mod file;
 mod follow;
 pub(super) mod import;
+mod indexes;
 mod inventory;
 mod large;
 mod loader;
@@ -30,6 +31,7 @@ mod verify;
 mod writes;
 
 pub(super) use file::{FileSource, Sink};
+pub(super) use indexes::indexes_left_behind;
 pub(super) use outcome::Outcome;
 pub(super) use report::{Report, exit_code};
 
@@ -230,6 +232,7 @@ fn migrate(
     report.note_pattern(options.pattern.as_deref());
     plan.check_databases(&mut source, report)?;
     inventory::copy_libraries(options, &mut source, &mut writer, load, report)?;
+    indexes::of_source(&mut source.seed, &plan.map).into_iter().for_each(|line| report.note(line));
     source.check_slots_unchanged(report)?;
     match writes {
         Some(writes) => writes.check(options.allow_partial, report),

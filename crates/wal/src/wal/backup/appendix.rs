@@ -6,6 +6,8 @@
 //! ```
 
 use crate::limits::BACKUP_APPENDIX_BYTES_MAX;
+use crate::wal::indexes;
+use cluster::control::Indexes;
 use std::collections::BTreeMap;
 
 const END: u8 = 0;
@@ -15,6 +17,8 @@ const FUNCTIONS: u8 = 1;
 const USERS: u8 = 2;
 /// A line `NAME VALUE` for each setting.
 const SETTINGS: u8 = 3;
+/// The content of the file of [`indexes`], from format version 12 on.
+const INDEXES: u8 = 4;
 
 /// The state of a server other than its keys. `None` means that a section was not saved.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,6 +29,8 @@ pub struct Appendix {
     pub users: Option<BTreeMap<String, String>>,
     /// The cluster settings that can be changed.
     pub settings: Option<BTreeMap<String, String>>,
+    /// The search indexes. The section is left out if there are none, for older releases.
+    pub indexes: Option<Indexes>,
 }
 
 impl Appendix {
@@ -44,6 +50,7 @@ impl Appendix {
             (FUNCTIONS, self.function_dump()),
             (USERS, self.users.as_ref().map(encode_lines)),
             (SETTINGS, self.settings.as_ref().map(encode_lines)),
+            (INDEXES, self.indexes.as_ref().map(indexes::encode)),
         ] {
             let Some(bytes) = bytes else { continue };
             out.push(tag);
@@ -75,6 +82,7 @@ impl Appendix {
                 }
                 USERS => appendix.users = Some(decode_lines(body)?),
                 SETTINGS => appendix.settings = Some(decode_lines(body)?),
+                INDEXES => appendix.indexes = Some(indexes::decode(body).ok()?),
                 _ => return None,
             }
         }
@@ -100,6 +108,7 @@ mod tests {
         let appendix = Appendix {
             functions: Some(vec![b"#!lua name=a\n".to_vec()]),
             users: None,
+            indexes: Some(Default::default()),
             settings: Some([("sync_databases".into(), String::new())].into()),
         };
         let bytes = appendix.encode();

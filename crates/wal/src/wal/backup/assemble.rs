@@ -60,6 +60,8 @@ impl<'a> BackupWriter<'a> {
             if version < segment::VERSION {
                 // The backup of an older node is its way back from an upgrade.
                 self.appendix = Appendix::default();
+            } else if self.appendix.indexes.is_some() {
+                version = version.max(segment::VERSION_INDEXES);
             } else if !self.appendix.is_empty() {
                 version = version.max(VERSION_APPENDIX);
             }
@@ -105,7 +107,9 @@ impl<'a> BackupWriter<'a> {
         if self.has_appendix {
             let bytes = self.appendix.encode();
             if Appendix::decode(&bytes).as_ref() != Some(&self.appendix) {
-                return Err(self.invalid("its functions, users or settings cannot be stored"));
+                return Err(
+                    self.invalid("its functions, users, settings or indexes cannot be stored")
+                );
             }
             self.write(&bytes)?;
         }

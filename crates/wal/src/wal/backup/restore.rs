@@ -4,6 +4,7 @@
 use super::{BackupError, BackupFacts, RESTORING, verify};
 use crate::folder;
 use crate::wal::history::Record;
+use crate::wal::indexes;
 use crate::wal::lock;
 use crate::wal::segment::{self, HEADER_BYTES};
 use crate::wal::snapshot;
@@ -32,6 +33,10 @@ pub fn restore(
     fill(to, Record { cluster, restored, detached: None }, |unfinished| {
         copy(from, &facts, unfinished, NUMBER).map_err(BackupError::io(unfinished))?;
         write_functions(&facts, to).map_err(BackupError::io(to))?;
+        if let Some(saved) = &facts.appendix.indexes {
+            let path = to.join(indexes::FILE);
+            indexes::write(&path, saved).map_err(|reason| BackupError::Place(path, reason))?;
+        }
         compare(from, unfinished)
     })?;
     Ok(facts)

@@ -23,7 +23,7 @@ use super::loader::Loader;
 use super::server::{Server, Side};
 use super::source::{Source, is_resharding};
 use super::target::Target;
-use super::{MigrateError, MigrateOptions, Report, endpoint, overlap};
+use super::{MigrateError, MigrateOptions, Report, endpoint, indexes, overlap};
 use crate::cli::SharedCheck;
 use crate::cli::backup::say;
 use crate::cli::client::Endpoint;
@@ -175,6 +175,7 @@ fn prepare<'a>(
         let in_use = info.0.keys().filter_map(|name| name.strip_prefix("db")?.parse::<u64>().ok());
         databases.extend(in_use.filter(|_| map.chosen().is_none()));
     }
+    indexes::of_source(&mut source.seed, &map).iter().for_each(|line| console.event(line));
     if databases.len() > 1 {
         // The default database is claimed only for a source that reports no others.
         databases.remove(0);

@@ -1,0 +1,95 @@
+//! Fills a new search index with the keys that a shard already has, in bounded steps.
+//!
+//! Writes update only the keys that the build has passed. No step runs while a node loads its data,
+//! so an index never takes memory that the data needs at a restart.
+
+use crate::command::Time;
+use crate::engine::{Full, Key, Store};
+use crate::limits::{INDEX_BUILD_BYTES_MAX, INDEX_DOCUMENT_WORK_BYTES, INDEX_NAME_WORK_BYTES};
+
+/// How far a build has come.
+#[derive(Default)]
+pub(super) struct Build {
+    /// The next key to list: its group's number within the shard, and its position in hash order.
+    next: (usize, u32),
+    /// Keys that were listed but not indexed yet.
+    listed: Vec<Box<[u8]>>,
+}
+
+impl Build {
+    pub(super) fn has_passed(&self, local: usize, key: &Key<'_>) -> bool {
+        (local, key.position()) < self.next
+    }
+
+    /// The part of a shard with this many groups that is indexed, which is always below 1.
+    pub(super) fn progress(&self, groups: usize) -> f64 {
+        let (local, position) = self.next;
+        ((local as f64 + f64::from(position) / f64::from(u32::MAX)) / groups as f64).min(0.99)
+    }
+}
+
+impl Store {
+    /// Performs a step of the first build that can continue, and returns whether there was one.
+    pub(in crate::engine::store) fn build_indexes_step(&mut self, now: Time) -> bool {
+        (0..self.search.entries.len())
+            .any(|at| self.search.entries[at].build.is_some() && self.build_step(at, now).is_ok())
+    }
+
+    /// Continues to build the index at this position.
+    ///
+    /// # Errors
+    /// [`Full`] when the node has no memory for the next document and cannot evict.
+    pub(super) fn build_step(&mut self, at: usize, now: Time) -> Result<(), Full> {
+        let Some(mut build) = self.search.entries[at].build.take() else { return Ok(()) };
+        self.settle_later(now);
+        let is_complete = self.advance(at, &mut build);
+        if is_complete != Ok(true) {
+            self.search.entries[at].build = Some(build);
+        }
+        is_complete.map(drop)
+    }
+
+    /// Returns whether the build is complete.
+    fn advance(&mut self, at: usize, build: &mut Build) -> Result<bool, Full> {
+        let mut work = 0;
+        while work < INDEX_BUILD_BYTES_MAX {
+            if let Some(name) = build.listed.last() {
+                work += self.index_listed(at, name)? + INDEX_DOCUMENT_WORK_BYTES;
+                build.listed.pop();
+            } else if build.next.0 < self.groups.len() {
+                work += (1 + self.list_next_keys(at, build)) * INDEX_NAME_WORK_BYTES;
+            } else {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Lists the documents in one leaf of the key table, and returns the number of keys examined.
+    fn list_next_keys(&self, at: usize, build: &mut Build) -> usize {
+        let (entry, (local, position), mut seen) = (&self.search.entries[at], build.next, 0);
+        let from = (self.groups.group(local), position);
+        let next = self.walk_leaf(from, (b"", usize::MAX), Time(0), &mut seen, |name, item| {
+            if item.value.elements().is_some_and(|view| entry.applies_to(name, view.kind())) {
+                build.listed.push(name.into());
+            }
+        });
+        build.next = next.map_or((local + 1, 0), |position| (local, position));
+        seen
+    }
+
+    /// Indexes a key if it still exists, and returns its size.
+    fn index_listed(&mut self, at: usize, name: &[u8]) -> Result<usize, Full> {
+        let (key, entry) = (self.key(name), &self.search.entries[at]);
+        let Some(bytes) = self.item_bytes(&key, Time(0)) else { return Ok(0) };
+        let (serial, growth) = (entry.serial, entry.index.estimate(name.len(), bytes as usize));
+        // Eviction has to keep up, so the build also pauses while the node owes too much.
+        let growth = growth as u64;
+        let fits = self.acquire(growth) || self.is_within_overdraft(0) && self.is_repayable(growth);
+        if !fits {
+            return Err(Full);
+        }
+        self.index_key(&key, Time(0), |entry| entry.serial == serial);
+        Ok(bytes as usize)
+    }
+}

@@ -1,0 +1,73 @@
+//! Runs the steps of a query on a shard's search index.
+
+use super::content::with_content;
+use crate::command::Time;
+use crate::engine::{Full, Query, QueryStop, Store};
+use cluster::group_set::GroupSet;
+use cluster::slot::Group;
+use search::Content;
+
+/// The items of a locked shard, as a query sees them.
+struct Documents<'a> {
+    store: &'a Store,
+    groups: Option<&'a GroupSet>,
+    now: Time,
+}
+
+impl search::Shard for Documents<'_> {
+    fn now_ms(&self) -> u64 {
+        self.now.0
+    }
+
+    fn covers(&self, group: u16) -> bool {
+        self.groups.is_none_or(|all| Group::from_number(group).is_some_and(|it| all.contains(it)))
+    }
+
+    fn read(&self, key: &[u8], visit: &mut dyn FnMut(Content<'_>)) {
+        let item = self.store.peek(&self.store.key(key), self.now);
+        if let Some(view) = item.and_then(|item| item.value.elements()) {
+            with_content(view, self.now, visit);
+        }
+    }
+}
+
+impl Store {
+    /// Performs a step of a query, or of the work that has to precede it.
+    pub(in crate::engine) fn query_step(
+        &mut self,
+        query: &mut Query<'_>,
+        now: Time,
+    ) -> Result<(), QueryStop> {
+        let mut fingerprints =
+            self.search.entries.iter().map(|it| it.index.definition().fingerprint());
+        let at = fingerprints.position(|it| it == query.fingerprint).ok_or(QueryStop::NoIndex)?;
+        let clears = query.groups.map_or(Ok(0), |groups| self.clears_of_led(groups))?;
+        if self.search.entries[at].build.is_some() && query.needs_whole_index {
+            query.is_building = true;
+            return self.build_step(at, now).map_err(|Full| QueryStop::BuildPaused);
+        }
+        query.is_building = false;
+        if self.fields.has_due(now) {
+            self.segments.begin_step();
+            self.fields_step(now);
+            if self.fields.has_due(now) {
+                return Ok(());
+            }
+        }
+        let entry = &self.search.entries[at];
+        let progress = entry.build.as_ref().map_or(1.0, |it| it.progress(self.groups.len()));
+        query.note_visit((entry.serial, clears), progress)?;
+        query.counts_accesses |= self.tracking;
+        let documents = Documents { store: self, groups: query.groups, now };
+        query.execution.step(&entry.index, &documents).map_err(QueryStop::Failed)
+    }
+
+    /// How often the shard's part of these groups was emptied, if the node leads all of that part.
+    fn clears_of_led(&self, groups: &GroupSet) -> Result<u64, QueryStop> {
+        let clears = |group| match self.leads_whole(group) {
+            true => Ok(u64::from(self.search.clears[self.local(group)])),
+            false => Err(QueryStop::Unserved),
+        };
+        self.groups.iter().filter(|group| groups.contains(*group)).map(clears).sum()
+    }
+}

@@ -1,0 +1,81 @@
+//! Divides the time of a query into turns, and ends it at its timeout.
+
+use super::QUERY_TIMED_OUT;
+use crate::clock;
+use crate::limits::queries::{QUERY_MS_DEFAULT, QUERY_MS_MAX, QUERY_RETRY_MS, QUERY_TURN_NANOS};
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// The clock of one query. Its times are monotonic nanoseconds.
+pub(crate) struct Pace {
+    began: u64,
+    turn_began: u64,
+    timeout_ms: u64,
+}
+
+impl Pace {
+    pub(crate) fn new(timeout_ms: Option<u64>) -> Pace {
+        let default = || clock::timeout_ms("QUERY_MS_DEFAULT", QUERY_MS_DEFAULT);
+        let timeout_ms = timeout_ms.map_or_else(default, |ms| ms.min(QUERY_MS_MAX));
+        let began = clock::monotonic_nanos();
+        Pace { began, turn_began: began, timeout_ms }
+    }
+
+    pub(crate) fn elapsed_ms(&self) -> u64 {
+        clock::monotonic_nanos().saturating_sub(self.began) / 1_000_000
+    }
+
+    pub(super) fn is_turn_over(&self) -> bool {
+        clock::monotonic_nanos().saturating_sub(self.turn_began) >= QUERY_TURN_NANOS
+    }
+
+    /// Lets the thread's other work run if the turn is over.
+    pub(crate) async fn end_step(&mut self) -> Result<(), &'static str> {
+        if !self.is_turn_over() {
+            return Ok(());
+        }
+        Pace::yield_turn().await;
+        self.begin_turn(QUERY_TIMED_OUT)
+    }
+
+    /// Returns to the event loop once. Unlike Tokio's `yield_now`, this also works for the tasks of
+    /// lanes, which no runtime polls.
+    pub(crate) async fn yield_turn() {
+        let mut has_yielded = false;
+        poll_fn(|cx| {
+            if std::mem::replace(&mut has_yielded, true) {
+                return Poll::Ready(());
+            }
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Pauses before another attempt, and fails with `error` if no time is left for one.
+    pub(super) async fn sleep(&mut self, error: &'static str) -> Result<(), &'static str> {
+        tokio::time::sleep(Duration::from_millis(QUERY_RETRY_MS)).await;
+        self.begin_turn(error)
+    }
+
+    /// Waits for a permit until the timeout.
+    pub(super) async fn acquire<'a>(
+        &mut self,
+        slots: &'a Semaphore,
+    ) -> Result<SemaphorePermit<'a>, &'static str> {
+        if let Ok(permit) = slots.try_acquire() {
+            return Ok(permit);
+        }
+        let left = Duration::from_millis(self.timeout_ms.saturating_sub(self.elapsed_ms()));
+        let permit = tokio::time::timeout(left, slots.acquire()).await;
+        self.begin_turn(QUERY_TIMED_OUT)?;
+        permit.ok().and_then(Result::ok).ok_or(QUERY_TIMED_OUT)
+    }
+
+    fn begin_turn(&mut self, error: &'static str) -> Result<(), &'static str> {
+        self.turn_began = clock::monotonic_nanos();
+        if self.elapsed_ms() < self.timeout_ms { Ok(()) } else { Err(error) }
+    }
+}

@@ -1,0 +1,33 @@
+//! Bounds of search queries.
+
+use super::{FORWARD_CALL_MS_MAX, PEER_DATA_MESSAGE_BYTES_MAX};
+
+/// The timeout of a query without a TIMEOUT.
+pub const QUERY_MS_DEFAULT: u64 = 5000;
+/// The longest timeout, whatever a query asks for.
+pub const QUERY_MS_MAX: u64 = 9000;
+/// A query lets other clients of its thread run after this time.
+pub const QUERY_TURN_NANOS: u64 = 200_000;
+/// Queries of several turns that a node runs at once. Further ones wait up to their timeout.
+pub const QUERIES_RUNNING_MAX: usize = 8;
+/// The pause before a query tries again to use a locked shard or an incomplete index.
+pub const QUERY_RETRY_MS: u64 = 5;
+/// How long a query waits for its index's definition to reach a node.
+pub const QUERY_DEFINITION_MS_MAX: u64 = 1000;
+/// How long FT.INFO helps to build an index before it reports the progress.
+pub const INFO_BUILD_MS_MAX: u64 = 250;
+/// Memory that the results of a query may take even if the client buffers are full.
+pub const RESULTS_BYTES_MIN: usize = 32 * 1024;
+/// Most memory of the results of a query on one node.
+pub const RESULTS_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// A long reply is written in parts of about this size.
+pub const RESULTS_PART_BYTES: usize = 64 * 1024;
+/// Reports of accesses on their way to other nodes. Further ones are dropped.
+pub const TOUCHES_PENDING_MAX: usize = 256;
+/// Open cursors of a node.
+pub const CURSORS_MAX: usize = 1024;
+/// FT.DROPINDEX DD fails if documents are left after this time.
+pub const DELETE_DOCUMENTS_MS_MAX: u64 = 10 * 60_000;
+
+const _: () = assert!(QUERY_MS_MAX < FORWARD_CALL_MS_MAX, "a node replies before its call ends");
+const _: () = assert!(RESULTS_BYTES_MAX < PEER_DATA_MESSAGE_BYTES_MAX);

@@ -1,0 +1,176 @@
+//! Collects the parts of a client's query from all primaries of its database, and merges them.
+
+use super::cursors::Owner;
+use super::reply::{Found, Reply, Rows};
+use super::{SearchCall, SearchState};
+use crate::catalog::Edit;
+use crate::clock;
+use crate::command::spec::{self, CommandId};
+use crate::dispatch::{
+    BufferCharge, Caller, NodeResults, Pace, QueryFailure, client_command, decode_part, query_part,
+};
+use crate::limits::queries::{DELETE_DOCUMENTS_MS_MAX, QUERY_TURN_NANOS};
+use crate::resp::{Forwarding, outcomes};
+use crate::server::own_requests::{OwnRequests, forward};
+use crate::worker::Shared;
+use cluster::group_set::GroupSet;
+use futures_util::FutureExt;
+use search::{Definition, KEYS_PER_NODE_MAX, Merge, Operation, Request};
+use std::sync::Arc;
+
+const TOUCH: CommandId = spec::id_of("touch");
+const UNLINK: CommandId = spec::id_of("unlink");
+
+const NOT_DURABLE: &str = "TRYAGAIN the results depend on writes that the log has not stored";
+const DOCUMENTS_LEFT: &str = "ERR the index still has documents after ten minutes of deleting \
+    them; stop its writers and repeat the command";
+
+/// A query on the node of its client.
+pub(super) struct ClientQuery {
+    shared: Arc<Shared>,
+    state: SearchState,
+    caller: Caller,
+    request: Arc<Request>,
+    /// The request for other nodes.
+    part: Forwarding,
+    /// Counts the query's text, parsed and encoded, while it waits.
+    _charge: BufferCharge,
+}
+
+impl ClientQuery {
+    /// Parses the arguments that follow the name of the index.
+    pub(super) fn new(
+        SearchCall { server, call, session }: &SearchCall<'_>,
+        operation: Operation,
+        definition: Arc<Definition>,
+        args: &[&[u8]],
+    ) -> Result<ClientQuery, String> {
+        let (shared, state) = (server.shared.clone(), server.search.clone());
+        let request = Request::parse(operation, definition, args).map_err(|it| it.to_string())?;
+        let part = query_part(call.spec, request.definition(), args);
+        let mut _charge = shared.buffers.charge();
+        shared.charge_results(&mut _charge, request.bytes() + part.requests.len())?;
+        let (caller, request) = (session.caller(), Arc::new(request));
+        Ok(ClientQuery { shared, state, caller, request, part, _charge })
+    }
+
+    /// Runs FT.SEARCH, FT.AGGREGATE or FT.INFO.
+    pub(super) async fn reply(self) -> Result<Reply, String> {
+        let owner = Owner::new(&self.caller, self.request.definition());
+        let cursor = self.request.cursor().map(|options| self.state.cursors.open(owner, options));
+        let (cursor, began) = (cursor.transpose()?, clock::monotonic_nanos());
+        let outcome = self.run().await;
+        self.note_duration(clock::monotonic_nanos().saturating_sub(began));
+        let (found, counts_accesses) = outcome?;
+        if counts_accesses && !self.caller.no_touch {
+            self.touch(found.results.keys());
+        }
+        Ok(Reply::Rows(Box::new(Rows::new(found, cursor))))
+    }
+
+    /// Runs FT.DROPINDEX DD. The index is dropped last, so that a failed command can be repeated.
+    pub(super) async fn drop_with_documents(self) -> Result<Reply, String> {
+        let deadline_ms = clock::boot_millis() + DELETE_DOCUMENTS_MS_MAX;
+        loop {
+            let keys = self.run().await?.0.results.keys();
+            if !keys.is_empty() {
+                let reply = self.own_requests("FT.DROPINDEX").on_keys(UNLINK, &keys).await?;
+                outcomes(&reply).next().flatten().map_or(Ok(()), Err)?;
+            }
+            if keys.len() < KEYS_PER_NODE_MAX {
+                break;
+            }
+            if clock::boot_millis() > deadline_ms {
+                return Err(DOCUMENTS_LEFT.into());
+            }
+            Pace::yield_turn().await;
+        }
+        let name = self.request.definition().name().into();
+        self.shared.catalog.change(Edit::Drop(self.caller.database, name)).await?;
+        Ok(Reply::Ok)
+    }
+
+    /// Returns the results, and whether any node counts accesses.
+    async fn run(&self) -> Result<(Found, bool), String> {
+        let mut pace = Pace::new(self.request.timeout_ms());
+        let (mut charge, bytes_max) =
+            (self.shared.buffers.charge(), self.shared.results_bytes_max());
+        let parts = match self.run_here(&mut pace, &mut charge).await? {
+            Some(whole) => vec![whole],
+            None => self.run_everywhere(&mut pace, &mut charge).await?,
+        };
+        let counts_accesses = parts.iter().any(|part| part.counts_accesses);
+        let partials = parts.into_iter().map(|part| part.partial).collect();
+        let mut merge = Merge::new(self.request.clone(), partials, bytes_max);
+        loop {
+            if let Some(results) = merge.step().map_err(|error| error.to_string())? {
+                self.shared.charge_results(&mut charge, results.bytes())?;
+                return Ok((Found { results, charge }, counts_accesses));
+            }
+            self.shared.charge_results(&mut charge, merge.bytes())?;
+            pace.end_step().await?;
+        }
+    }
+
+    /// Runs the whole query on this node; `None` unless it leads the whole database.
+    async fn run_here(
+        &self,
+        pace: &mut Pace,
+        charge: &mut BufferCharge,
+    ) -> Result<Option<NodeResults>, String> {
+        let node = &self.shared.node;
+        let groups = node.views.is_on().then(|| GroupSet::of(self.caller.database));
+        match node.run_query((self.caller, &self.request), groups.as_ref(), pace, charge).await {
+            Ok((results, condition)) => match condition.wait(node).await {
+                false if groups.is_none() => Err(NOT_DURABLE.into()),
+                is_valid => Ok(is_valid.then_some(results)),
+            },
+            Err(QueryFailure::Retry(_)) => Ok(None),
+            Err(QueryFailure::Reply(text)) => Err(text),
+        }
+    }
+
+    /// Has each group covered exactly once, by its primary.
+    async fn run_everywhere(
+        &self,
+        pace: &mut Pace,
+        charge: &mut BufferCharge,
+    ) -> Result<Vec<NodeResults>, String> {
+        charge.set(0);
+        let replies = forward(&self.shared, self.caller, self.part.clone()).await?;
+        self.shared.charge_results(charge, replies.len())?;
+        let mut rest = &replies[..];
+        let mut parts = vec![decode_part(&mut rest)?];
+        while !rest.is_empty() {
+            pace.end_step().await?;
+            parts.push(decode_part(&mut rest)?);
+        }
+        Ok(parts)
+    }
+
+    /// Counts the returned documents as accesses. The client does not wait for other nodes.
+    fn touch(&self, keys: Vec<Vec<u8>>) {
+        let permit = self.state.touches.clone().try_acquire_owned();
+        let Some(permit) = permit.ok().filter(|_| !keys.is_empty()) else { return };
+        let requests = self.own_requests("FT.SEARCH");
+        let mut touch = Box::pin(async move {
+            // A lost access only makes the eviction of its key a little more likely.
+            let _ = requests.on_keys(TOUCH, &keys).await;
+            drop(permit);
+        });
+        if touch.as_mut().now_or_never().is_none() {
+            tokio::spawn(touch);
+        }
+    }
+
+    fn own_requests(&self, command: &'static str) -> OwnRequests {
+        OwnRequests::new(self.shared.clone(), self.caller, command)
+    }
+
+    /// Adds a slow query to the slow log. Its batch has ended after the first turn.
+    fn note_duration(&self, nanos: u64) {
+        if nanos > self.shared.status.settings().slow_nanos.max(QUERY_TURN_NANOS) {
+            self.shared.note_slow_request(self.caller.id, None, &client_command(&self.part), nanos);
+        }
+    }
+}
