@@ -13,14 +13,14 @@ const SECONDS_MAX: &str = "1200";
 const TIMED_OUT: i32 = 124;
 
 /// An example of the page, and what it prints.
-struct Example {
-    language: String,
-    code: String,
-    printed: String,
+pub(crate) struct Example {
+    pub language: String,
+    pub code: String,
+    pub printed: String,
 }
 
 /// The blocks of code that a block of text follows.
-fn examples(page: &str) -> Vec<Example> {
+pub(crate) fn examples(page: &str) -> Vec<Example> {
     let mut blocks = Vec::new();
     let mut lines = page.lines();
     while let Some(line) = lines.next() {

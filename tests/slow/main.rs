@@ -47,6 +47,7 @@ mod restarts;
 mod rollback;
 mod rust_client;
 mod scale;
+mod search_libraries;
 mod slot_maps;
 mod slow_links;
 mod stalls;

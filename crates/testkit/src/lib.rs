@@ -9,6 +9,7 @@
 //! | `CRABCACHE_VALKEY` | Path of `valkey-server` |
 //! | `CRABCACHE_PREVIOUS` | Binary of the previous release |
 //! | `CRABCACHE_PYTHON` | The Python interpreter to try first |
+//! | `CRABCACHE_SEARCH_PYTHON` | The one that has RedisVL, LangGraph, LangChain and redis-om |
 //! | `CRABCACHE_CLUSTER_SLOTS` | How many real clusters run at once; 3 by default |
 //! | `CRABCACHE_SLOT_TIMES` | A file that records how long tests awaited and held their slots |
 //! | `CRABCACHE_PATIENCE` | Seconds until a wait for a condition fails; 300 by default |
