@@ -52,7 +52,11 @@ const FILES: [(&str, &str, &str); 13] = [
     ("playbook.js", SCRIPT, include_str!("board/playbook.js")),
 ];
 /// What to do about each finding.
-const PLAYBOOKS: &str = include_str!("../../docs/operate/playbooks.md");
+const PLAYBOOKS: &str = concat!(
+    include_str!("../../docs/operate/playbooks.md"),
+    include_str!("../../docs/operate/playbooks-load.md"),
+    include_str!("../../docs/operate/playbooks-standby.md"),
+);
 
 /// Nothing comes from elsewhere, and text is never read as markup.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; \

@@ -1,6 +1,6 @@
 //! What earlier versions stored opens whole: the data folder of a node that was killed, with a
 //! snapshot and a log, and a backup. The files of each version were written by the commit that the
-//! table in docs/operate/upgrades.md names for it.
+//! table in docs/internals/formats.md names for it.
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -4,7 +4,11 @@
 use crabcache::vitals::{CODES, Level};
 use std::collections::BTreeSet;
 
-const PLAYBOOKS: &str = include_str!("../../docs/operate/playbooks.md");
+const PLAYBOOKS: &str = concat!(
+    include_str!("../../docs/operate/playbooks.md"),
+    include_str!("../../docs/operate/playbooks-load.md"),
+    include_str!("../../docs/operate/playbooks-standby.md"),
+);
 const RULES: &str = include_str!("../../docker/monitoring/rules.yaml");
 const CHARTS: &str = include_str!("../../docker/monitoring/grafana/dashboards/crabcache.json");
 /// What a node shows at `/metrics`.
@@ -24,7 +28,7 @@ fn each_finding_has_a_playbook_and_an_alert() {
     for (code, level) in CODES {
         let named = format!("`{code}`");
         let headed = headings().filter(|line| line.contains(&named)).count();
-        assert_eq!(headed, 1, "{code} has one heading in docs/operate/playbooks.md");
+        assert_eq!(headed, 1, "{code} has one heading in the playbooks");
         let names = |alert: &&str| {
             let expression = alert.lines().nth(1).unwrap_or_default();
             expression.split(['"', '|']).any(|word| word == code)

@@ -5,6 +5,8 @@ import { mayForget } from './outage.js';
 
 /** @typedef {{codes: string[], heading: string, text: string}} Section */
 
+// The node serves several pages as one text. This is the start of each, up to its first section.
+const INTRODUCTION = /^# .*?(?=^## )/gms;
 // A line break that starts neither a paragraph nor an item of a list.
 const WRAPPED_LINE = /(?<!\n)\n(?!\n|- |\d+\. ) */g;
 // A Markdown link, with its label and the name of the file.
@@ -13,7 +15,7 @@ const LINK = /\[([^\]]+)\]\((?:[^)#]*\/)?([^)#/]*)[^)]*\)/g;
 /** @returns {Promise<Section[]>} */
 async function loadSections() {
   const text = await (await fetch(location.origin + '/dashboard/playbooks.md')).text();
-  return text.split(/^## /m).slice(1).map(part => {
+  return text.replace(INTRODUCTION, '').split(/^## /m).slice(1).map(part => {
     const [heading] = part.split('\n');
     return { codes: heading.replace(/[`,:]/g, '').split(' '), heading: heading.replaceAll('`', ''), text: part.slice(heading.length).trim() };
   });
