@@ -165,7 +165,9 @@ const GIVE_WAY_NICE: i32 = 5;
 /// and gets a third of their time when both are busy. For threads whose work can be delayed by a
 /// few milliseconds. If the system refuses, all threads are equal.
 pub fn give_way() {
-    let parameters = libc::sched_param { sched_priority: 0 };
+    // SAFETY: the structure consists of integers, and the priority must be 0. A literal would not
+    // compile with musl, where it has further fields.
+    let parameters: libc::sched_param = unsafe { std::mem::zeroed() };
     // SAFETY: the structure outlives the call, which only reads it. 0 means this thread in both
     // calls. This avoids the C library, because musl's version does not support threads here.
     unsafe {
