@@ -1,5 +1,5 @@
-//! Checks that links to and within the documentation lead somewhere, and that the index lists
-//! every page.
+//! Checks that links to and within the documentation lead somewhere, that the index lists every
+//! page, and that the pages for users stay short and name no commits.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 
 /// Directories that hold generated or third-party files.
 const GENERATED: &[&str] = &["target", "corpus", "artifacts", "node_modules", "__pycache__"];
+
+/// The most words on a handwritten page for users, including its tables and examples.
+const PAGE_WORDS_MAX: usize = 2500;
 
 fn root() -> PathBuf {
     fs::canonicalize(env!("CARGO_MANIFEST_DIR")).expect("the repository exists")
@@ -126,6 +129,42 @@ fn every_page_is_in_its_index() {
         }
     }
     assert!(missing.is_empty(), "{missing:#?}");
+}
+
+/// Returns the handwritten pages of the manual, without its internals.
+fn user_pages() -> impl Iterator<Item = (PathBuf, String)> {
+    let all: Vec<_> = pages(&root().join("docs")).collect();
+    all.into_iter().filter(|(path, page)| {
+        !path.starts_with(root().join("docs/internals")) && !page.starts_with("<!-- Generated")
+    })
+}
+
+#[test]
+fn user_pages_are_short() {
+    let mut long = Vec::new();
+    for (path, page) in user_pages() {
+        let words = page.split_whitespace().filter(|it| it.contains(char::is_alphanumeric)).count();
+        if words > PAGE_WORDS_MAX {
+            long.push(format!("{}: {words} words", path.display()));
+        }
+    }
+    assert!(long.is_empty(), "split these pages, or move mechanisms to the internals: {long:#?}");
+}
+
+#[test]
+fn user_pages_name_no_commits() {
+    let is_commit = |word: &&str| {
+        matches!(word.len(), 7 | 8 | 40)
+            && word.chars().all(|c| matches!(c, '0'..='9' | 'a'..='f'))
+            && word.contains(char::is_numeric)
+            && word.contains(char::is_lowercase)
+    };
+    let mut found = Vec::new();
+    for (path, page) in user_pages() {
+        let words = prose(&page).flat_map(|line| line.split([' ', ',', '.', '(', ')']));
+        found.extend(words.filter(is_commit).map(|word| format!("{}: {word}", path.display())));
+    }
+    assert!(found.is_empty(), "name releases by their version numbers: {found:#?}");
 }
 
 #[test]
