@@ -98,10 +98,34 @@ fn example_is_withheld_if_a_rule_covers_only_the_pattern() {
     let node = Node::start(&["server.users=app on >pw ~job-[^7]* +@observe"]);
     let mut admin = node.connect();
     ok(&mut admin, "MSET job-7secret v job-8 v");
-    assert_eq!(scan(&mut admin, 1)["databases"][0]["prefixes"][0]["example"], "job-7secret");
+    assert_eq!(scan(&mut admin, 1)["databases"][0]["prefixes"][0]["example"], "job-7se…");
     let seen = report(&mut as_user(node.connect(), "app"), &[]);
     assert_eq!(key_counts(&seen), ["0 job-* 2"]);
-    assert!(!seen.to_string().contains("secret"), "{seen}");
+    assert!(!seen.to_string().contains("job-7"), "{seen}");
+}
+
+#[test]
+fn examples_are_listed_separately_without_their_identifiers() {
+    let node = Node::start(&[]);
+    let mut client = node.connect();
+    ok(&mut client, "CONFIG SET insight.prefixes token:");
+    let cases = [
+        (":1:django.sessions.cache8k2xq0v7m1zp4c9w", ":1:django.sessions.cach…"),
+        ("sess:5f0c1a2b-77aa-4c1d:data", "sess:5f0c…"),
+        ("login:7:9f8e7d6c5b4a", "login:7:9f…"),
+        ("token:onlyletters", "token:only…"),
+        ("code:123456", "code:123…"),
+        ("user:42:cart", "user:42:cart"),
+    ];
+    for (key, _) in cases {
+        ok(&mut client, &format!("SET {key} v"));
+    }
+    let text = run(node.address(), &["--refresh"]).unwrap();
+    let (tables, examples) = text.split_once("examples").expect(&text);
+    assert!(tables.lines().any(|line| line.ends_with("evictions/s")), "{text}");
+    for (_, example) in cases {
+        assert!(examples.lines().any(|line| line.trim() == example), "{example} in {text}");
+    }
 }
 
 #[test]

@@ -7,7 +7,8 @@ use crate::insight::document::{
     CurvePoint, DatabaseSection, Document, HitCurve, KeyUsage, MissingNode, MissingReason,
     PrefixUsage, Usage,
 };
-use crate::insight::{Counts, Curve, DatabaseReport, LargeKey, Report, SCALES, Tally};
+use crate::insight::{Counts, Curve, DatabaseReport, Example, LargeKey, Report, SCALES, Tally};
+use crate::limits::insight::EXAMPLE_REVEALED_BYTES_MAX;
 use cluster::database::Database;
 
 const NO_CURVE: &str = "No estimate for other sizes: it needs a memory limit of at least 2 MiB \
@@ -88,7 +89,7 @@ fn section(report: &DatabaseReport, hidden: Counts) -> DatabaseSection {
     let mut total = report.total();
     total.add(&hidden);
     let named = report.prefixes.iter().map(|row| {
-        let example = row.example.as_ref().map(|it| key_text(&it.name, it.is_truncated));
+        let example = row.example.as_ref().map(|it| example_text(it, &row.name));
         (escaped(&row.name), example, row.counts)
     });
     let rest = [("(other)".into(), None, report.other), ("(hidden)".into(), None, hidden)];
@@ -126,6 +127,18 @@ fn usage(report: &DatabaseReport, counts: &Counts) -> Usage {
         expirations_per_s: rate(counts.expiries),
         hit_ratio: counts.hit_ratio().map(rounded),
     }
+}
+
+/// Shows only a few of the bytes that a pattern's wildcards stand for. They may be a session ID,
+/// and neither its length nor its alphabet distinguishes that from a harmless name.
+fn example_text(Example { name, is_truncated, .. }: &Example, pattern: &[u8]) -> String {
+    let is_literal = |byte: &&u8| **byte != b'*';
+    let variable = name.len().saturating_sub(pattern.iter().filter(is_literal).count());
+    if variable <= EXAMPLE_REVEALED_BYTES_MAX {
+        return key_text(name, *is_truncated);
+    }
+    let start = pattern.iter().take_while(is_literal).count();
+    key_text(&name[..start + EXAMPLE_REVEALED_BYTES_MAX.min(variable / 2)], true)
 }
 
 fn key_text(name: &[u8], is_truncated: bool) -> String {

@@ -220,7 +220,7 @@ impl Advice {
 impl fmt::Display for Advice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match *self {
-            Advice::TooFewReads => "No advice yet: there were too few recent reads.",
+            Advice::TooFewReads => "No advice yet: there were too few reads in the last hour.",
             Advice::EventsDropped => "No advice: the simulation could not keep up with the load.",
             Advice::ReplicaReads => "No advice: many reads go to replicas and are not simulated.",
             Advice::WarmingUp => "No advice yet: the simulation is warming up.",

@@ -17,6 +17,8 @@ pub const NAMESPACES_MAX: usize = 128;
 pub const FAMILY_VALUES_MAX: usize = 16;
 /// The example key of a prefix is truncated to this length.
 pub const EXAMPLE_BYTES_MAX: usize = 96;
+/// Most bytes that a user sees of an example beyond its prefix, since identifiers can be secrets.
+pub const EXAMPLE_REVEALED_BYTES_MAX: usize = 4;
 /// Most prefixes in a node's report. The smallest ones are summed up in one further row.
 pub const PREFIX_ROWS_MAX: usize = 256;
 /// Most prefixes of a database that are counted, apart from configured ones.

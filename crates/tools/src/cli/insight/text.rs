@@ -37,8 +37,7 @@ fn section(database: &DatabaseSection, shows_all: bool, text: &mut String) {
 
     let shown = |rows| if shows_all { usize::MAX } else { rows };
     let numbers = ["keys", "memory", "no TTL", "reads/s", "hits", "writes/s", "evictions/s"];
-    let head = [&[("prefix", Left)][..], &numbers.map(|name| (name, Right)), &[("example", Left)]]
-        .concat();
+    let head = [&[("prefix", Left)][..], &numbers.map(|name| (name, Right))].concat();
     let (first, rest) = prefixes.split_at(prefixes.len().min(shown(PREFIXES_SHOWN)));
     table(&head, &first.iter().map(prefix_row).collect::<Vec<_>>(), text);
     if !rest.is_empty() {
@@ -50,6 +49,14 @@ fn section(database: &DatabaseSection, shows_all: bool, text: &mut String) {
         let head = [("memory", Right), ("type", Left), ("TTL", Left), ("largest keys", Left)];
         let rows: Vec<_> = largest.iter().take(shown(KEYS_SHOWN)).map(key_row).collect();
         table(&head, &rows, text);
+        text.push('\n');
+    }
+    // Scripts find a row by its prefix and read its last column, so examples have their own table.
+    let examples =
+        first.iter().filter_map(|row| row.example.clone().filter(|it| *it != row.prefix));
+    let rows: Vec<_> = examples.map(|example| vec![example]).collect();
+    if !rows.is_empty() {
+        table(&[("examples", Left)], &rows, text);
         text.push('\n');
     }
 }
@@ -69,26 +76,24 @@ fn curve_table(curve: &HitCurve, text: &mut String) {
     }
     table(&head, &[row], text);
     if let Some(measured) = curve.hit_ratio {
-        let [longest, shortest] = [curve.covered_s, curve.covered_by_all_s].map(period);
-        *text +=
-            &format!("  The measured hit ratio of the last {longest} is {}.\n", percent(measured));
+        *text += &format!("  The measured hit ratio of the last hour is {}.\n", percent(measured));
+        let Some((longest, shortest)) = curve.covered_s.zip(curve.covered_by_all_s) else { return };
+        if longest < 3600 {
+            *text += &format!("  The figures cover only the last {}.\n", period(longest));
+        }
         // Nodes notice the same event a moment apart.
-        if curve.covered_by_all_s.map(|seconds| seconds + 60) < curve.covered_s {
-            *text += &format!("  Some nodes have figures only for the last {shortest}.\n");
+        if longest.saturating_sub(shortest) > 60 {
+            *text +=
+                &format!("  Some nodes have figures only for the last {}.\n", period(shortest));
         }
     }
 }
 
-fn period(seconds: Option<u64>) -> String {
-    match seconds {
-        Some(seconds @ ..120) => format!("{seconds} s"),
-        Some(seconds @ ..3600) => format!("{} min", seconds / 60),
-        Some(_) => "hour".into(),
-        None => "hour or less".into(),
-    }
+fn period(seconds: u64) -> String {
+    if seconds < 120 { format!("{seconds} s") } else { format!("{} min", seconds / 60) }
 }
 
-fn prefix_row(PrefixUsage { prefix, example, usage }: &PrefixUsage) -> Vec<String> {
+fn prefix_row(PrefixUsage { prefix, usage, .. }: &PrefixUsage) -> Vec<String> {
     let no_ttl = (usage.bytes > 0).then(|| usage.no_ttl_bytes as f64 / usage.bytes as f64);
     vec![
         prefix.clone(),
@@ -99,7 +104,6 @@ fn prefix_row(PrefixUsage { prefix, example, usage }: &PrefixUsage) -> Vec<Strin
         usage.hit_ratio.map_or("-".into(), percent),
         rate(usage.writes_per_s),
         rate(usage.evictions_per_s),
-        example.clone().unwrap_or_default(),
     ]
 }
 
@@ -205,7 +209,8 @@ mod tests {
         for part in [
             "memory 1.0 GiB (now) 2.0 GiB estimated hits 91 % warming up",
             "page:* 2,100,050 2.0 KiB 25 % 0 - 0 0 and 2 more with 4.0 KiB",
-            "of the last 10 min is 90 %. Some nodes have figures only for the last 45 s.",
+            "of the last hour is 90 %. The figures cover only the last 10 min.",
+            "Some nodes have figures only for the last 45 s.",
             "scanned 5 min ago",
             "Node 3 is not included: it did not reply",
         ] {
