@@ -140,6 +140,9 @@ fn transaction_is_refused_as_a_whole_if_its_layers_do_not_fit() {
         ("BF.RESERVE k 0.01 2 EXPANSION 20000000;BF.ADD k a", true),
         ("BF.INSERT k CAPACITY 40000000 ITEMS b", true),
         ("BF.ADD k c", false),
+        ("BF.RESERVE copied 0.01 14000000", false),
+        ("BF.ADD small a;COPY small k;BF.ADD k c", false),
+        ("BF.ADD small a;RENAMENX small k;BF.ADD k c", false),
         ("RENAME k new;BF.ADD new c", false),
         ("DEL k;BF.RESERVE k 0.01 40000000", false),
     ] {

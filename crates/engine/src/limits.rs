@@ -270,7 +270,9 @@ pub const PRODUCERS_EXAMINED_MAX: usize = 500;
 pub const BLOOM_LAYERS_MAX: usize = 256;
 /// Most bits that an item sets in a layer. Each one halves the error rate.
 pub const BLOOM_HASHES_MAX: u64 = 256;
-/// New layers up to this size are built before it is known whether the node has memory for them.
+/// Most bits that one command may have to test: its items times the hash functions of all layers.
+pub const BLOOM_PROBES_MAX: u64 = 32_000_000;
+/// A filter may grow with this much memory before it is known whether the node has that memory.
 pub const BLOOM_UNCHECKED_BYTES: usize = 1024 * 1024;
 
 // Search indexes.

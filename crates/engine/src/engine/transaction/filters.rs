@@ -12,9 +12,14 @@ pub(super) fn may_grow(op: &KeyOp<'_>) -> bool {
     matches!(op, KeyOp::Typed(TypedOp::Bloom(BloomOp::Reserve(_) | BloomOp::Add { .. })))
 }
 
-/// The last layer of each key that the commands so far have changed; `None` if it has no filter.
+/// The filters that the commands so far have changed.
 #[derive(Default)]
-pub(super) struct Filters<'c>(BTreeMap<&'c [u8], Option<Layer>>);
+pub(super) struct Filters<'c> {
+    /// The last layer of each key; `None` if it has no filter.
+    last_layers: BTreeMap<&'c [u8], Option<Layer>>,
+    /// The most memory that any command needs only while it grows a filter.
+    pub(super) temporary_bytes: u64,
+}
 
 impl<'c> Filters<'c> {
     /// Follows a command, and returns the bytes that it adds to a filter. `stored` finds the last
@@ -25,7 +30,8 @@ impl<'c> Filters<'c> {
         bytes_max: usize,
         stored: impl Fn(&[u8]) -> Option<Layer>,
     ) -> u64 {
-        let current = |name: &[u8]| self.0.get(name).copied().unwrap_or_else(|| stored(name));
+        let current =
+            |name: &[u8]| self.last_layers.get(name).copied().unwrap_or_else(|| stored(name));
         match *command {
             Command::Key(name, KeyOp::Typed(TypedOp::Bloom(op))) => {
                 let (options, items) = match op {
@@ -38,16 +44,26 @@ impl<'c> Filters<'c> {
                 let old = current(name);
                 let first = old.or_else(|| Layer::first(options?, bytes_max).ok());
                 let new = first.map(|layer| layer.after(items, bytes_max));
-                self.0.insert(name, new);
-                let [old, new] = [old, new].map(|last| last.map_or(0, |last| last.end() as u64));
-                return new - old;
+                self.last_layers.insert(name, new);
+                let [before, after] = [old, new].map(|last| last.map_or(0, |last| last.end()));
+                let (growth, peak) = (after - before, new.map_or(0, |it| it.peak_bytes(before)));
+                self.temporary_bytes = self.temporary_bytes.max((peak - growth) as u64);
+                return growth as u64;
             }
-            Command::Keys(KeysOp::Copy { from, to, .. }) => _ = self.0.insert(to, current(from)),
+            Command::Keys(
+                KeysOp::Copy { to, replace: false, .. }
+                | KeysOp::Rename { to, if_absent: true, .. },
+            ) if current(to).is_some() => {}
+            Command::Keys(KeysOp::Copy { from, to, .. }) => {
+                self.last_layers.insert(to, current(from));
+            }
             Command::Keys(KeysOp::Rename { from, to, .. }) => {
-                self.0.extend([(from, None), (to, current(from))]);
+                self.last_layers.extend([(from, None), (to, current(from))]);
             }
-            Command::Keys(op @ KeysOp::Delete(_)) => self.0.extend(op.keys().map(|it| (it, None))),
-            Command::Key(name, KeyOp::Delete) => _ = self.0.insert(name, None),
+            Command::Keys(op @ KeysOp::Delete(_)) => {
+                self.last_layers.extend(op.keys().map(|it| (it, None)));
+            }
+            Command::Key(name, KeyOp::Delete) => _ = self.last_layers.insert(name, None),
             _ => {}
         }
         0

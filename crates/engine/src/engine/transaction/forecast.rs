@@ -295,11 +295,12 @@ impl<'c> Forecaster<'_, '_, 'c> {
         self.grow(name, certain);
     }
 
-    /// Adds the layers that a command gives a Bloom filter.
+    /// Adds the layers that a command gives a Bloom filter, and the largest temporary copy.
     fn add_layers(&mut self, filters: &mut Filters<'c>, command: &Command<'c>) {
         let stored = |name: &[u8]| types::bloom::last_layer(self.value(name)?.elements()?);
+        let counted = filters.temporary_bytes;
         let bytes = filters.follow(command, self.value_bytes_max() as usize, stored);
-        increase(&mut self.total.certain_bytes, bytes);
+        increase(&mut self.total.certain_bytes, bytes + filters.temporary_bytes - counted);
         if let Command::Key(name, _) = *command {
             self.grow(name, bytes);
         }

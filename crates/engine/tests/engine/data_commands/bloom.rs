@@ -153,3 +153,36 @@ fn filters_stay_within_the_memory_limit() {
         assert!((30..=61).contains(&reply("dbsize").parse::<u32>().unwrap()), "{policy:?}");
     }
 }
+
+#[test]
+fn temporary_copies_need_memory_too() {
+    let (max_memory, policy) = (Some(16 << 20), Policy::NoEviction);
+    let engine =
+        Engine::new(&EngineOptions { shards: 2, max_memory, policy, ..Default::default() });
+    let reply = |line: &str| text(&command(&engine, line));
+    // Either filter takes 9 MB, which fits only once.
+    assert!(reply("bf.reserve k 0.01 6500000").starts_with("OOM"));
+    let large = BloomLayer { items: 4, bits: vec![0; 9_000_000], ..layer() };
+    assert_eq!(restore(&engine, vec![large]), "OK");
+    assert_eq!(command(&engine, "bf.add k a"), Reply::Boolean(true));
+    assert_eq!(command(&engine, "bf.add k a"), Reply::Boolean(false));
+    assert!(reply("bf.add k b").starts_with("OOM"));
+    assert_eq!(reply("bf.card k"), "5");
+}
+
+#[test]
+fn batch_is_limited_by_the_layers_that_it_may_search() {
+    let engine = Engine::new(&EngineOptions::default());
+    let reply = |line: &str| text(&command(&engine, line));
+    assert_eq!(restore(&engine, vec![BloomLayer { hashes: 256, ..layer() }; 250]), "OK");
+    assert_eq!(found(&engine, "k", 0..500), 0);
+    for (start, count) in [
+        ("bf.mexists k", 501),
+        ("bf.madd k", 501),
+        ("bf.insert new capacity 1 expansion 1 items", 2000),
+    ] {
+        let refused = reply(&format!("{start}{}", items(0..count)));
+        assert!(refused.starts_with("ERR too many items"), "{start}: {refused:.80}");
+    }
+    assert_eq!([reply("bf.card k"), reply("exists new")], ["0", "0"]);
+}

@@ -14,7 +14,7 @@ const COMPARED_BYTES: usize = 8;
 #[derive(Clone, Copy)]
 pub(super) struct Bounds {
     pub(super) value_bytes: usize,
-    /// A layer beyond this size is refused as [`Refusal::Full`], before it is allocated.
+    /// A layer with more [`Layer::peak_bytes`] is refused as [`Refusal::Full`] and not allocated.
     pub(super) memory_bytes: usize,
 }
 
@@ -28,8 +28,6 @@ pub(super) struct Draft<'a> {
     /// All bytes from `tail_start` on: new layers, and the last stored one if it may change a lot.
     tail: Vec<u8>,
     tail_start: usize,
-    /// The size of the new layers, including one that was refused.
-    pub(super) growth: usize,
 }
 
 impl<'a> Draft<'a> {
@@ -40,13 +38,12 @@ impl<'a> Draft<'a> {
         });
         let tail_start = copied.map_or(stored.len(), |last| last.start);
         let tail = stored[tail_start..].to_vec();
-        Draft { stored, layers, bounds, changed: BTreeMap::new(), tail, tail_start, growth: 0 }
+        Draft { stored, layers, bounds, changed: BTreeMap::new(), tail, tail_start }
     }
 
     /// Appends an empty layer.
     pub(super) fn push(&mut self, layer: Layer) -> Done {
-        self.growth = layer.end() - self.stored.len();
-        if layer.end() > self.bounds.memory_bytes {
+        if layer.peak_bytes(self.stored.len()) > self.bounds.memory_bytes {
             return Err(Refusal::Full);
         }
         self.tail.reserve_exact(layer.end() - layer.start);

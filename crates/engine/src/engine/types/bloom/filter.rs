@@ -47,7 +47,7 @@ pub(in crate::engine) struct Layer {
     /// The offset of its header.
     pub(super) start: usize,
     /// The number of layers before it.
-    index: usize,
+    pub(super) index: usize,
 }
 
 impl Layer {
@@ -94,7 +94,7 @@ impl Layer {
 
     /// The last layer once this many new items have been added, or as many as fit.
     pub(in crate::engine) fn after(mut self, items: usize, bytes_max: usize) -> Layer {
-        self.items += items as u64;
+        self.items = self.items.min(self.capacity) + items as u64;
         while self.items > self.capacity
             && let Ok(next) = self.next(bytes_max)
         {
@@ -106,6 +106,15 @@ impl Layer {
     /// The size of the filter up to and including this layer.
     pub(in crate::engine) fn end(&self) -> usize {
         self.start + HEADER_BYTES + self.bytes
+    }
+
+    /// The further memory that a filter of `stored_bytes` needs while it grows up to this layer.
+    /// The new layers are built first, and then copied with the old ones into a new buffer.
+    pub(in crate::engine) fn peak_bytes(&self, stored_bytes: usize) -> usize {
+        match self.end() - stored_bytes {
+            0 => 0,
+            growth => growth + self.end(),
+        }
     }
 
     fn bits(&self) -> Range<usize> {

@@ -12,7 +12,7 @@ use crate::command::reply::ReplyWriter;
 use crate::command::types::bloom::{BloomOp, FilterOptions, PROPERTIES};
 use crate::engine::Store;
 use crate::engine::execute::Target;
-use crate::limits::BLOOM_UNCHECKED_BYTES;
+use crate::limits::{BLOOM_PROBES_MAX, BLOOM_UNCHECKED_BYTES};
 use draft::{Bounds, Draft};
 use filter::{ItemHash, Layers};
 use smallvec::SmallVec;
@@ -21,6 +21,8 @@ use values::{Collection, Kind, View};
 const NOT_FOUND: Refusal = Refusal::Other("ERR not found");
 const EXISTS: Refusal = Refusal::Other("ERR item exists");
 const DAMAGED: Refusal = Refusal::Other("ERR the Bloom filter is damaged");
+const TOO_MANY_ITEMS: Refusal =
+    Refusal::Other("ERR too many items for this Bloom filter in one command; send smaller batches");
 const NEEDS_UPGRADE: Refusal = Refusal::Other(
     "ERR Bloom filters need release 0.1.2 on all nodes and on the standby cluster; finish the \
      upgrade first",
@@ -45,6 +47,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: BloomOp<'_>, out: &mut dyn ReplyW
         BloomOp::Exists { items, is_array } => {
             // As in RedisBloom, a key of another type contains nothing.
             let (bytes, layers) = open(at.read(Kind::Bloom).unwrap_or(View::empty(Kind::Bloom)))?;
+            check_work(items.len(), &layers, 0)?;
             if is_array {
                 out.array(items.len());
             }
@@ -74,6 +77,17 @@ fn open(view: View<'_>) -> Result<(&[u8], Layers), Refusal> {
     Ok((bytes, filter::layers(bytes).ok_or(DAMAGED)?))
 }
 
+/// Refuses a command that could hold the shard's lock for too long. `new_hashes` is an upper bound
+/// for the hash functions of the layers that it may add.
+fn check_work(items: usize, layers: &[Layer], new_hashes: u64) -> Done {
+    let hashes = layers.iter().map(|layer| layer.hashes).sum::<u64>() + new_hashes;
+    if hashes.saturating_mul(items as u64) > BLOOM_PROBES_MAX {
+        Err(TOO_MANY_ITEMS)
+    } else {
+        Ok(())
+    }
+}
+
 /// Stores the result of `change`, which adds up to `items` items. A missing filter is created if
 /// there are options for it.
 fn edit<T>(
@@ -82,21 +96,28 @@ fn edit<T>(
     items: usize,
     change: impl Fn(&mut Draft<'_>) -> Result<T, Refusal>,
 ) -> Result<T, Refusal> {
-    let (value_bytes, mut growth_max) = (at.store.value_bytes_max(), BLOOM_UNCHECKED_BYTES);
+    let (value_bytes, mut memory_bytes) = (at.store.value_bytes_max(), BLOOM_UNCHECKED_BYTES);
+    let is_allowed = at.store.formats.filters.is_allowed();
     loop {
         let (stored, layers) = open(at.look(Kind::Bloom)?)?;
-        let bounds = Bounds { value_bytes, memory_bytes: stored.len() + growth_max };
-        let (mut draft, mut created) = (Draft::new(stored, layers, items, bounds), Ok(()));
-        if stored.is_empty() {
-            let first = Layer::first(options.ok_or(NOT_FOUND)?, value_bytes);
-            created = draft.push(first.map_err(Refusal::Other)?);
-        }
+        let last = match (layers.last(), options) {
+            (Some(last), _) => *last,
+            (None, None) => return Err(NOT_FOUND),
+            (None, Some(_)) if !is_allowed => return Err(NEEDS_UPGRADE),
+            (None, Some(options)) => Layer::first(options, value_bytes).map_err(Refusal::Other)?,
+        };
+        let largest = last.after(items, value_bytes);
+        check_work(items, &layers, (largest.index + 1 - layers.len()) as u64 * largest.hashes)?;
+        let peak_bytes = largest.peak_bytes(stored.len());
+        let mut draft = Draft::new(stored, layers, items, Bounds { value_bytes, memory_bytes });
+        let created = if stored.is_empty() { draft.push(last) } else { Ok(()) };
         match created.and_then(|()| change(&mut draft)) {
-            // Only hashing the items shows whether the filter grows. Make space and start again.
+            // Only hashing the items shows whether the filter grows. Make space as if all of them
+            // were new, so that the command starts again only once.
             Err(Refusal::Full) => {
-                let growth = draft.growth;
-                at.store.make_room_to_grow(at.key, growth as u64, at.now)?;
-                growth_max = 2 * growth;
+                drop(draft);
+                at.store.make_room_to_grow(at.key, peak_bytes as u64, at.now)?;
+                memory_bytes = usize::MAX;
             }
             Err(refusal) => return Err(refusal),
             Ok(result) if stored.is_empty() => {
