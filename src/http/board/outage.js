@@ -64,7 +64,8 @@ function steps({ id, host, down }) {
   return [restart,
     [h('p', {}, 'If the node is gone for good, remove it from the cluster. The command refuses if that would lose data',
       risk && ['; in that case, see the ', book(risk), ' for unavailable groups'], '.'), commands(clusterCommand('forget ' + id))],
-    h('p', {}, 'Then prepare its replacement with ', h('code', {}, 'crabcache cluster add'), '.')];
+    h('p', {}, 'Then prepare its replacement with ', h('code', {}, 'crabcache cluster add'), '. If you have the directory of ',
+      h('code', {}, 'cluster init'), ', ', h('code', {}, 'crabcache cluster replace ' + id), ' adds the new node and removes this one in one step.')];
 }
 
 function about(node, history) {
