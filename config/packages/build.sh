@@ -37,6 +37,8 @@ stage() {
     install -D "$binary" usr/bin/crabcache
     strip --remove-section=.comment usr/bin/crabcache
     install -Dm 644 -t etc/crabcache "$here/crabcache.toml"
+    # With this copy, a node's install.sh recognizes a server that nobody has configured.
+    install -Dm 644 -t usr/share/crabcache "$here/crabcache.toml"
     install -Dm 644 -t "$1" "$root"/config/systemd/*
     install -Dm 644 "$here/sysctl.conf" usr/lib/sysctl.d/30-crabcache.conf
     install -Dm 644 "$root/docker/monitoring/rules.yaml" usr/share/crabcache/crabcache-alerts.yaml

@@ -94,6 +94,7 @@ class Production(Case):
         hosts.kill("cache1")
         hosts.run("scp crabcache_*.deb cache4:crabcache.deb; ssh cache4 dpkg -i crabcache.deb")
         hosts.until("crabcache cluster status | grep 'node 1 is on cache1; if it is lost'")
+        self.check_configured_host_is_refused("cache4")
         # An interrupted command continues, and a repeated one adds no further node.
         hosts.run("! crabcache cluster replace 1 --host cache4 --timeout 0")
         hosts.run(replace + replace)
@@ -101,11 +102,15 @@ class Production(Case):
         self.assertIn("cluster/deploy.sh cluster/node-5", hosts.run(
             "crabcache cluster add --ca cluster/ca --host cache5 --no-wait"))
         hosts.run("grep cache5 cluster/haproxy.cfg; rm -r cluster/node-5; crabcache cluster refresh")
+        hosts.run("cp -r cluster/ca plain-ca; crabcache cluster add --ca plain-ca --host cache6 --out plain --no-wait")
+        self.assertNotIn("/var/lib/crabcache", (self.dir / "plain/crabcache.toml").read_text())
         hosts.run("ssh cache4 'test -d /var/lib/crabcache/control && test ! -e /etc/crabcache/data'")
         hosts.until("crabcache cluster status")
         report("replaced", since)
 
+        before = self.loaded_certificates()
         hosts.run(renew)
+        until("reloaded certificates", lambda: before.isdisjoint(self.loaded_certificates()))
         self.rotate_credentials()
         report("rotated", since)
         self.check_scheduled_backup("cache3")
@@ -120,6 +125,22 @@ class Production(Case):
         stored = hosts.run("for list in jobs done; do crabcache cli -e -u cache4:7401 LRANGE $list 0 -1; done")
         self.assertEqual(set(queue.acknowledged) - set(stored.split()), set())
         self.assertEqual(queue.distrusted, [])
+
+        # A pair that was replaced on the host survives a deployment.
+        pair = "for end in crt key; do ssh cache4 {} /etc/crabcache/node.$end /etc/crabcache/server.$end; done\n"
+        told = hosts.run(pair.format("cp") + "cluster/deploy.sh cluster/node-4\n" + pair.format("cmp"))
+        self.assertIn("kept /etc/crabcache/server.crt", told)
+
+    def check_configured_host_is_refused(self, host: str) -> None:
+        file = "/etc/crabcache/crabcache.toml"
+        self.assertIn("its own configuration", self.hosts.run(
+            f"ssh {host} sed -i s/auto/1GiB/ {file}; echo {host} > wrong/host; ! cluster/deploy.sh wrong 2>&1"))
+        self.assertEqual(self.hosts.run(f"ssh {host} ls /etc/crabcache"), "crabcache.toml\n")
+        self.hosts.run(f"ssh {host} mv {file} .")
+
+    def loaded_certificates(self) -> set[str]:
+        command = "crabcache cli -e -u cache{}:7001 INFO crabcache | grep cluster_certificates:"
+        return {self.hosts.run(command.format(number)) for number in (2, 3, 4)}
 
     def rotate_credentials(self) -> None:
         hosts = self.hosts

@@ -318,11 +318,20 @@ fn certificates_are_renewed_and_their_ca_is_replaced_in_order() {
     site.operate("crabcache cluster status --sni balancer > status; ! grep expires status");
 
     let step = |it| format!("crabcache cluster ca rotate-tls {it} --dir cluster/ca cluster/node-1");
-    site.run("cp cluster/tls-ca.crt old.crt; rm cluster/ca/tls-ca.key");
+    site.run("cp cluster/tls-ca.crt old.crt");
     site.refused(&step("switch"), "the first step is `start`");
     site.run(&step("start"));
     site.refused(&step("start --deploy false"), "run the same command again");
     site.refused(&step("finish"), "next step is `switch`");
+    site.refused(&step("revert"), "cannot revert");
+    site.run(&step("switch --deploy ./deploy"));
+    site.operate("crabcache cli --cacert cluster/ca/tls-next.crt PING");
+    site.run(&step("revert"));
+    site.run(&step("revert --deploy ./deploy"));
+    site.operate("crabcache cli --cacert old.crt PING");
+    site.refused(&step("finish"), "next step is `switch`");
+    // A rotation does not need the old key.
+    site.run("rm cluster/ca/tls-ca.key");
     site.run(&step("switch"));
     site.refused(&step("start"), "next step is `finish`");
     site.refused(&step("finish --timeout 0"), "cannot verify node 1");
@@ -331,6 +340,13 @@ fn certificates_are_renewed_and_their_ca_is_replaced_in_order() {
     assert_eq!(site.run("grep -c BEGIN cluster/tls-ca.crt"), "1\n");
     site.operate("crabcache cli --sni balancer PING");
     site.refused("crabcache cli --cacert old.crt PING", "certificate");
+    assert!(!site.path("cluster/ca/tls-previous.key").exists());
+
+    // A certificate from another CA is the operator's own.
+    site.run("for end in crt key; do cp other/node-1/node.$end cluster/node-1/server.$end; done");
+    assert!(site.run(renew).contains("kept server.crt"));
+    site.run("for end in crt key; do cmp other/node-1/node.$end cluster/node-1/server.$end; done");
+    site.refused(&step("start"), "has no server.crt from `init --tls`");
     for (text, reason) in [("days = 0", "days must be"), ("day = 1", "unknown field")] {
         fs::write(site.path("cluster/ca/tls.toml"), text).expect("a file");
         site.refused(renew, reason);
@@ -347,14 +363,26 @@ fn old_password_works_until_its_rotation_is_complete() {
     site.refused("crabcache cluster replace 1", "node 1 is up");
     site.refused("crabcache cluster replace 9", "not a member");
     site.refused("crabcache cluster add --ca cluster/ca", "already runs node 1");
-    site.operate(&format!("{rotate} --deploy false 2>&1 | grep 'same command again'"));
+    site.refused("crabcache cluster rotate-password backup", "pass --deploy");
+    site.run(
+        "crabcache cluster ca issue --dir cluster/ca --node 2 --out cluster/node-2
+         cp host/crabcache.toml cluster/node-2",
+    );
+    site.operate(&format!("{rotate} --deploy false 2>&1 | grep 'old password still works'"));
+    site.run("cmp old cluster/retired-admin-*.password");
+    assert_eq!(site.run("stat -c %a cluster/retired-admin-*"), "600\n");
+    // An interrupted rotation leaves a file with the hash of an earlier password.
+    site.run("cp host/crabcache.toml cluster/node-1");
     site.operate("crabcache cli -e --token-file old PING");
-    let told = site.operate(rotate);
+    let told = site.operate(&format!("{rotate} --deploy echo 2>&1"));
+    assert!(told.contains("node 2 is not up") && told.contains("make a new backup"), "{told}");
+    assert!(told.contains("cluster/node-1\n") && !told.contains("cluster/node-2\n"), "{told}");
     site.refused("crabcache cli -e --token-file old PING", "WRONGPASS");
     site.operate("crabcache cluster refresh");
     assert!(!told.contains(site.run("cat cluster/admin.password").trim()));
     let hash = site.run("tr -d '\\n' < cluster/admin.password | sha256sum");
     assert!(site.run("cat cluster/node-1/crabcache.toml").contains(&hash[..64]));
+    assert!(site.run("cat cluster/node-2/crabcache.toml").contains(&hash[..64]));
 }
 
 #[test]
@@ -368,7 +396,10 @@ fn commands_fall_back_only_from_a_listed_node_of_the_environment() {
     let listed = format!("{unlisted} CRABCACHE_NODES={down},$CRABCACHE_NODES");
     site.operate(&format!("{listed} crabcache cluster status"));
     drop(listener);
-    assert_eq!(site.operate(&format!("{listed} crabcache cli PING")), "PONG\n");
+    for command in ["cli SHUTDOWN", "backup --to node.crab"] {
+        site.refused(&format!("{listed} crabcache {command}"), &down.to_string());
+    }
+    site.operate(&format!("{listed} crabcache backup --cluster --to all.crab"));
     site.refused(&format!("{listed} crabcache cluster status -a {down}"), "cannot reach");
     site.refused(&format!("{unlisted} crabcache cluster status"), "cannot reach");
 }

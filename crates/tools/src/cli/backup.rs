@@ -146,8 +146,9 @@ fn make(options: &BackupOptions) -> Result<(), BackupFailure> {
         Some(_) => retention::begin(to)?,
         None => Output::create(to, options.replace)?,
     };
-    let target = options.server.target();
-    let mut source = match options.cluster || keep.is_some() {
+    let is_whole = options.cluster || keep.is_some();
+    let target = if is_whole { options.server.target() } else { options.server.exact_target() };
+    let mut source = match is_whole {
         true => Source::everything(&target)?,
         false => Source::node(&target)?,
     };

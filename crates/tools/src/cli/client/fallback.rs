@@ -1,4 +1,5 @@
-//! Chooses another node of `CRABCACHE_NODES` while the one in `CRABCACHE_ADDRESS` is down.
+//! Chooses another node of `CRABCACHE_NODES` while the one in `CRABCACHE_ADDRESS` is down. This is
+//! only for commands that act on the whole cluster.
 
 use super::{Client, ClientError, ClientLimits, Endpoint};
 

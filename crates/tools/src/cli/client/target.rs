@@ -27,6 +27,12 @@ pub(in crate::cli) struct ServerOptions {
 }
 
 impl ServerOptions {
+    /// For a command that acts on one node, which no other may stand in for.
+    pub(in crate::cli) fn exact_target(&self) -> Target {
+        let address = Some(address_or_default(self.address.as_deref()));
+        ServerOptions { address, ..self.clone() }.target()
+    }
+
     pub(in crate::cli) fn target(&self) -> Target {
         Target { server: self.clone(), json: true, endpoint: OnceLock::new() }
     }

@@ -301,8 +301,8 @@ fn new_node(
 ) -> Result<(NewNode, Vec<String>), CallError> {
     let wrong = || CallError::Other("node IDs start at 1".into());
     let id = NodeId::new(number).ok_or_else(wrong)?;
-    let (mut node, mut notes) =
-        inherit::new_node(&options.target, status, id, options.host.as_deref())?;
+    let (host, is_packaged) = (options.host.as_deref(), options.site().is_some());
+    let (mut node, mut notes) = inherit::new_node(&options.target, status, id, host, is_packaged)?;
     if !options.zone.is_empty() {
         node.set("cluster.zone", &options.zone);
     } else if node.get("cluster.require_zone").is_some() {

@@ -266,7 +266,8 @@ pub(super) fn until_balanced(watch: &mut Watch<'_>, target: &Target) -> Result<S
                 next_plan_ms = clock::boot_millis() + ADMIN_LINE_MS;
             }
             let (left, waits) = (groups(left), show::waits(status));
-            return Ok(Progress::At(format!("{left} still to move{waits}")));
+            let moving = groups(status.groups.moving);
+            return Ok(Progress::At(format!("{moving} migrating{waits}; {left} still to move")));
         }
         if let Some(progress) = migrating_databases(status) {
             blocked.check(status, "")?;

@@ -4,7 +4,6 @@
 use super::document::{NodeValue, SettingRow, SettingsReport, Status, read};
 use super::node_file::{IDENTITY, LOGINS, NewNode, OWN_DIRECTORY, Ports, WRITTEN_PATHS};
 use super::ports::NodePorts;
-use super::site::CONFIG_DIR;
 use crate::cli::client::{CallError, Client, ClientError, ClientLimits, Reply, Target};
 use crate::config::shared::{self, Source, StoredCopy, Values};
 use crate::config::{Config, KEYS, Key, Setting, host_and_port};
@@ -36,6 +35,7 @@ pub(super) fn new_node(
     status: &Status,
     id: NodeId,
     host: Option<&str>,
+    is_packaged: bool,
 ) -> Result<(NewNode, Vec<String>), CallError> {
     let mut model = Model { values: values(target)?, ..Model::default() };
     let is_ipv6 = model.get("cluster.bind").contains(':');
@@ -53,7 +53,7 @@ pub(super) fn new_node(
             node.set(key.name, value);
         }
     }
-    model.place_data(&mut node);
+    model.place_data(&mut node, is_packaged);
     model.require_login(target, &mut node)?;
     node.shared = StoredCopy { cluster: status.cluster.clone(), version: 0, values: model.shared };
     Ok((node, model.notes))
@@ -147,12 +147,12 @@ impl Model {
 
     /// A host with the packages gets the same data directory. Elsewhere that path may not be
     /// writable, so the data stays in the new node's directory.
-    fn place_data(&mut self, node: &mut NewNode) {
+    fn place_data(&mut self, node: &mut NewNode, is_packaged: bool) {
         let (theirs, home) = (self.get("data.dir"), Path::new(self.get("cluster.cert")).parent());
         if self.is_beside || theirs.is_empty() || Path::new(theirs).parent() == home {
             return;
         }
-        if home == Some(Path::new(CONFIG_DIR)) {
+        if is_packaged {
             node.set("data.dir", theirs);
             self.notes.push(format!("data.dir is {theirs}, as on the other node"));
         } else {

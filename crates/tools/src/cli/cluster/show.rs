@@ -164,7 +164,8 @@ fn hosts(status: &Status, text: &mut String) {
         if !node.up && status.lease {
             let _ = writeln!(
                 text,
-                "node {id} is on {host}; if it is lost, run `crabcache cluster replace {id}`"
+                "node {id} is on {host}; if it is lost, run `crabcache cluster replace {id}` \
+                 (not on Kubernetes)"
             );
         } else if !node.up
             || findings.iter().any(|it| it.node == Some(id) && it.level != Level::Notice)
@@ -436,7 +437,7 @@ cluster 01234567  3 nodes, replication factor 2, topology 7
 UNHEALTHY: down: node 3
            3 of 1024 groups are under-replicated
 node 2 is on h
-node 3 is on h; if it is lost, run `crabcache cluster replace 3`
+node 3 is on h; if it is lost, run `crabcache cluster replace 3` (not on Kubernetes)
 clock skew: node 2 is 61 s behind; keys expire by their primary's clock
 
   node  state     clients         zone  raft    primary of  groups held               lag

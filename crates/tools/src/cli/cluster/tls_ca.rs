@@ -27,6 +27,8 @@ pub(in crate::cli) const SERVER_CERT: &str = "server.crt";
 /// The private key of [`SERVER_CERT`].
 pub(in crate::cli) const SERVER_KEY: &str = "server.key";
 
+/// The common name of every cluster's authority.
+const CA_NAME: &str = "CrabCache TLS CA";
 /// By default, issued certificates are valid for as long as those between nodes.
 const DAYS: u64 = 10 * 365;
 /// The authority outlives the certificates of nodes that are added much later.
@@ -123,7 +125,7 @@ impl TlsCa {
 
     /// The name is fixed, so the key is all that signing needs.
     fn with_key(key: KeyPair) -> TlsCa {
-        TlsCa { name: "CrabCache TLS CA", key, days: DAYS, names: Vec::new() }
+        TlsCa { name: CA_NAME, key, days: DAYS, names: Vec::new() }
     }
 
     /// The authority's private key, as PEM.
@@ -182,6 +184,17 @@ impl TlsCa {
 /// The certificates in a file, as PEM without any other text.
 pub(super) fn certificates_in(path: &Path) -> Result<String, CallError> {
     PemFile::read(path).and_then(|file| file.certificates_pem()).map_err(other)
+}
+
+/// Whether a directory has a [`SERVER_CERT`] that is not the operator's own. The issuer's name
+/// decides, because its key may have been lost or replaced.
+pub(super) fn has_generated_certificate(dir: &Path) -> Result<bool, CallError> {
+    let path = dir.join(SERVER_CERT);
+    if !path.exists() {
+        return Ok(false);
+    }
+    let chain = PemFile::read(&path).and_then(|file| file.certificates()).map_err(other)?;
+    Ok(chain.first().is_some_and(|leaf| memchr::memmem::find(leaf, CA_NAME.as_bytes()).is_some()))
 }
 
 fn new_key() -> Result<KeyPair, CallError> {

@@ -122,8 +122,7 @@ impl ShellOptions {
         if self.askpass {
             url.password = Some(password::ask()?);
         }
-        let endpoint = Endpoint::new(url, &self.connect, OptionNames::USUAL)?;
-        Ok(endpoint.or_fallback(address.is_some() || self.port.is_some()))
+        Endpoint::new(url, &self.connect, OptionNames::USUAL)
     }
 
     pub(super) fn is_resp3(&self) -> bool {

@@ -3,7 +3,9 @@
 use crate::cli::client::CallError;
 use crate::cli::cluster::deploy::Deploy;
 use crate::cli::cluster::node_file::{certified, config_in, update};
-use crate::cli::cluster::tls_ca::{Profile, SERVER_CERT, SERVER_KEY, TLS_CA_KEY, TlsCa};
+use crate::cli::cluster::tls_ca::{
+    Profile, SERVER_CERT, SERVER_KEY, TLS_CA_KEY, TlsCa, has_generated_certificate,
+};
 use crate::cli::cluster::{CallResult, other, refuse};
 use crate::security::{Authority, NODE_CERT};
 use ::cluster::node::NodeId;
@@ -36,7 +38,7 @@ pub(in crate::cli) struct RenewOptions {
 pub(super) struct NodeDir<'a> {
     pub(super) path: &'a Path,
     id: NodeId,
-    /// The node's host, if the directory has a [`SERVER_CERT`].
+    /// The node's host, if the directory has a [`SERVER_CERT`] that we may replace.
     pub(super) tls_host: Option<String>,
 }
 
@@ -49,7 +51,7 @@ impl Directories {
                 let (path, dir) = (path.display(), self.dir.display());
                 return refuse(format!("{path} has no {NODE_CERT} of the cluster in {dir}"));
             };
-            let config = path.join(SERVER_CERT).exists().then(|| config_in(path)).transpose()?;
+            let config = has_generated_certificate(path)?.then(|| config_in(path)).transpose()?;
             let tls_host = config.map(|config| config.cluster.host());
             nodes.push(NodeDir { path, id: name.node, tls_host });
         }
@@ -85,6 +87,8 @@ pub(super) fn run(options: &RenewOptions) -> Result<String, CallError> {
         if let Some(ca) = tls_ca.as_ref().filter(|_| node.tls_host.is_some()) {
             node.reissue(ca)?;
             text += &format!(", {SERVER_CERT} and {SERVER_KEY}");
+        } else if node.path.join(SERVER_CERT).exists() {
+            text += &format!("; kept {SERVER_CERT}, whose CA is not in {}", dir.display());
         }
         text.push('\n');
     }

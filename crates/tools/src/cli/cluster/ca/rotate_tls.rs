@@ -4,7 +4,7 @@
 use super::renew::{Directories, NodeDir};
 use crate::cli::client::{CallError, ClientLimits, Target};
 use crate::cli::cluster::document::{Node, Status};
-use crate::cli::cluster::node_file::{failed, update};
+use crate::cli::cluster::node_file::{failed, read_text, update};
 use crate::cli::cluster::site::around;
 use crate::cli::cluster::tls_ca::{SERVER_CERT, TLS_CA_CERT, TLS_CA_KEY, TlsCa, certificates_in};
 use crate::cli::cluster::wait::pause;
@@ -20,6 +20,8 @@ use std::path::{Path, PathBuf};
 const NEXT_KEY: &str = "tls-next.key";
 /// The new CA's certificate, from `start` until `finish`.
 const NEXT_CERT: &str = "tls-next.crt";
+/// The old CA's key, from `switch` until `finish`.
+const PREVIOUS_KEY: &str = "tls-previous.key";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Step {
@@ -27,6 +29,8 @@ enum Step {
     Start,
     /// Give the nodes keys and certificates from the new CA.
     Switch,
+    /// Undo `switch`: give the nodes keys and certificates from the old CA again.
+    Revert,
     /// Check that all nodes use the new CA, and remove the old one from tls-ca.crt.
     Finish,
 }
@@ -81,10 +85,16 @@ pub(super) fn run(options: &RotateTlsOptions) -> Result<String, CallError> {
             let copy = deploy.reminder("server.crt and server.key");
             format!("the new CA has signed each server.crt\n{copy}next: the same with `finish`\n")
         }
+        (Step::Revert, Some(_)) => {
+            revert(dir, has_switched, &nodes)?;
+            let copy = deploy.reminder("server.crt and server.key");
+            format!("the old CA has signed each server.crt\n{copy}next: the same with `switch`\n")
+        }
         (Step::Finish, Some(next)) if has_switched => {
             if !options.offline {
                 verify(options, &authority, &next_path)?;
             }
+            remove(dir, PREVIOUS_KEY)?;
             distribute(&next, &bundle, &nodes)?;
             format!(
                 "rotated the TLS CA. Give {name} to all clients again: they trust the old CA \
@@ -98,8 +108,7 @@ pub(super) fn run(options: &RotateTlsOptions) -> Result<String, CallError> {
     deploy.run(paths)?;
     let is_finished = options.step == Step::Finish;
     if is_finished {
-        let removed = fs::remove_file(&next_path).and_then(|()| folder::sync(dir));
-        removed.map_err(|error| failed(&next_path, &error))?;
+        remove(dir, NEXT_CERT)?;
     }
     let json = serde_json::json!({ "finished": is_finished });
     Ok(if options.target.json { format!("{json}\n") } else { text })
@@ -125,9 +134,36 @@ fn switch(dir: &Path, has_switched: bool, nodes: &[NodeDir<'_>]) -> CallResult {
     let path = dir.join(key);
     let missing = || other(format!("{} is missing", path.display()));
     let ca = TlsCa::from_key_file(dir, key)?.ok_or_else(missing)?;
-    let renamed = fs::rename(&path, dir.join(TLS_CA_KEY)).and_then(|()| folder::sync(dir));
-    renamed.map_err(|error| failed(&path, &error))?;
+    if !has_switched && dir.join(TLS_CA_KEY).exists() {
+        rename(dir, TLS_CA_KEY, PREVIOUS_KEY)?;
+    }
+    rename(dir, key, TLS_CA_KEY)?;
     nodes.iter().try_for_each(|node| node.reissue(&ca))
+}
+
+fn revert(dir: &Path, has_switched: bool, nodes: &[NodeDir<'_>]) -> CallResult {
+    let Some(ca) = TlsCa::from_key_file(dir, PREVIOUS_KEY)? else {
+        return refuse(format!("cannot revert: {} has no {PREVIOUS_KEY}", dir.display()));
+    };
+    if has_switched {
+        rename(dir, TLS_CA_KEY, NEXT_KEY)?;
+    }
+    // The key is copied, so that this step can be repeated.
+    update(&dir.join(TLS_CA_KEY), &read_text(&dir.join(PREVIOUS_KEY))?)?;
+    nodes.iter().try_for_each(|node| node.reissue(&ca))
+}
+
+fn rename(dir: &Path, from: &str, to: &str) -> CallResult {
+    let path = dir.join(from);
+    let renamed = fs::rename(&path, dir.join(to)).and_then(|()| folder::sync(dir));
+    renamed.map_err(|error| failed(&path, &error))
+}
+
+/// Removes a file if it exists.
+fn remove(dir: &Path, name: &str) -> CallResult {
+    let path = dir.join(name);
+    let removed = if path.exists() { fs::remove_file(&path) } else { Ok(()) };
+    removed.and_then(|()| folder::sync(dir)).map_err(|error| failed(&path, &error))
 }
 
 /// Waits until a client that trusts only the CA in `ca` can connect to every member.

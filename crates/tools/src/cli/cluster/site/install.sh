@@ -19,6 +19,18 @@ put() {
     as_node mv "$target.new" "$target"
     sync $etc
 }
+# Whether a file was changed on this host. NAME.installed is what this script has installed last.
+is_changed() { [ -e "$etc/$1" ] && ! cmp -s "$etc/$1" "$etc/$1.installed" && ! cmp -s "$etc/$1" "$1"; }
+# Installs a file, and its key if one is given, unless the host has its own.
+put_unless_changed() {
+    if is_changed "$1"; then
+        say "kept $etc/$1, because it was changed on this host. To replace it, move it elsewhere"
+    else
+        [ $# -eq 1 ] || put "$2"
+        put "$1"
+        put "$1" "$1.installed"
+    fi
+}
 
 [ "$(id -u)" -eq 0 ] || fail "run this script as root"
 systemctl cat crabcache.service > /dev/null 2>&1 || fail "install the crabcache package first"
@@ -26,12 +38,17 @@ if [ -e $etc/node.crt ] && ! cmp -s identity $etc/identity; then
     fail "this host has another node, so nothing was changed. To give that node up, stop it," \
         "and move the content of $etc and of its data directory elsewhere"
 fi
+if [ ! -e $etc/node.crt ] && is_changed crabcache.toml && ! cmp -s $etc/crabcache.toml /usr/share/crabcache/crabcache.toml; then
+    fail "this host has a server with its own configuration, so nothing was changed." \
+        "To make it this node, move $etc/crabcache.toml elsewhere"
+fi
 
-for file in identity ca.crt node.key node.crt tls-ca.crt server.key server.crt join.token cluster-settings.toml; do
+for file in identity ca.crt node.key node.crt join.token cluster-settings.toml; do
     [ ! -e $file ] || put $file
 done
+[ ! -e tls-ca.crt ] || put_unless_changed tls-ca.crt
+[ ! -e server.crt ] || put_unless_changed server.crt server.key
 
-# crabcache.toml.installed is what this script has installed last.
 if [ ! -e $etc/crabcache.toml.installed ]; then
     [ ! -e $etc/crabcache.toml ] || [ -e $etc/crabcache.toml.orig ] || as_node cp $etc/crabcache.toml $etc/crabcache.toml.orig
     put crabcache.toml
@@ -40,13 +57,9 @@ if [ ! -e $etc/crabcache.toml.installed ]; then
     put crabcache.toml crabcache.toml.installed
     say "started $(cat identity)"
 else
-    if cmp -s $etc/crabcache.toml $etc/crabcache.toml.installed || cmp -s $etc/crabcache.toml crabcache.toml; then
-        cmp -s $etc/crabcache.toml crabcache.toml || say "the new crabcache.toml applies from the node's next start"
-        put crabcache.toml
-        put crabcache.toml crabcache.toml.installed
-    else
-        say "kept $etc/crabcache.toml, because it was changed on this host"
-    fi
+    is_changed crabcache.toml || cmp -s $etc/crabcache.toml crabcache.toml \
+        || say "the new crabcache.toml applies from the node's next start"
+    put_unless_changed crabcache.toml
     ! systemctl --quiet is-active crabcache.service || systemctl reload crabcache.service
     say "updated $(cat identity)"
 fi
