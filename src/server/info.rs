@@ -469,7 +469,8 @@ mod tests {
         let mut seen = BTreeSet::new();
         for line in text.split("\r\n").filter(|l| !l.is_empty() && !l.starts_with('#')) {
             let (name, value) = line.split_once(':').unwrap();
-            assert!(seen.insert(name), "twice: {name}");
+            // As in Redis, each module has a line with this name.
+            assert!(seen.insert(name) || name == "module", "twice: {name}");
             assert!(
                 !value.is_empty() || ["config_file", "availability_zone"].contains(&name),
                 "{line}"
