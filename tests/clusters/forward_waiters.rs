@@ -41,6 +41,12 @@ fn push_to_many_waiters(transport: Transport) {
     local.send_command(&["BRPOP", HIGH, "0"]);
     until_queued(&world, FAR, 9);
     waiters.extend([local, blocked(&world, &["BRPOP", HIGH, "0"])]);
+    // A new waiter looks at its key once, and could take a job that is pushed at that moment. The
+    // primary makes these looks in order, so they are over once a later waiter has been served.
+    let mut later = blocked(&world, &["BRPOP", "{foo}:other", "0"]);
+    producer.check(&["LPUSH", "{foo}:other", "job"], ":1\r\n");
+    assert_eq!(popped(&mut later), "job");
+    until_queued(&world, FAR, 10);
     let before = links[FAR].requests();
     for (i, waiter) in waiters.iter_mut().enumerate() {
         producer.check(&["LPUSH", HIGH, &i.to_string()], ":1\r\n");
