@@ -1,5 +1,5 @@
 //! JSON documents as compact, normalised text. A path is evaluated by skipping over the text, and
-//! an edit replaces ranges of it, so no tree is ever built. Knows no key, lock, command or clock.
+//! an edit replaces ranges of it, so no tree is ever built. The crate does no I/O or locking.
 //!
 //! Only [`Value::parse`] checks text. Everything else expects its result, and gives meaningless
 //! answers for other bytes, but neither panics nor loops.

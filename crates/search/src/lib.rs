@@ -1,4 +1,4 @@
-//! Search over hashes and JSON documents. Knows no lock, connection or clock.
+//! Search over hashes and JSON documents. The caller provides locking, I/O and the time.
 //!
 //! A [`Definition`] describes an index, and each shard keeps an [`Index`] of its own documents.
 //! Every node parses the same [`Request`], and an [`Execution`] turns it into that node's

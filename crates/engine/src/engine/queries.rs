@@ -39,7 +39,7 @@ pub enum QueryStop {
     NoIndex,
     /// The index is incomplete, and the node has no memory to continue it now.
     BuildPaused,
-    /// The index or a group was filled anew between two steps, so the query has to start again.
+    /// The index or a group was refilled between two steps, so the query has to start again.
     Refilled,
     /// The node does not lead all of the query's groups.
     Unserved,

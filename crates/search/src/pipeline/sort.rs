@@ -20,7 +20,7 @@ pub(crate) enum SortKey {
 #[derive(Debug, Default)]
 pub(super) struct Sorter {
     heap: BinaryHeap<Reverse<Entry>>,
-    /// The rows that nobody needs, which are freed one by one.
+    /// The discarded rows, which are freed one by one.
     surplus: Vec<Reverse<Entry>>,
     row_bytes: usize,
 }

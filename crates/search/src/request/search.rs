@@ -115,7 +115,7 @@ fn plan_columns(request: &mut Request, returned: Option<&[&[u8]]>) -> Result<(),
         && let field = &request.definition.fields[id]
         && is_wanted(&field.name)
     {
-        // A whole hash is returned as it is stored, without printing its numbers anew.
+        // A whole hash is returned as it is stored, without reformatting its numbers.
         let is_stored =
             returned.is_none() && field.path.is_none() && field.name == field.identifier;
         let origin = if is_stored { Origin::Member(field.name.clone()) } else { Origin::Field(id) };
