@@ -4,13 +4,13 @@ use super::is_driven_here;
 use super::link::{ChannelId, Recipient};
 use super::links::{Links, Wire, earliest};
 use super::steering::{Port, Strays, lane_of};
-use super::timer::Timer;
 use super::times::Times;
 use crate::clock;
 use crate::limits::lanes::{
     RECEIVE_BATCH, SEND_SEGMENTS_MAX, SHARED_BUFFER_BYTES, STRAY_PACKETS_MAX, TURN_RECEIVES_MAX,
 };
 use bytes::BytesMut;
+use crabcache_common::timer::Timer;
 use parking_lot::Mutex;
 use quinn::udp::{self, EcnCodepoint, RecvMeta, UdpSocketState};
 use quinn_proto::Transmit;

@@ -14,7 +14,6 @@ mod setup;
 mod standby;
 mod steering;
 mod stream;
-mod timer;
 mod times;
 
 pub use channel::{Channel, ChannelHandler};

@@ -1,10 +1,10 @@
 //! The thread that drives a lane while its worker is busy with a long command. Without it, other
 //! nodes would wait for that command, and their connections would time out.
 
-use super::timer::Timer;
 use super::{Driver, Lanes};
 use crate::clock;
 use crate::limits::lanes::{STANDBY_HURRIED_CHECKS, STANDBY_MS};
+use crabcache_common::timer::Timer;
 use std::io;
 use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};

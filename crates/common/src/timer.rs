@@ -6,10 +6,14 @@ use std::time::Duration;
 
 /// Readable from the moment it expires until it is set again.
 #[derive(Debug)]
-pub(super) struct Timer(OwnedFd);
+pub struct Timer(OwnedFd);
 
 impl Timer {
-    pub(super) fn new() -> io::Result<Timer> {
+    /// Creates a timer that is not set.
+    ///
+    /// # Errors
+    /// The system's.
+    pub fn new() -> io::Result<Timer> {
         let flags = libc::TFD_NONBLOCK | libc::TFD_CLOEXEC;
         // SAFETY: this call takes no pointer.
         match unsafe { libc::timerfd_create(libc::CLOCK_MONOTONIC, flags) } {
@@ -20,7 +24,7 @@ impl Timer {
     }
 
     /// Lets the timer expire after `delay`, or never.
-    pub(super) fn set(&self, delay: Option<Duration>) {
+    pub fn set(&self, delay: Option<Duration>) {
         // For the system, zero means never.
         let delay = delay.map_or(Duration::ZERO, |delay| delay.max(Duration::from_nanos(1)));
         let time = |it: Duration| libc::timespec {
@@ -32,7 +36,8 @@ impl Timer {
         unsafe { libc::timerfd_settime(self.fd(), 0, &raw const value, std::ptr::null_mut()) };
     }
 
-    pub(super) fn fd(&self) -> RawFd {
+    /// Its file descriptor.
+    pub fn fd(&self) -> RawFd {
         self.0.as_raw_fd()
     }
 }
