@@ -3,7 +3,11 @@
 
 use super::gather::Gather;
 use crate::clock;
+use crabcache_common::timer::Timer;
+use mio::unix::SourceFd;
+use mio::{Events, Interest, Poll, Token};
 use parking_lot::{Condvar, Mutex};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use std::task::Waker;
@@ -19,9 +23,31 @@ pub(super) struct Bell {
     /// Number of replies at which the thread wakes up.
     wanted: AtomicU64,
     /// Whether the thread sleeps until there are records.
-    is_asleep: AtomicBool,
-    lock: Mutex<()>,
+    awaits_record: AtomicBool,
+    sleeper: Mutex<Sleeper>,
+    /// Ends every wait except a sleep.
     rung: Condvar,
+}
+
+/// Lets other threads end a sleep. With a timer, a record needs no context switch before it is due.
+#[derive(Debug, Default)]
+struct Sleeper {
+    is_asleep: bool,
+    timer: Option<Timer>,
+}
+
+impl Sleeper {
+    fn wake_after(&self, delay: Duration) {
+        if let (true, Some(timer)) = (self.is_asleep, &self.timer) {
+            timer.set(Some(delay));
+        }
+    }
+}
+
+/// Waits for the timer. It is edge-triggered, so the timer needs no system call to clear it.
+pub(super) struct Alarm {
+    poll: Poll,
+    events: Events,
 }
 
 /// More than there can be replies.
@@ -34,7 +60,7 @@ impl Bell {
         let wanted = self.wanted.load(Ordering::SeqCst);
         // Only the caller that reaches the threshold wakes the thread.
         if before < wanted && before + answers >= wanted {
-            drop(self.lock.lock());
+            self.sleeper.lock().wake_after(Duration::ZERO);
             self.rung.notify_one();
         }
     }
@@ -75,38 +101,59 @@ impl Bell {
         }
     }
 
-    /// Waits for a record, a reply or a ring, at most for `longest`. Returns whether it was a
-    /// record.
-    pub(super) fn sleep(&self, has_records: impl FnOnce() -> bool, longest: Duration) -> bool {
-        let mut lock = self.lock.lock();
+    /// Creates what the thread sleeps on.
+    pub(super) fn alarm(&self) -> io::Result<Alarm> {
+        let (timer, poll) = (Timer::new()?, Poll::new()?);
+        poll.registry().register(&mut SourceFd(&timer.fd()), Token(0), Interest::READABLE)?;
+        self.sleeper.lock().timer = Some(timer);
+        Ok(Alarm { poll, events: Events::with_capacity(1) })
+    }
+
+    /// Waits for a reply, a ring or [`Bell::wake_after`], at most for `longest`. Returns false
+    /// without waiting if there are records already.
+    pub(super) fn sleep(
+        &self,
+        alarm: &mut Alarm,
+        has_records: impl FnOnce() -> bool,
+        longest: Duration,
+    ) -> bool {
+        self.sleeper.lock().is_asleep = true;
         self.wanted.store(1, Ordering::SeqCst);
-        self.is_asleep.store(true, Ordering::SeqCst);
-        // With the fence in `wake`: either this thread sees a record, or its writer sees the flag.
+        self.awaits_record.store(true, Ordering::SeqCst);
+        // With the fence in `wake_after`: either this thread sees a record, or its writer sees the
+        // flag.
         fence(Ordering::SeqCst);
         let has_records = has_records();
         if !has_records && self.asked.load(Ordering::SeqCst) == 0 {
-            self.rung.wait_for(&mut lock, longest);
+            // An interrupted wait only causes an early round.
+            let _ = alarm.poll.poll(&mut alarm.events, Some(longest));
         }
-        !self.is_asleep.swap(false, Ordering::SeqCst) || has_records
+        self.awaits_record.store(false, Ordering::SeqCst);
+        self.sleeper.lock().is_asleep = false;
+        !has_records
     }
 
-    /// Ends a [`Bell::sleep`] because there are new records. Returns false if there was none.
+    /// Ends a [`Bell::sleep`] after `delay`, because there are new records. Returns false if there
+    /// is no sleep, or if an earlier record has done that.
     #[inline]
-    pub(super) fn wake(&self) -> bool {
+    pub(super) fn wake_after(&self, delay: Duration) -> bool {
         fence(Ordering::SeqCst);
-        let is_asleep =
-            self.is_asleep.load(Ordering::Relaxed) && self.is_asleep.swap(false, Ordering::SeqCst);
-        if is_asleep {
-            drop(self.lock.lock());
-            self.rung.notify_one();
+        let is_first = self.awaits_record.load(Ordering::Relaxed)
+            && self.awaits_record.swap(false, Ordering::SeqCst);
+        if is_first {
+            let sleeper = self.sleeper.lock();
+            // Setting the timer again must not postpone the wake-up for a reply.
+            if self.asked.load(Ordering::SeqCst) == 0 {
+                sleeper.wake_after(delay);
+            }
         }
-        is_asleep
+        is_first
     }
 
     /// Returns when `wanted` replies are waiting, after a ring, or after `longest`. The result is
     /// false only for the time limit.
     pub(super) fn wait(&self, wanted: u64, longest: Duration) -> bool {
-        let mut lock = self.lock.lock();
+        let mut lock = self.sleeper.lock();
         self.wanted.store(wanted, Ordering::SeqCst);
         if self.asked.load(Ordering::SeqCst) < wanted {
             self.rung.wait_for(&mut lock, longest);
@@ -189,11 +236,13 @@ impl Listener {
 
 #[cfg(test)]
 mod tests {
-    use super::{Bell, Rounds};
+    use super::{Alarm, Bell, Rounds};
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU32, Ordering};
     use std::task::{Wake, Waker};
     use std::time::Duration;
+
+    const LONG: Duration = Duration::from_secs(60);
 
     #[derive(Default)]
     struct Counted(AtomicU32);
@@ -218,19 +267,35 @@ mod tests {
     }
 
     #[test]
-    fn a_sleep_ends_with_the_first_record_and_later_ones_wake_nobody() {
-        let (bell, long) = (Bell::default(), Duration::from_secs(600));
-        assert!(!bell.sleep(|| false, Duration::from_millis(1)));
-        assert!(bell.sleep(|| true, long), "a record from before the sleep");
+    fn a_sleep_ends_after_the_first_record_and_later_ones_do_not_postpone_that() {
+        let (bell, short) = (Bell::default(), Duration::from_millis(1));
+        let mut alarm = bell.alarm().unwrap();
+        assert!(bell.sleep(&mut alarm, || false, short));
+        assert!(!bell.sleep(&mut alarm, || true, LONG), "a record from before the sleep");
+        for _ in 0..3 {
+            sleep_with_record(&bell, &mut alarm, short, || assert!(!bell.wake_after(LONG)));
+        }
+    }
+
+    #[test]
+    fn a_reply_does_not_wait_for_the_delay_of_a_record() {
+        let bell = Bell::default();
+        let mut alarm = bell.alarm().unwrap();
+        sleep_with_record(&bell, &mut alarm, LONG, || bell.ask(1));
+        assert!(bell.sleep(&mut alarm, || false, LONG), "a reply from before the sleep");
+    }
+
+    /// Reports a record during a sleep, calls `then`, and checks that the sleep ends early.
+    fn sleep_with_record(bell: &Bell, alarm: &mut Alarm, delay: Duration, then: impl FnOnce()) {
+        let began = crate::clock::instant();
         std::thread::scope(|scope| {
-            let sleeper = scope.spawn(|| bell.sleep(|| false, long));
-            while !bell.wake() {
+            scope.spawn(|| bell.sleep(alarm, || false, LONG));
+            while !bell.wake_after(delay) {
                 std::thread::yield_now();
             }
-            assert!(!bell.wake() && sleeper.join().unwrap());
+            then();
         });
-        bell.ring();
-        assert!(!bell.sleep(|| false, long), "a ring starts a round without a tick");
+        assert!(crate::clock::instant() - began < LONG);
     }
 
     #[test]

@@ -203,7 +203,7 @@ impl Log {
     /// Makes sure that a round follows within a tick. It may be called while a shard is locked.
     #[inline]
     fn note_records(&self) {
-        if self.bell.wake() {
+        if self.bell.wake_after(pause::TICK) {
             self.logged_until_ms.store(clock::boot_millis(), Ordering::Relaxed);
         }
     }
@@ -373,6 +373,7 @@ impl Log {
         hooks: Hooks,
     ) -> io::Result<JoinHandle<()>> {
         let Hooks { on_state, want_snapshot, last_snapshot_ms } = hooks;
+        let alarm = self.bell.alarm()?;
         let _ = self.on_state.set(on_state);
         self.engine.each_log_position(|group, seq| {
             self.durable[usize::from(group.number())].store(seq.0, Ordering::Release);
@@ -385,7 +386,7 @@ impl Log {
         collector.begin(last_snapshot_ms);
         let mut writer = Writer::new(self.clone(), lane, collector, want_snapshot);
         writer.begin();
-        thread::Builder::new().name("log".into()).spawn(move || writer.run())
+        thread::Builder::new().name("log".into()).spawn(move || writer.run(alarm))
     }
 
     /// Asks the thread to write and sync everything, then to end.

@@ -11,7 +11,7 @@ const IDLE: Duration = Duration::from_millis(WAL_IDLE_MS);
 pub(super) enum Pause {
     /// New records wait for its end.
     Poll(Duration),
-    /// A new record ends it, and is written a [`TICK`] later with those that follow.
+    /// It ends a [`TICK`] after a new record, which is written with those that follow.
     Sleep(Duration),
 }
 
@@ -44,7 +44,7 @@ impl Outlook {
         match (self.has_unsynced, IDLE.saturating_sub(self.since_sync)) {
             (true, _) => Pause::Sleep(self.interval.saturating_sub(self.since_sync).min(longest)),
             (false, _) if self.is_marked => Pause::Sleep(longest),
-            // Otherwise each write would wake the thread twice: for its record and for its reply.
+            // Otherwise each write would set the timer twice: for its record and for its reply.
             (false, until_mark) if self.is_gating => Pause::Poll(until_mark),
             (false, until_mark) => Pause::Sleep(until_mark),
         }

@@ -6,6 +6,7 @@ use super::space::Space;
 use super::{Log, LogState, WantSnapshot};
 use crate::config::{OnError, Wal, WalPolicy};
 use crate::engine::{Collect, LogPiece};
+use crate::wal::bell::Alarm;
 use crate::wal::collect::{Ages, Collector, Marks, wants_snapshot};
 use crate::wal::gather::Gather;
 use crate::wal::lane::{Lane, LaneError};
@@ -87,14 +88,14 @@ impl Writer {
         }
     }
 
-    pub(super) fn run(mut self) {
+    pub(super) fn run(mut self, mut alarm: Alarm) {
         clock::wake_in_time();
         loop {
             let ending = self.log.ending.load(Ordering::Acquire);
             if self.log.failing.load(Ordering::Relaxed) {
                 self.rest();
             } else if !ending {
-                self.wait();
+                self.wait(&mut alarm);
             }
             self.served = self.log.bell.begin();
             self.round(ending);
@@ -118,7 +119,7 @@ impl Writer {
     }
 
     /// Waits until the next round is due.
-    fn wait(&self) {
+    fn wait(&self, alarm: &mut Alarm) {
         let (log, now) = (&*self.log, clock::monotonic_nanos());
         let outlook = Outlook {
             has_records: log.has_records(),
@@ -134,8 +135,10 @@ impl Writer {
             Pause::Poll(longest) => longest,
             // A log that was given up checks nothing, and only collects for the tap.
             Pause::Sleep(_) if self.failing => Duration::from_millis(limits::WAL_IDLE_MS),
-            Pause::Sleep(longest) if log.bell.sleep(|| log.has_records(), longest) => TICK,
-            Pause::Sleep(_) => return,
+            // Further replies may follow, and should share a sync.
+            Pause::Sleep(_) if self.served > 0 => TICK,
+            Pause::Sleep(longest) if log.bell.sleep(alarm, || log.has_records(), longest) => return,
+            Pause::Sleep(_) => TICK,
         };
         log.bell.gather((self.served > 0).then_some(&self.gather), longest);
     }
