@@ -9,6 +9,7 @@ use crate::clock;
 use crate::engine::Collect;
 use crate::limits::REPLICATION_RETRY_MS;
 use crate::limits::flows::{BATCH_BYTES, BATCH_DELAY, COLLECT_RETRY, INLINE_BYTES_MAX};
+use crate::peer::Lanes;
 use crabcache_replication::replication::{Host, settle};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Relaxed, SeqCst};
@@ -66,6 +67,21 @@ impl Shared {
         if lanes.current().is_none() {
             self.schedule(Duration::ZERO);
         }
+    }
+
+    /// Runs a short job that may add records, and collects them at once if no batch was pending.
+    /// The standby thread then need not watch for the end of the round.
+    pub(super) fn with_batch<T>(self: &Arc<Shared>, job: impl FnOnce() -> T) -> T {
+        let pending = &self.batching.pending;
+        let was_pending = pending.fetch_or(RECORDED, SeqCst) & RECORDED != 0;
+        let result = job();
+        if !was_pending {
+            self.send_batch_if_due();
+            if pending.load(SeqCst) != 0 {
+                self.lanes.iter().for_each(Lanes::expect_hook);
+            }
+        }
+        result
     }
 
     fn schedule(&self, delay: Duration) {

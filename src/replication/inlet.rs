@@ -48,8 +48,9 @@ impl Inlet {
                 (Ok(Message::AckRequest), Some(_)) => acknowledge(shared, &mut shared.lock(), node),
                 (Ok(Message::Append(_)), token @ Some(_)) => {
                     let (origin, frame) = (Origin { node, token }, body.slice(HEAD_BYTES..));
+                    let apply = || apply(shared, origin, &frame, Applier::Worker);
                     if frame.len() > INLINE_BYTES_MAX
-                        || apply(shared, origin, &frame, Applier::Worker)? == Progress::Blocked
+                        || self.shared.with_batch(apply)? == Progress::Blocked
                     {
                         return Ok(Some((origin, frame)));
                     }
