@@ -1,9 +1,10 @@
 //! The `crabcache` command.
 
+use crabcache::worker::Allocator;
 use std::process::ExitCode;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
     crabcache::cli::main()

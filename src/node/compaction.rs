@@ -64,6 +64,10 @@ impl Compactor {
             let has_changed = std::mem::replace(&mut turnover, sample.turnover) != sample.turnover;
             checks_left =
                 if has_changed { COMPACTION_CHECKS } else { checks_left.saturating_sub(1) };
+            if checks_left == 0 {
+                // Only buffers are freed now, and they are reused soon.
+                allocator::discard_large_blocks(false);
+            }
             self.shared.engine.notify_after_turnover(sample.step() / 2);
             match checks_left > 0 || self.fragmentation.counted_bytes(&sample) > 0 {
                 true => thread::park_timeout(Duration::from_millis(COMPACTION_CHECK_MS)),
@@ -88,6 +92,7 @@ impl Compactor {
     fn report(&self, sample: &HeapSample) {
         self.shared.engine.set_fragmented_bytes(self.fragmentation.counted_bytes(sample));
         self.shared.metrics.compaction.fragmented_bytes.set(self.fragmentation.bytes(sample));
+        allocator::discard_large_blocks(self.fragmentation.has_lasting_gaps(sample));
     }
 
     /// Runs passes until too little is left to gain.

@@ -25,6 +25,7 @@ mod timing;
 mod traced;
 
 pub use admin::{ClusterAdmin, Librarian, LibraryChange, Ordered, Recovery};
+pub use allocator::Allocator;
 pub(crate) use audited::Audited;
 pub use client_ids::ClientIds;
 pub use clients::{Client, Clients, Names, Pulse};

@@ -119,8 +119,9 @@ mod quiet {
                 }
             }
             let peak = growth.peak_bytes() as f64 / LIMIT as f64;
-            // One page of the allocator is 3 % of the limit. Uncounted, the gaps take 40 %.
-            assert!((0.9..=1.25).contains(&peak), "{policy}: {peak}");
+            assert!((0.9..=1.15).contains(&peak), "{policy}: {peak}");
+            let overhead = client.info("mem_counted_overhead");
+            assert!(overhead < LIMIT / 8, "{policy}: {overhead} bytes are lost for data");
         }
     }
 

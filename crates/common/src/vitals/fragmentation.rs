@@ -84,6 +84,13 @@ impl Fragmentation {
         limit.map_or(0, excess).min(self.found.all)
     }
 
+    /// Whether a nearly full node loses memory to gaps that compaction cannot return.
+    pub fn has_lasting_gaps(&self, sample: &HeapSample) -> bool {
+        let lasting = self.found.all.saturating_sub(self.found.returnable);
+        lasting >= sample.step()
+            && sample.limit.is_some_and(|limit| sample.resident + allowance(limit) >= limit)
+    }
+
     /// How many times as long as it has worked compaction pauses. It must outrun the writers only
     /// while the node exceeds its limit.
     pub fn pause_times(&self, sample: &HeapSample) -> u64 {
@@ -144,6 +151,9 @@ mod tests {
         let (mut state, full) = (Fragmentation::default(), sample(700, 600, 1));
         assert!(!state.end_pass(&full, Gaps { all: 50 * MIB, returnable: MIB }, false));
         assert_eq!(state.counted_bytes(&full), 50 * MIB);
+        assert!(state.has_lasting_gaps(&full) && !state.has_lasting_gaps(&sample(500, 400, 1)));
+        state.end_pass(&full, returnable(50), false);
+        assert!(!state.has_lasting_gaps(&full));
     }
 
     #[test]
