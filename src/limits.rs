@@ -66,6 +66,9 @@ pub const WAKERS_MAX: usize = 16;
 /// Most passes over the woken connections in one round of a worker. A push needs three: for the
 /// client that it wakes, for the next one in the queue, and for its own reply.
 pub const CALL_PASSES_MAX: usize = 8;
+/// Further passes follow while there were fewer turns than this, as when a pipeline feeds blocked
+/// clients one at a time.
+pub const CALL_TURNS_MIN: usize = 32;
 /// Shortest and longest interval at which a blocked client polls a node where it cannot register.
 pub const WAIT_AGAIN_MS_MIN: u64 = 1;
 /// See [`WAIT_AGAIN_MS_MIN`].

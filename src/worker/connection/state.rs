@@ -159,9 +159,15 @@ impl ConnectionState {
     }
 
     /// Adapts the number of commands that are decoded together to how the last batch ended: `last`
-    /// is the last plan that it executed, and `may_be_whole` as in its `Progress`.
+    /// is the last plan that it executed, and `may_be_whole` as in its `Progress`. With
+    /// `expects_pause`, the next command will probably end its batch too.
     #[inline]
-    pub(crate) fn pace(&mut self, last: Option<&Plan<'_>>, may_be_whole: bool, no_primary: bool) {
+    pub(crate) fn pace(
+        &mut self,
+        last: Option<&Plan<'_>>,
+        may_be_whole: bool,
+        expects_pause: bool,
+    ) {
         if let Some(plan @ Plan::Session { .. }) = last
             && (self.is_checked || !plan.keeps_session())
         {
@@ -170,7 +176,7 @@ impl ConnectionState {
                 // The next transaction may be there whole.
                 self.commands_max = limits::BATCH_COMMANDS_MAX as u16;
             }
-        } else if no_primary {
+        } else if expects_pause {
             self.commands_max = 1;
         } else if !self.is_checked {
             self.commands_max = (self.commands_max * 2).min(limits::BATCH_COMMANDS_MAX as u16);

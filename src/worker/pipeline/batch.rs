@@ -276,7 +276,8 @@ fn resume(
     state.look(worker);
     tools.spans.clear();
     tools.spans.push(CommandSpan { args_from: 0, args_to: args.len(), end: bytes.len() });
-    tools.args = args;
+    tools.args.clear();
+    tools.args.extend(args);
     batches.ended_nanos = clock::monotonic_nanos();
     run_batch(worker, tools, state, (&bytes, 0), out, batches).pause
 }
@@ -419,7 +420,7 @@ fn run_batch(
         pause = Some(Pause::Woken);
     }
     let last = executed.checked_sub(1).and_then(|i| planned.get(i));
-    state.pace(last, may_be_whole, pause == Some(Pause::Primary));
+    state.pace(last, may_be_whole, matches!(pause, Some(Pause::Primary | Pause::Woken)));
     *plans = recycled(planned);
     let (at, is_complete) = (commands.end(executed), executed == commands.spans.len());
     tools.hold(condition);

@@ -293,11 +293,13 @@ impl EventLoop {
         self.poll_tasks();
         worker.connections.swap_woken(&mut self.woken);
         self.serve_woken(worker);
-        for _ in 0..limits::CALL_PASSES_MAX {
+        let (mut passes, mut turns) = (0, 0);
+        while passes < limits::CALL_PASSES_MAX || turns < limits::CALL_TURNS_MIN {
             worker.connections.swap_called(&mut self.woken);
             if self.woken.is_empty() {
                 break;
             }
+            (passes, turns) = (passes + 1, turns + self.woken.len());
             self.serve_woken(worker);
         }
         lanes.inspect(|lanes| lanes.end_round(worker.index));
