@@ -50,6 +50,12 @@ impl Catalog {
         self.current.load().list(database).cloned().collect()
     }
 
+    /// The number of indexes in all databases.
+    pub(crate) fn index_count(&self) -> usize {
+        let current = self.current.load();
+        Database::all().map(|database| current.list(database).count()).sum()
+    }
+
     /// Whether no database has an index.
     pub(crate) fn is_empty(&self) -> bool {
         self.current.load().stored.entries.is_empty()

@@ -143,10 +143,6 @@ impl Server {
         }
     }
 
-    fn search_index_count(&self) -> u64 {
-        Database::all().map(|database| self.shared.catalog.list(database).len() as u64).sum()
-    }
-
     /// What the node says about itself now.
     pub fn facts(&self) -> NodeFacts {
         let identity = &self.identity;
@@ -209,7 +205,7 @@ impl Server {
             watched_keys: self.shared.engine.watched_keys() as u64,
             memory: self.shared.other_memory(),
             compacted_bytes: self.shared.metrics.compaction.moved_bytes.get(),
-            search_indexes: self.search_index_count(),
+            search_indexes: self.shared.catalog.index_count() as u64,
             is_compacting: self.shared.metrics.compaction.running.get() > 0,
             messages: self.message_facts(),
             scripts: self.script_facts(),

@@ -282,8 +282,11 @@ impl Server {
 
 impl Sessions for Server {
     fn run(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause> {
-        // A change may turn the audit log on.
-        let is_audited = |kind: &Kind| *kind == Kind::Change || self.shared.audit.records(*kind);
+        // These commands may turn the audit log on.
+        let may_configure = matches!(call.op, SessionOp::Config(_) | SessionOp::Crabcache(_));
+        let is_audited = |kind: &Kind| {
+            may_configure && *kind == Kind::Change || self.shared.audit.records(*kind)
+        };
         match audit::kind_of(call).filter(is_audited) {
             Some(kind) => self.run_audited(kind, call, session, out),
             None => self.execute(call, session, out),
