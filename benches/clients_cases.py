@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 
 from compare_load import connect, encode
-from compare_servers import Server, call, wait_until
+from compare_servers import OURS, Server, call, wait_until
 
 # How often an operation on a single client is repeated.
 REPEATS = 2000
@@ -159,13 +159,22 @@ def reader_is_unblocked(crowd: Crowd) -> None:
     leaving.sendall(encode("CLIENT", "ID"))
     unblock = encode("CLIENT", "UNBLOCK", leaving.recv(64)[1:-2])
     crowd.block(XREAD)
-    with crowd.timed(REPEATS // 10):
-        for _ in range(REPEATS // 10):
+    with crowd.timed(REPEATS):
+        for _ in range(REPEATS):
             leaving.sendall(XREAD)
             while not crowd.readable.poll(0):
                 crowd.act(unblock)
                 crowd.readable.poll(0.01)
             receive(leaving, b"*-1")
+
+
+def reader_is_unblocked_without_audit(crowd: Crowd) -> None:
+    """The peers have no audit log."""
+    if not crowd.server.name.startswith(OURS):
+        return reader_is_unblocked(crowd)
+    crowd.act(encode("CONFIG", "SET", "guard.audit", "off"))
+    reader_is_unblocked(crowd)
+    crowd.act(encode("CONFIG", "SET", "guard.audit", "changes"))
 
 
 def blocked_disconnect(crowd: Crowd) -> None:
@@ -241,6 +250,7 @@ CASES: dict[str, Case] = {
     "XREAD, and an XADD for all": lambda crowd: serve_all(crowd, XREAD, XADD),
     "XREAD, and an XADD for one": reader_leaves,
     "XREAD, and CLIENT UNBLOCK": reader_is_unblocked,
+    "XREAD, and CLIENT UNBLOCK without the audit log": reader_is_unblocked_without_audit,
     "disconnect while blocked": blocked_disconnect,
     "tracked GET, pipelined": tracked_read,
     "SET of a tracked key": invalidation,

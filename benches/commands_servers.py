@@ -24,8 +24,7 @@ class Server:
     idle_rate: float = 0
 
     def cpu(self) -> float:
-        """Seconds of all threads. The argument is what clock_getcpuclockid(3) returns."""
-        return time.clock_gettime(~self.pid << 3 | 2)
+        return compare_servers.process_cpu_seconds(self.pid)
 
     def resident(self) -> int:
         status = Path(f"/proc/{self.pid}/status").read_text()

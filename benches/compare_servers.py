@@ -50,6 +50,11 @@ class Server:
         return int(found[1])
 
 
+def process_cpu_seconds(pid: int) -> float:
+    """CPU time of all threads, in one system call. The clock is what clock_getcpuclockid(3) returns."""
+    return time.clock_gettime(~pid << 3 | 2)
+
+
 def call(port: int, command: str) -> str:
     """Sends an inline command, and returns the first packet of the reply."""
     with socket.create_connection(("127.0.0.1", port), WAIT_SECONDS_MAX) as connection:
