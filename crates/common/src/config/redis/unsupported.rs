@@ -45,7 +45,8 @@ static GAPS: &[Gap] = &[
         names: "loadmodule",
         harmless: &[],
         stops_start: true,
-        consequence: "CrabCache has no modules, so the commands of this module are missing",
+        consequence: "CrabCache loads no modules; JSON, search and Bloom filters are built in, and \
+                      the commands of other modules are missing",
     },
     Gap {
         names: "min-replicas-to-write min-slaves-to-write",

@@ -63,7 +63,7 @@ impl OptionNames {
     pub(in crate::cli) const USUAL: OptionNames = OptionNames {
         flag: "--",
         tls_on: "use --tls or a rediss:// URL",
-        tls_off: "use the server's TLS port, or leave out rediss:// and --tls",
+        tls_off: "use the server's TLS port, or leave out rediss://, --tls and CRABCACHE_TLS",
         takes_certificate: true,
         variable: "CRABCACHE_",
         password_flag: "--token-file",

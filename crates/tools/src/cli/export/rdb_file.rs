@@ -29,7 +29,7 @@ pub(super) enum Flavor {
     /// Redis from 7.4 on
     Redis,
     /// Redis from 8.6 on; streams keep their IDMP settings and IDs
-    #[value(name = "redis-8.6")]
+    #[value(name = "redis-8.6", alias = "redis-8.8")]
     Redis86,
     /// Valkey from 9.0 on
     Valkey,
