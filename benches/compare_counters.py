@@ -13,7 +13,7 @@ from pathlib import Path
 
 SYSTEM_CALLS = "raw_syscalls:sys_enter"
 # The functions through which Rust allocates from mimalloc, which is linked statically.
-ALLOCATOR_FUNCTIONS = ("mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned")
+ALLOCATOR_FUNCTIONS = ("mi_malloc", "mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned")
 IDLE_SECONDS = 0.5
 PERF_SECONDS_MAX = 60
 probe_groups = (f"crabcache_{os.getpid()}_{number}" for number in count())

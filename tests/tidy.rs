@@ -83,7 +83,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "insight", "node", "engine", "command", "wal", "security", "config", "resp", "vitals",
         "clock", "folder", "limits",
     ]),
-    ("main", &["cli"]),
+    ("main", &["cli", "worker"]),
 ];
 
 /// Directories whose code takes time, randomness and bytes as arguments.

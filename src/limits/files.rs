@@ -6,9 +6,9 @@ pub const FILES_OF_NODE: u64 = 10;
 pub const FILES_OF_WORKER: u64 = 7 + super::PARTING_CLIENTS_MAX as u64;
 /// Of the HTTP listener, its connections not counted.
 pub const FILES_OF_HTTP: u64 = 6;
-/// Of the log and of snapshots: a segment at hand, the next one, one that is put away, and the
-/// folders that are synced meanwhile.
-pub const FILES_OF_DATA: u64 = 8;
+/// Of the log and of snapshots: a segment at hand, the next one, one that is put away, the
+/// folders that are synced meanwhile, and the timer and epoll of the log's thread.
+pub const FILES_OF_DATA: u64 = 10;
 /// Of a cluster's node: two endpoints, the control log, and names that are resolved.
 pub const FILES_OF_CLUSTER: u64 = 23;
 /// Of a worker's lane in a cluster: a socket and a timer.

@@ -1,6 +1,9 @@
 //! The only module that reads the time or draws random numbers.
 
 pub mod ticks;
+mod timer;
+
+pub use timer::Timer;
 
 use crate::command::Time;
 use std::cell::Cell;

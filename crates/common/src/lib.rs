@@ -11,7 +11,6 @@ pub mod limits;
 pub mod logging;
 pub mod metrics;
 pub mod security;
-pub mod timer;
 pub mod vitals;
 
 use crabcache_engine::engine;

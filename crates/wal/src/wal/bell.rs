@@ -2,8 +2,7 @@
 //! Knows nothing of the log.
 
 use super::gather::Gather;
-use crate::clock;
-use crabcache_common::timer::Timer;
+use crate::clock::{self, Timer};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use parking_lot::{Condvar, Mutex};

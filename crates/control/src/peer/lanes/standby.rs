@@ -2,9 +2,8 @@
 //! nodes would wait for that command, and their connections would time out.
 
 use super::{Driver, Lanes};
-use crate::clock;
+use crate::clock::{self, Timer};
 use crate::limits::lanes::{STANDBY_HURRIED_CHECKS, STANDBY_MS};
-use crabcache_common::timer::Timer;
 use std::io;
 use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
