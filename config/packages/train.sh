@@ -79,6 +79,42 @@ commands() {
         | quietly redis-cli -p "$1" --pipe
 }
 
+# scripts PORT: a rate limiter, and a function that handles JSON as job queues do.
+scripts() {
+    local n=__rand_int__
+    quietly redis-cli -e -p "$1" script load "
+        redis.call('zremrangebyscore', KEYS[1], 0, ARGV[1] - 1000)
+        local count = redis.call('zcard', KEYS[1])
+        if count < 10 then redis.call('zadd', KEYS[1], ARGV[1], 'request:' .. count) end
+        return {count, redis.call('pexpire', KEYS[1], 60000)}"
+    redis -p "$1" -P 4 evalsha "$(< output)" 1 limit:$n $n
+    quietly redis-cli -e -p "$1" function load "#!lua name=training
+        redis.register_function('retry', function(keys, args)
+            local job = cjson.decode(redis.call('hget', keys[1], 'job') or '{}')
+            job.id, job.attempts = args[1], (job.attempts or 0) + 1
+            redis.call('hset', keys[1], 'job', cjson.encode(job), 'options', cmsgpack.pack(job))
+            return redis.call('hgetall', keys[1])
+        end)"
+    redis -p "$1" -P 4 fcall retry 1 job:$n $n
+}
+
+# modules PORT: JSON, Bloom filters and search. Each random number is 12 bytes of a vector.
+modules() {
+    local n=__rand_int__ requests=$((requests / 4)) vector
+    vector=$(printf "$n%.0s" {1..64})
+    redis -p "$1" -P 16 json.set j:$n '$' '{"name":"'$n'","visits":1,"tags":["a",2.5,{"b":true}]}'
+    redis -p "$1" -P 16 json.get j:$n
+    redis -p "$1" -P 16 json.get j:$n '$.tags[0]'
+    redis -p "$1" -P 16 bf.add filter $n
+    redis -p "$1" -P 16 bf.exists filter $n
+    quietly redis-cli -e -p "$1" ft.create index prefix 1 d: schema title text kind tag price numeric \
+        v vector hnsw 6 type float32 dim 192 distance_metric cosine
+    redis -p "$1" hset d:$n title "running shoes $n" kind sport price $n v "$vector"
+    redis -p "$1" ft.search index "shoes @kind:{sport} @price:[0 $n]"
+    redis -p "$1" ft.search index '*=>[KNN 10 @v $v]' params 2 v "$vector" dialect 2
+    quietly redis-cli -e -p "$1" ft.dropindex index
+}
+
 node() {
     start ' ready' server --set server.port=$((base + 1)) --set http.port=0 --set data.dir=data \
         --set "server.listeners=mc 127.0.0.1:$((base + 701)) memcached" "$@"
@@ -90,6 +126,8 @@ strings --port $((base + 1))
 strings --port $((base + 701)) --memcached
 bench --port $((base + 1)) --pipeline 64 -n $((requests * 20))
 commands $((base + 1))
+scripts $((base + 1))
+modules $((base + 1))
 quietly redis-cli -p $((base + 1)) save
 stop
 
@@ -113,6 +151,8 @@ quietly "$binary" cluster rebalance --address $((base + 1))
 redis -p $((base + 1)) --cluster -d 128 -t set,get -r 6 -n $((requests * 2))
 redis -p $((base + 1)) --cluster -d 128 -t set,get -r 6 -n $((requests * 10)) -P 16
 strings --port $((base + 201))
+commands $((base + 201))
+scripts $((base + 201))
 commands $((base + 401))
 bench --address "rediss://localhost:$((base + 601))" --cacert demo/tls/demo-ca.crt -n "$requests"
 quietly "$binary" cluster move 0-191 --to 2 --address $((base + 1))
