@@ -1,6 +1,7 @@
 #!/bin/sh
 # Builds a static binary and the image crabcache:latest around it, without a registry. PROFILE=quick
-# builds faster, for experiments; BINARY=FILE takes a binary that is there already.
+# builds faster, for experiments; BINARY=FILE takes a binary that is there already. LICENSES=FILE
+# adds the output of config/packages/licenses.py.
 set -eu
 cd "$(dirname "$0")/.."
 profile=${PROFILE:-dist}
@@ -20,5 +21,6 @@ for library in $(ldd "$BINARY" 2> /dev/null | grep -o '/[^ ]*'); do
 done
 cp "$BINARY" "$context/crabcache"
 cp LICENSE NOTICE "$context/"
+[ -z "${LICENSES:-}" ] || cp "$LICENSES" "$context/libraries"
 strip "$context/crabcache" 2>/dev/null || true
 docker build -f docker/Dockerfile.scratch -t "${IMAGE:-crabcache:latest}" "$context"

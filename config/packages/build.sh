@@ -6,6 +6,7 @@
 # BINARY=FILE packages an existing binary. OUT=DIR (default target/packages), REVISION=N and
 # MAINTAINER='NAME <ADDRESS>' are optional. Needs dpkg-dev for the .deb and rpmbuild for the .rpm.
 # DEB_COMPRESSION=zstd is faster than the default, xz, but needs Debian 12 or later.
+# LICENSES=FILE adds the output of licenses.py.
 set -euo pipefail
 umask 022
 
@@ -26,6 +27,7 @@ out=$(realpath -m "${OUT:-$target/packages}")
 [ -n "${BINARY:-}" ] || cargo build --manifest-path "$root/Cargo.toml" --profile dist --locked --bin crabcache
 binary=$(realpath -e "${BINARY:-$target/dist/crabcache}")
 version=$("$binary" --version | cut -d ' ' -f 2)
+licenses=${LICENSES:+$(realpath -e "$LICENSES")}
 revision=${REVISION:-1}
 maintainer=${MAINTAINER:-CrabCache project <packages@crabcache.example>}
 work=$(mktemp -d)
@@ -42,7 +44,7 @@ stage() {
     install -Dm 644 -t "$1" "$root"/config/systemd/*
     install -Dm 644 "$here/sysctl.conf" usr/lib/sysctl.d/30-crabcache.conf
     install -Dm 644 "$root/docker/monitoring/rules.yaml" usr/share/crabcache/crabcache-alerts.yaml
-    install -Dm 644 -t usr/share/doc/crabcache "$root/NOTICE"
+    install -Dm 644 -t usr/share/doc/crabcache "$root/NOTICE" ${licenses:+"$licenses"}
     install -Dm 644 -t usr/share/doc/crabcache/examples "$root"/config/{crabcache.toml,load-balancers/*}
     mkdir -p usr/share/{bash-completion/completions,fish/vendor_completions.d} "$2"
     "$binary" completions bash > usr/share/bash-completion/completions/crabcache
@@ -62,6 +64,9 @@ deb() {
         | gzip -9n > usr/share/doc/crabcache/changelog.Debian.gz
     # The package is not part of Debian's archive.
     echo "crabcache: initial-upload-closes-no-bugs" > "$work/overrides"
+    # Lintian mistakes a static, position-independent binary for a library.
+    [[ $(readelf --dynamic "$binary") == *NEEDED* ]] \
+        || echo "crabcache: shared-library-lacks-prerequisites" >> "$work/overrides"
     install -Dm 644 "$work/overrides" usr/share/lintian/overrides/crabcache
 
     install -Dm 755 -t DEBIAN "$here"/deb/{postinst,prerm,postrm}
@@ -77,7 +82,8 @@ deb() {
     control=${control/@ARCHITECTURE@/"$(dpkg --print-architecture)"}
     control=${control/@MAINTAINER@/"$maintainer"}
     control=${control/@SIZE@/"$(du -sk | cut -f 1)"}
-    echo "${control/@LIBRARIES@/"${libraries#*=}"}" > DEBIAN/control
+    # A static binary needs no libraries.
+    echo "${control/@LIBRARIES@, /"${libraries:+${libraries#*=}, }"}" > DEBIAN/control
     dpkg-deb --root-owner-group -Z"${DEB_COMPRESSION:-xz}" -z1 --build . "$out"
 }
 
