@@ -64,6 +64,9 @@ auth:
 # TLS on all client ports and the REST API.
 tls:
   enabled: false
+  # The lifetime of the generated certificate, which every `helm upgrade` then renews. Apple's
+  # verifier needs 820 or less. With 0 it lasts ten years and is never renewed.
+  days: 0
   # A Secret with tls.crt, tls.key and ca.crt, as cert-manager writes. Default: a generated one.
   # The certificate needs the names NAME.NAMESPACE.svc.cluster.local for the Service and
   # *.NAME-nodes.NAMESPACE.svc.cluster.local for the pods, where NAME is that of the StatefulSet.

@@ -1,11 +1,13 @@
 """The chart against a real control plane, which all tests here share."""
 
+import base64
 import contextlib
 import json
 import os
 import re
 import socket
 import threading
+import time
 import unittest
 from collections import Counter
 
@@ -19,6 +21,7 @@ from support import (
     ROOT,
     STEADY,
     Case,
+    attempt,
     documented,
     image,
     require,
@@ -234,6 +237,29 @@ class Objects(Release):
         self.assertEqual(replicas(), 5)
         self.helm("upgrade", "crabcache", CHART, "--reuse-values", "--set=autoscaling.enabled=false,replicas=5")
         self.assertEqual(replicas(), 5)
+
+    def test_certificate_with_a_chosen_lifetime_is_renewed_by_its_ca(self) -> None:
+        def lasts(days: int) -> bool:
+            """Whether a client with the first CA accepts the present certificate after that time."""
+            (self.dir / "tls.crt").write_bytes(stored("tls.crt"))
+            at = int(time.time()) + days * 86400
+            return attempt("openssl", "verify", "-attime", at, "-CAfile", "ca.crt", "tls.crt", cwd=self.dir).returncode == 0
+
+        def stored(name: str) -> bytes:
+            return base64.b64decode(self.items("secrets")["crabcache-tls"]["data"][name])
+
+        self.prepare("lifetime", hosts=())
+        self.install(self.DISKLESS, "--set=tls.enabled=true")
+        (self.dir / "ca.crt").write_bytes(stored("ca.crt"))
+        self.assertTrue(lasts(3649))
+        self.assert_refused("tls.days=30", "delete the Secret crabcache-tls")
+        PLANE.api("DELETE", f"{self.base}/secrets/crabcache-tls")
+        self.install("--reuse-values", "--set=tls.days=30")
+        (self.dir / "ca.crt").write_bytes(stored("ca.crt"))
+        self.assertEqual((lasts(29), lasts(31)), (True, False))
+        self.install("--reuse-values", "--set=tls.days=820")
+        self.assertEqual((lasts(819), lasts(821)), (True, False))
+        self.assertNotIn("ca.key", self.items("secrets")["crabcache-tls"]["data"])
 
 
 class Installed(Release):

@@ -39,6 +39,8 @@ class Templates(Case):
             "backup.keep=0": "/backup/keep",
             "backup.schedule=daily": "/backup/schedule",
             "backup.upload.name=a": "needs an image",
+            "tls.days=820": "needs tls.enabled",
+            "tls.enabled=true,tls.days=3651": "/tls/days",
             "memory=4GB": "/memory",
             "memory=8Gi": "three times",
             "persistence.enabled=false": "walPolicy must be none",

@@ -20,6 +20,8 @@
   {{- fail "auth.users: `default` is the administrator and uses the token; choose another name" -}}
 {{- else if and $v.tls.existingSecret (not $v.tls.enabled) -}}
   {{- fail "tls.existingSecret needs tls.enabled" -}}
+{{- else if and $v.tls.days (or $v.tls.existingSecret (not $v.tls.enabled)) -}}
+  {{- fail "tls.days is for the generated certificate: it needs tls.enabled and no tls.existingSecret" -}}
 {{- else if and $v.auth.existingSecret (not $v.auth.enabled) -}}
   {{- fail "auth.existingSecret needs auth.enabled" -}}
 {{- else if and ($v.standby).peer (not $v.standby.existingSecret) -}}
