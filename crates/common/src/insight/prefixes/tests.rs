@@ -132,20 +132,40 @@ fn example_is_a_stored_key_if_the_row_has_any() {
 /// Keys of Celery, Django, Rails, Laravel, Sidekiq, BullMQ and others, with their rows. In a key,
 /// `<16x8>` stands for 8 random digits in base 16.
 const FRAMEWORKS: &[(&str, &str)] = &[
-    ("celery-task-meta-<16x8>-<16x4>-<16x4>-<16x4>-<16x12>", "celery-task-meta-*"),
+    // As written by Celery 5.7.
+    ("celery-task-meta-<16x8>-<16x4>-4<16x3>-<16x4>-<16x12>", "celery-task-meta-*"),
+    ("celery-taskset-meta-<16x8>-<16x4>-4<16x3>-<16x4>-<16x12>.j", "celery-taskset-meta-*"),
+    // Django 5.2, without and with KEY_PREFIX.
     (":1:django.contrib.sessions.cache<36x32>", ":1:django.contrib.sessions.*"),
     (
         ":1:views.decorators.cache.cache_page..GET.<16x32>.<16x32>.en-us.UTC",
         ":1:views.decorators.cache.cache_page..GET.*",
     ),
+    (
+        "shop:1:views.decorators.cache.cache_header..<16x32>.en-us.America/Chicago",
+        "shop:*:views.decorators.cache.cache_header..*",
+    ),
     ("shop:1:template.cache.sidebar.<16x32>", "shop:*:template.cache.sidebar.*"),
+    // Rails 6.1.
     ("views/products/_product:<16x32>/products/<10x4>-<10x20>", "views/products/_product:*"),
+    ("products/<10x3>-<10x20>/price", "products/*/price"),
+    ("products/query-<16x32>-1-<10x20>", "products/query-*"),
     ("_session_id:2::<16x64>", "_session_id:*::*"),
-    ("laravel_database_laravel_cache_:<62x40>", "laravel_database_laravel_cache_:*"),
-    ("laravel-database-laravel-cache-<62x40>", "laravel-database-laravel-cache-*"),
+    // Laravel 8.83: a session and a tag's set.
+    ("laravel_database_laravel_cache:<62x40>", "laravel_database_laravel_cache:*"),
+    (
+        "laravel_database_laravel_cache:<16x22>:standard_ref",
+        "laravel_database_laravel_cache:*:standard_*",
+    ),
+    // Sidekiq 6.4.
+    ("queue:mailers", "queue:mailers"),
     ("stat:processed:20<10x2>-<10x2>-<10x2>", "stat:processed:*"),
+    // BullMQ 3.4 for Python.
+    ("bull:{video}:<10x6>", "bull:{video}:*"),
+    ("bull:emails:<10x6>:logs", "bull:emails:*:*"),
+    // Further shapes, which were not taken from a running framework.
+    ("laravel-database-laravel-cache-<62x40>", "laravel-database-laravel-cache-*"),
     ("j|<10x8>|<10x2>:<10x2>", "j|*|*:*"),
-    ("bull:{emails}:<10x6>", "bull:{emails}:*"),
     ("sess:<64x32>", "sess:*"),
     ("sess_<16x26>", "sess_*"),
     ("oauth2:<16x32>", "oauth2:*"),
