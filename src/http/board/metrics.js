@@ -10,16 +10,19 @@ const NODES_SHOWN = 16;
 // An event this close to the start of an outage reports that outage.
 const SAME_EVENT_MS = 5000;
 
+/** @type {(us: number) => string} A node reports 0 for a period in which it has measured nothing. */
+const latency = us => us > 0 ? micros(us) : 'idle';
+
 /** @returns {[series: string, title: string, unit: import('./axes.js').Unit, format: (value: number) => string][]} */
 const allSeries = () => [
   ['ops', 'Operations per second', UNITS.count, short],
-  ['client_p99_us', 'p99 latency', UNITS.micros, micros],
+  ['client_p99_us', 'p99 latency', UNITS.micros, latency],
   ['errors', 'Errors per second', UNITS.count, short],
   ['refused', 'Rejected commands per second', UNITS.count, short],
   ['memory', 'Used memory', UNITS.bytes, bytes],
   ['cpu', 'CPU usage (cores)', UNITS.cores, cores => cores.toFixed(2)],
-  ['p99_us', 'Execution time (p99)', UNITS.micros, micros],
-  ['sync_ms', 'p99 WAL fsync latency', UNITS.millis, ms => micros(ms * 1000)],
+  ['p99_us', 'Execution time (p99)', UNITS.micros, latency],
+  ['sync_ms', 'p99 WAL fsync latency', UNITS.millis, ms => latency(ms * 1000)],
   ['clients', 'Clients', UNITS.count, count => short(Math.round(count))],
   ['peer_ops', 'Operations per second for other nodes', UNITS.count, short],
   ['hits', 'Hits per second', UNITS.count, short],

@@ -10,7 +10,8 @@ import { finalCharts } from './metrics.js';
 const DATA_AT_RISK = ['groups_unserved', 'sync_offline'];
 
 const finding = code => last.findings.find(one => one.code === code);
-const commands = (...lines) => h('pre', {}, lines.join('\n'));
+// Each option is an element, so that a narrow window does not break it at a hyphen.
+const commands = (...lines) => h('pre', {}, lines.join('\n').split(/( )(-\S+)/).map(part => part.startsWith('-') ? h('span', { class: 'address' }, part) : part));
 const shellWord = text => /^[\w.:/@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 
 /** @type {(outage: import('./hosts.js').Outage) => string} */
@@ -62,10 +63,10 @@ function steps({ id, host, down }) {
   }
   const risk = DATA_AT_RISK.map(finding).find(Boolean);
   return [restart,
-    [h('p', {}, 'If the node is gone for good, remove it from the cluster. The command refuses if that would lose data',
-      risk && ['; in that case, see the ', book(risk), ' for unavailable groups'], '.'), commands(clusterCommand('forget ' + id))],
-    h('p', {}, 'Then prepare its replacement with ', h('code', {}, 'crabcache cluster add'), '. If you have the directory of ',
-      h('code', {}, 'cluster init'), ', ', h('code', {}, 'crabcache cluster replace ' + id), ' adds the new node and removes this one in one step.')];
+    [h('p', {}, 'If the node is gone for good, replace it from where you ran ', h('code', {}, 'cluster init'), '. Add ',
+      h('code', { class: 'address' }, '--host NAME'), ' for another host.'), commands(clusterCommand('replace ' + id))],
+    [h('p', {}, 'Or remove it without a successor. The command refuses if that would lose data',
+      risk && ['; in that case, see the ', book(risk), ' for unavailable groups'], '.'), commands(clusterCommand('forget ' + id))]];
 }
 
 function about(node, history) {

@@ -149,6 +149,7 @@ fn a_dead_nodes_page_has_its_time_its_host_and_a_command_that_works() {
     page.expect("h2", "Until its last report");
     let command = format!("crabcache cluster forget 3 --address 127.0.0.1:{}", nodes.port(1));
     eventually("the command", || page.texts("pre").contains(&command));
+    assert_eq!(page.texts("pre")[1], command.replace("forget", "replace"));
     assert_fits_the_window(page);
     let words: Vec<&str> = command.split(' ').skip(1).collect();
     eventually("the removal", || {
