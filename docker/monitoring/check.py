@@ -240,7 +240,7 @@ def story(folder, disk, group):
     secure = single(folder, 21050, **small, **tls,
                     **{"memory.policy": "noeviction", "server.max_clients": 40})
     log = {"data.dir": disk, "wal.policy": "async", "wal.segment_bytes": "8MiB"}
-    logs = single(folder, 21060, **small, **log)
+    logs = single(folder, 21060, **small, **log, **{"insight.prefixes": "k"})
     single(folder, 21070, group and group[0], **{"memory.max_memory": "96MiB"})
     single(folder, 21080, **small, **{"server.requirepass": "old"})
     queue = single(folder, 21090, **{"data.dir": folder / "queue", "wal.policy": "sync",
