@@ -66,6 +66,7 @@ impl Rules {
     fn policy(&self, status: StatusCode, headers: &HeaderMap, received_ms: u64) -> CachePolicy {
         let mut response = Response::new(());
         (*response.status_mut(), *response.headers_mut()) = (status, freshness_headers(headers));
+        response.headers_mut().insert(header::AGE, initial_age(headers, received_ms).into());
         let states_lifetime = ["max-age", "s-maxage"].iter().any(|it| has_directive(headers, it))
             || headers.contains_key(header::EXPIRES)
             || headers.contains_key(header::PRAGMA);
@@ -88,10 +89,20 @@ fn freshness_headers(headers: &HeaderMap) -> HeaderMap {
         let lower = list(headers, &name).filter_map(|it| it.to_ascii_lowercase().parse().ok());
         kept.extend(lower.map(|value| (name.clone(), value)));
     }
-    for name in [header::EXPIRES, header::DATE, header::AGE] {
+    for name in [header::EXPIRES, header::DATE] {
         kept.extend(headers.get(&name).map(|value| (name, value.clone())));
     }
     kept
+}
+
+/// A response's age in seconds when it was received, by `Age` or `Date` (RFC 9111, section 4.2.3).
+fn initial_age(headers: &HeaderMap, received_ms: u64) -> u64 {
+    let stated: Option<u64> = list(headers, header::AGE).find_map(|it| it.parse().ok());
+    let apparent = headers.get(header::DATE).and_then(|date| {
+        let date = httpdate::parse_http_date(date.to_str().ok()?).ok()?;
+        Some(time(received_ms).duration_since(date).ok()?.as_secs())
+    });
+    stated.max(apparent).unwrap_or(0)
 }
 
 fn time(unix_ms: u64) -> SystemTime {
@@ -167,7 +178,7 @@ pub(super) fn end_to_end(headers: &HeaderMap) -> HeaderMap {
 pub(super) fn response(page: &Page, request: &HeaderMap, now_ms: u64) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.headers_mut() = page.headers.clone();
-    let age: u64 = list(&page.headers, header::AGE).find_map(|it| it.parse().ok()).unwrap_or(0);
+    let age = initial_age(&page.headers, page.stored_ms);
     let age = age.saturating_add(now_ms.saturating_sub(page.stored_ms) / 1000);
     response.headers_mut().insert(header::AGE, age.into());
     if page.status == StatusCode::OK && is_unmodified(&page.headers, request) {

@@ -185,7 +185,7 @@ async fn a_page_lives_as_long_as_its_headers_allow() {
         (PUBLIC, 10),
         ("cache-control: max-age=0, S-Maxage=1200\nage: 120", 18),
         ("cache-control: max-age=99999999999", 60),
-        ("date: Sun, 06 Nov 1994 08:00:00 GMT\nexpires: Sun, 06 Nov 1994 08:07:00 GMT", 7),
+        ("date: Sun, 06 Nov 2394 08:00:00 GMT\nexpires: Sun, 06 Nov 2394 08:07:00 GMT", 7),
     ] {
         let client = Client::in_memory();
         let site = site(layer(&client).default_ttl(minutes(5)), lines);
@@ -194,6 +194,8 @@ async fn a_page_lives_as_long_as_its_headers_allow() {
             assert_eq!(fetch(&site, "").await, expected, "{lines}");
         }
     }
+    let stale = format!("{PUBLIC}\ndate: Sun, 06 Nov 1994 08:00:00 GMT");
+    assert_eq!(distinct(&site(layer(&Client::in_memory()), &stale), "").await, 6);
     let site = site(layer(&Client::in_memory()), "last-modified: Sun, 06 Nov 1994 08:00:00 GMT");
     assert_eq!(distinct(&site, "").await, 6);
 }
