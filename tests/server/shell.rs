@@ -73,6 +73,7 @@ fn lines_of_input_are_commands() {
     let (code, _, err) = run("multi\nset k 1\nset k \"2\nexec\n");
     assert!(code == 1 && err.contains("line 3: unbalanced quotes"), "{err}");
     assert_eq!(node.connect().number(&["EXISTS", "k"]), 0);
+    assert!(run("del x\rget y\r").2.contains("the lines end with CR"));
     assert!(run("client reply off\n").2.contains("not supported"));
 
     let large = "0123456789".repeat(100_000);
@@ -499,6 +500,31 @@ fn prompt_completes_and_remembers_commands_without_secrets() {
     let mut terminal = Terminal::start(&node, Some(&file));
     terminal.enter("incr a", "(integer) 32");
     terminal.enter("\x1b[A", "(integer) 33");
+}
+
+#[test]
+fn prompt_lists_groups_repeats_commands_and_changes_its_node() {
+    let (first, second) = (Node::start(&[]), Node::start(&[]));
+    let mut terminal = Terminal::start(&first, None);
+    terminal.enter("help @sorted_set", "ZUNIONSTORE");
+    terminal.enter("help @none", "@string");
+    terminal.enter("3 incr n", "(integer) 3");
+    terminal.enter("connect nowhere", "HOST PORT");
+    let connect = format!("connect {}", second.address()).replace(':', " ");
+    terminal.press(&format!("{connect}\r"), &format!("{}> ", second.address()));
+    terminal.enter("incr n", "(integer) 1");
+    terminal.enter("multi", "OK");
+    terminal.enter(&connect, "end the transaction");
+}
+
+#[test]
+fn port_option_keeps_the_host_of_a_clusters_login() {
+    let node = Node::start(&[]);
+    let port = node.address().port().to_string();
+    let mut command = cli("redis://127.0.0.2:1", &["-p", &port, "ping"]);
+    assert_eq!(printed(&mut command, ""), "PONG\n");
+    let (_, _, error) = feed(command.env("CRABCACHE_NODES", "127.0.0.2:1"), "");
+    assert!(error.contains(&format!("127.0.0.2:{port}")), "{error}");
 }
 
 #[test]

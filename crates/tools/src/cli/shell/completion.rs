@@ -9,8 +9,10 @@ use rustyline::hint::{Hint, Hinter};
 use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 const HELP: &str = "Enter a command. Tab completes its name, and `help COMMAND` describes it.\n\
+    `help @string` lists a group, `3 COMMAND` repeats, and `connect HOST PORT` changes the node.\n\
     Ctrl-R searches the history, Ctrl-C ends a waiting command, and Ctrl-D or `quit` leaves.";
 
 /// Connects the line editor to the command table.
@@ -99,6 +101,16 @@ pub(super) fn help(topic: &[Vec<u8>]) -> String {
         let usage = format!("{name} {}", syntax(spec.docs.arguments));
         format!("{}\n  {}", usage.trim_end(), spec.docs.summary)
     };
+    if let Some(group) = topic.first().and_then(|word| word.strip_prefix(b"@")) {
+        let group = String::from_utf8_lossy(group).to_ascii_lowercase().replace('_', "-");
+        let members = spec::commands().filter(|spec| spec.docs.group == group);
+        let texts = BTreeSet::from_iter(members.map(describe));
+        let groups = BTreeSet::from_iter(spec::commands().map(|spec| spec.docs.group));
+        return match texts.is_empty() {
+            true => format!("The groups are @{}.", Vec::from_iter(groups).join(", @")),
+            false => Vec::from_iter(texts).join("\n"),
+        };
+    }
     match Request::new(topic.to_vec()).spec {
         None if topic.is_empty() => HELP.to_owned(),
         None => "There is no such command. Tab lists all commands.".to_owned(),

@@ -149,7 +149,13 @@ fn run_input(session: &mut Session, stop_on_error: bool) -> Result<(), String> {
         if read_input(|input| input.read_until(b'\n', &mut line))? == 0 {
             break;
         }
+        // Such a file would be one command, with all further lines as its arguments.
+        let has_only_cr =
+            number == 1 && !line.ends_with(b"\n") && line.trim_ascii().contains(&b'\r');
         let result = match Request::parse(&line) {
+            Ok(request) if has_only_cr && !request.words.concat().contains(&b'\r') => {
+                Err(Failure::NotSent(r"the lines end with CR: convert them with `tr '\r' '\n'`"))
+            }
             Ok(request) if request.words.is_empty() => continue,
             Ok(request) if request.has_word(0, "quit") || request.has_word(0, "exit") => break,
             Ok(request) => session.run(&request),

@@ -146,14 +146,25 @@ impl ShellOptions {
                 Some(format!("[{ip}]"))
             }
             (None, Some(host)) => Some(host.clone()),
+            (None, None) if self.address.is_none() && is_logged_in_to_cluster() => None,
             (None, None) => self.port.map(|port| port.to_string()).or(self.address.clone()),
         };
         match &self.short_address {
             None => Ok(named),
-            Some(text) if named.is_none() && is_certainly_address(text) => Ok(Some(text.clone())),
+            Some(text) if named.is_none() && self.port.is_none() && is_certainly_address(text) => {
+                Ok(Some(text.clone()))
+            }
             Some(_) => Err(NOT_A_PASSWORD.into()),
         }
     }
+}
+
+/// Whether the variables are those of an `admin.env`, so that `-p` keeps their host. With only
+/// `CRABCACHE_ADDRESS`, scripts rely on `-p` to mean this machine.
+fn is_logged_in_to_cluster() -> bool {
+    let (address, nodes) = (address_or_default(None), std::env::var("CRABCACHE_NODES"));
+    let address = address.rsplit('/').next();
+    nodes.is_ok_and(|nodes| nodes.split(',').any(|node| Some(node.trim()) == address))
 }
 
 fn seconds(text: &str) -> Result<Duration, &'static str> {

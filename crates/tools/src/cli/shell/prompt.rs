@@ -6,6 +6,7 @@ use super::output::note;
 use super::request::Request;
 use super::session::Session;
 use crate::cli::say;
+use crate::config::host_and_port;
 use crate::limits::SHELL_HISTORY_LINES_MAX;
 use rustyline::error::ReadlineError;
 use rustyline::history::MemHistory;
@@ -63,7 +64,7 @@ impl Prompt {
     /// A line that is no known command may be a mistyped AUTH, so it stays out of the file. It can
     /// still be recalled and corrected.
     fn remember(&mut self, line: &str, request: Option<&Request>) -> rustyline::Result<()> {
-        let has_secret = request.and_then(Request::has_secret);
+        let has_secret = request.and_then(|it| it.split_count().1.has_secret());
         let is_new = has_secret != Some(true) && self.editor.add_history_entry(line)?;
         if is_new && has_secret == Some(false) {
             // Containers often have no writable home directory, which is not worth a warning.
@@ -77,9 +78,21 @@ impl Prompt {
             say(&help(&request.words[1..]));
         } else if request.has_word(0, "clear") {
             self.editor.clear_screen().map_err(|error| error.to_string())?;
+        } else if request.has_word(0, "connect") {
+            let address = address(&request.words[1..]).ok_or("expected `connect HOST PORT`")?;
+            session.connect_to(address).map_err(|failure| failure.to_string())?;
         } else if !request.words.is_empty() {
-            session.run(request).map_err(|failure| failure.to_string())?;
+            let (times, request) = request.split_count();
+            for _ in 0..times {
+                session.run(&request).map_err(|failure| failure.to_string())?;
+            }
         }
         Ok(())
     }
+}
+
+/// The address in the arguments of `connect`.
+fn address(words: &[Vec<u8>]) -> Option<String> {
+    let [host, port] = words else { return None };
+    Some(host_and_port(str::from_utf8(host).ok()?, str::from_utf8(port).ok()?.parse().ok()?))
 }

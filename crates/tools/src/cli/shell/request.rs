@@ -26,6 +26,18 @@ impl Request {
         split_line(line).map(Request::new).or(Err("unbalanced quotes: the command was not sent"))
     }
 
+    /// Splits `3 PING` into how often to run a command, and that command. One that only Ctrl-C ends
+    /// is not repeated.
+    pub(super) fn split_count(&self) -> (u64, Request) {
+        if let [count, _, ..] = &self.words[..]
+            && let Ok(count @ 1..) = String::from_utf8_lossy(count).parse::<u64>()
+        {
+            let request = Request::new(self.words[1..].to_vec());
+            return (if request.streams() { 1 } else { count }, request);
+        }
+        (1, self.clone())
+    }
+
     /// The name in the command table, such as `client|list`; empty for an unknown command.
     pub(super) fn name(&self) -> &'static str {
         self.spec.map_or("", |spec| spec.name)

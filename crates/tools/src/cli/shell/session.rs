@@ -109,6 +109,16 @@ impl Session {
         }
     }
 
+    /// Continues on another node with the same login and database, if it can be reached.
+    pub(super) fn connect_to(&mut self, address: String) -> Result<(), Failure> {
+        if self.state.is_in_transaction() {
+            return Err(Failure::NotSent("end the transaction before connecting to another node"));
+        }
+        self.client = Some(self.move_to(address.clone())?);
+        self.first_address = address;
+        Ok(())
+    }
+
     /// The connection, for a caller that sends commands by itself.
     pub(super) fn take_client(&mut self) -> Result<Client, Failure> {
         self.client.take().map_or_else(|| self.reconnect(), Ok)
