@@ -8,6 +8,7 @@ use super::NodeError;
 use super::history::DataHistory;
 use super::{incomplete, last_save};
 use crate::clock;
+use crate::config::redis::unloaded_data_warning;
 use crate::config::{Config, OnError, WalPolicy};
 use crate::engine::Engine;
 use crate::metrics::RecoveryFacts;
@@ -114,6 +115,10 @@ impl Storage {
             return Err(refused(reason.into()));
         }
         let history = Arc::new(DataHistory::read(&folder).map_err(refused)?);
+        let is_first_start = !folder.join(segment::FOLDER).exists();
+        if let Some(warning) = unloaded_data_warning(&folder).filter(|_| is_first_start) {
+            tracing::warn!("{warning}");
+        }
         fs::create_dir_all(folder.join(segment::FOLDER)).map_err(|e| refused(e.to_string()))?;
         let owned = lock::take(&folder).map_err(|e| refused(e.to_string()))?;
         let Some(owned) = owned else {

@@ -344,3 +344,20 @@ fn rules_may_name_commands_that_only_redis_has() {
         has_all(&ask(&mut client, &format!("ACL SETUSER app {rule}")), &["Unknown command"]);
     }
 }
+
+#[test]
+fn values_that_only_redis_has_become_the_nearest_ones() {
+    let conf = Conf::new("maxmemory-policy allkeys-lrm\nnotify-keyspace-events Exoc\n");
+    let (settings, report) = conf.convert();
+    has_all(&settings, &["\"allkeys-lru\"", "keyspace_events = \"xE\""]);
+    has_all(&report, &["\"allkeys-lrm\" is not supported", "\"Ex\" is used"]);
+    assert!(!report.contains("save points"), "{report}");
+}
+
+#[test]
+fn node_that_starts_empty_beside_a_dump_says_so() {
+    let conf = Conf::new("");
+    conf.write("dump.rdb", "REDIS");
+    let node = Node::start(&[&format!("data.dir={}", conf.0.path().display())]);
+    node.logged("has data of Redis");
+}

@@ -19,6 +19,8 @@ pub use convert::{Converted, convert};
 pub use directive::{Directive, Note, Severity};
 pub(super) use names::{is_directive, nearest_directive, nearest_setting, setting_of};
 pub(super) use persistence::DATA_DIR;
+#[doc(hidden)]
+pub use persistence::unloaded_data_warning;
 pub(super) use translate::{Origin, Translator};
 
 use super::value::{Raw, parse_size};

@@ -2,7 +2,7 @@
 
 use super::translate::{Origin, Seen};
 use super::{Directive, Severity};
-use crate::config::{Config, ConfigError, WalPolicy};
+use crate::config::{Config, ConfigError, Place, WalPolicy};
 use std::path::Path;
 
 /// The data directory if persistence is requested without one, in the working directory.
@@ -48,7 +48,8 @@ pub(super) fn finish(
     let Some(cause) = appends.or(saves).filter(|_| config.wal.policy != WalPolicy::None) else {
         return finish_without_log(config, seen);
     };
-    if let Some(save) = saves {
+    // Line 0 stands for a default of Redis, which the user has not written.
+    if let Some(save) = saves.filter(|it| !matches!(it.place, Place::File(_, 0))) {
         let text = "CrabCache has no save points; its write-ahead log keeps every write instead";
         save.note(config, Severity::Info, text);
     }
@@ -93,6 +94,11 @@ fn finish_without_log(config: &mut Config, seen: &Seen) -> Result<(), ConfigErro
         dir.note(config, Severity::Info, "not used, because save and appendonly are off");
     }
     Ok(())
+}
+
+/// The warning for a node's first start in `dir`, if Redis has left its data there.
+pub fn unloaded_data_warning(dir: &Path) -> Option<String> {
+    has_redis_files(dir).then(|| format!("{} has data of Redis, but {NOT_LOADED}", dir.display()))
 }
 
 fn has_redis_files(dir: &Path) -> bool {

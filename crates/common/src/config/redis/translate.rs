@@ -138,8 +138,14 @@ impl Translator {
     ) -> Result<(), ConfigError> {
         let value = directive.value()?;
         let is_word = matches!(form, Form::YesNo | Form::Policy);
+        let mut word = if is_word { value.to_ascii_lowercase() } else { value.to_owned() };
+        let nearest = nearest_supported(&directive.name, &word);
+        if self.origin == Origin::File && nearest != word {
+            directive.warn(config, &format!("{value:?} is not supported; {nearest:?} is used"));
+            word = nearest;
+        }
         let text = form
-            .read(&if is_word { value.to_ascii_lowercase() } else { value.to_owned() })
+            .read(&word)
             .map_err(|reason| directive.invalid(&format!("is {value:?}: {reason}")))?;
         let may_differ = self.origin == Origin::File && NARROWER.contains(&&*directive.name);
         match directive.set(config, key, &text) {
@@ -208,6 +214,15 @@ impl Translator {
             }
         }
         Ok(())
+    }
+}
+
+/// The value that comes closest to one that only Redis accepts. Any other is returned as it is.
+fn nearest_supported(name: &str, value: &str) -> String {
+    match name {
+        "maxmemory-policy" => value.replace("-lrm", "-lru"),
+        "notify-keyspace-events" => value.replace(['o', 'c', 'a', 'S', 'T', 'I', 'V'], ""),
+        _ => value.to_owned(),
     }
 }
 
