@@ -94,6 +94,7 @@ class Production(Case):
         hosts.kill("cache1")
         hosts.run("scp crabcache_*.deb cache4:crabcache.deb; ssh cache4 dpkg -i crabcache.deb")
         hosts.until("crabcache cluster status | grep 'node 1 is on cache1; if it is lost'")
+        self.check_used_server_is_refused("cache4")
         self.check_configured_host_is_refused("cache4")
         # An interrupted command continues, and a repeated one adds no further node.
         hosts.run("! crabcache cluster replace 1 --host cache4 --timeout 0")
@@ -130,6 +131,13 @@ class Production(Case):
         pair = "for end in crt key; do ssh cache4 {} /etc/crabcache/node.$end /etc/crabcache/server.$end; done\n"
         told = hosts.run(pair.format("cp") + "cluster/deploy.sh cluster/node-4\n" + pair.format("cmp"))
         self.assertIn("kept /etc/crabcache/server.crt", told)
+
+    def check_used_server_is_refused(self, host: str) -> None:
+        self.hosts.until(f"ssh {host} crabcache cli -e -n 3 SET mine 1")
+        self.assertIn("has keys or clients", self.hosts.run(f"echo {host} > wrong/host; ! cluster/deploy.sh wrong 2>&1"))
+        self.assertEqual(self.hosts.run(f"ssh {host} crabcache cli -n 3 GET mine"), "1\n")
+        self.hosts.run(f"ssh {host} 'crabcache backup --to mine.crab && systemctl stop crabcache"
+                       " && mkdir old && mv /var/lib/crabcache/* old'")
 
     def check_configured_host_is_refused(self, host: str) -> None:
         file = "/etc/crabcache/crabcache.toml"

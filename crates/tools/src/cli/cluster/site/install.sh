@@ -31,6 +31,18 @@ put_unless_changed() {
         put "$1" "$1.installed"
     fi
 }
+# Whether the running server has neither keys nor other clients, as after the package has started it.
+is_unused() {
+    for _ in 1 2 3 4 5; do
+        info=$(timeout 20 env -i /usr/bin/crabcache cli -e INFO 2> /dev/null | tr -d '\r')
+        if echo "$info" | grep -qx loading:0; then
+            echo "$info" | grep -qx connected_clients:1 && ! echo "$info" | grep -q '^db[0-9]*:keys=[1-9]'
+            return
+        fi
+        sleep 1
+    done
+    return 1
+}
 
 [ "$(id -u)" -eq 0 ] || fail "run this script as root"
 systemctl cat crabcache.service > /dev/null 2>&1 || fail "install the crabcache package first"
@@ -40,7 +52,13 @@ if [ -e $etc/node.crt ] && ! cmp -s identity $etc/identity; then
 fi
 if [ ! -e $etc/node.crt ] && is_changed crabcache.toml && ! cmp -s $etc/crabcache.toml /usr/share/crabcache/crabcache.toml; then
     fail "this host has a server with its own configuration, so nothing was changed." \
-        "To make it this node, move $etc/crabcache.toml elsewhere"
+        "To make it this node, stop it, and move $etc/crabcache.toml elsewhere"
+fi
+if [ ! -e $etc/node.crt ] && systemctl --quiet is-active crabcache.service && ! is_unused; then
+    fail "this host runs a server that has keys or clients, or does not reply to INFO, so nothing was changed." \
+        "To make it this node, save its keys with 'crabcache backup --to FILE', run 'systemctl stop crabcache'," \
+        "move the content of /var/lib/crabcache elsewhere, and repeat this command." \
+        "'crabcache import FILE' then brings the keys into the cluster"
 fi
 
 for file in identity ca.crt node.key node.crt join.token cluster-settings.toml; do
