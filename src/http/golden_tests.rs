@@ -185,6 +185,7 @@ fn facts() -> NodeFacts {
             client_expiry: Some(7004),
             node_expiry: Some(7005),
             ca_expiry: Some(7006),
+            issuer_expiry: Some(7007),
             node_checksum: None,
             certificate_error: None,
             ignores_password: false,

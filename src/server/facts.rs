@@ -137,6 +137,7 @@ impl Server {
             client_expiry: expiry.client,
             node_expiry: expiry.node,
             ca_expiry: expiry.ca,
+            issuer_expiry: expiry.issuer,
             node_checksum: certificates.node_checksum(),
             certificate_error: certificates.error(),
             ignores_password: self.ignores_password(config),

@@ -314,6 +314,7 @@ fn certificates_are_renewed_and_their_ca_is_replaced_in_order() {
     let renew = "crabcache cluster ca renew --dir cluster/ca cluster/node-1";
     site.run("crabcache cluster init --hosts localhost --tls --out other");
     site.refused(&format!("{renew} other/node-1"), "has no node.crt of the cluster");
+    site.run(&format!("{renew} --deploy false 2>&1 | grep 'All directories were renewed'"));
     site.run(&format!("{renew} --tls-days 820 --deploy ./deploy"));
     site.operate("crabcache cluster status --sni balancer > status; ! grep expires status");
 
@@ -351,6 +352,25 @@ fn certificates_are_renewed_and_their_ca_is_replaced_in_order() {
         fs::write(site.path("cluster/ca/tls.toml"), text).expect("a file");
         site.refused(renew, reason);
     }
+}
+
+#[test]
+fn finding_warns_before_the_clients_ca_expires() {
+    let (_slots, site) = (Slots::one(), Site::new());
+    let _node = site.start_single("");
+    site.operate("crabcache cluster add --ca cluster/ca --no-wait --node 2 --out added");
+    site.run("cmp added/tls-ca.crt host/tls-ca.crt");
+    // The successor has the same name and a long life, but has not signed the certificate yet.
+    site.run(
+        "openssl x509 -in host/tls-ca.crt -signkey cluster/ca/tls-ca.key -days 5 \
+         -out cluster/tls-ca.crt",
+    );
+    let rotate = "crabcache cluster ca rotate-tls --dir cluster/ca --deploy ./deploy";
+    site.run(&format!("{rotate} start cluster/node-1"));
+    site.operate("crabcache cluster status | grep 'the CA that signed tls.cert expires in 4 days'");
+    site.operate("crabcache cluster status --json | tr -d ' \n' | grep '\"hosts\":.{[^}]*127.0'");
+    site.run(&format!("{rotate} switch cluster/node-1"));
+    site.operate("crabcache cluster status > status; ! grep expires status");
 }
 
 #[test]

@@ -282,6 +282,7 @@ fn https_needs_no_client_certificate() {
     for line in [
         "crabcache_certificate_expiry_timestamp_seconds{purpose=\"client\"} 3786912000\n",
         "crabcache_certificate_expiry_timestamp_seconds{purpose=\"ca\"} ",
+        "crabcache_certificate_expiry_timestamp_seconds{purpose=\"issuer\"} ",
         "crabcache_connections_closed_total{reason=\"handshake\"} 1\n",
     ] {
         assert!(page.contains(line), "{line} is missing in {page}");

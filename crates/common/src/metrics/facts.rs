@@ -92,6 +92,8 @@ pub struct AccessFacts {
     pub node_expiry: Option<u64>,
     /// When the first trusted authority expires.
     pub ca_expiry: Option<u64>,
+    /// When the authority that has signed the certificate for clients expires.
+    pub issuer_expiry: Option<u64>,
     /// The checksum of the certificates that a cluster's node has loaded.
     pub node_checksum: Option<String>,
     /// Why the certificate files could not be reloaded.

@@ -152,6 +152,9 @@ pub(super) const METRICS: &[Metric] = &[
     expiry("ca")
         .whole(|r| r.facts.access.ca_expiry.unwrap_or(0))
         .shown_if(|r| r.facts.access.ca_expiry.is_some()),
+    expiry("issuer")
+        .whole(|r| r.facts.access.issuer_expiry.unwrap_or(0))
+        .shown_if(|r| r.facts.access.issuer_expiry.is_some()),
     counter("crabcache_auth_failures_total", "Failed authentication attempts.")
         .whole(|r| r.counted.totals.auth_failures)
         .info("acl_access_denied_auth")

@@ -26,6 +26,8 @@ pub struct Expiry {
     pub node: Option<u64>,
     /// The first of the trusted authorities.
     pub ca: Option<u64>,
+    /// The authority that clients trust.
+    pub issuer: Option<u64>,
 }
 
 impl Certificates {
@@ -87,6 +89,7 @@ impl Certificates {
     pub fn expiry(&self) -> Expiry {
         let (client, ca) = self.client.as_ref().map(|client| client.expiry()).unzip();
         let (node, own_ca) = self.node.as_ref().map(|(node, _)| node.expiry()).unwrap_or_default();
-        Expiry { client, node, ca: ca.flatten().into_iter().chain(own_ca).min() }
+        let issuer = self.client.as_ref().and_then(|client| client.issuer_expiry());
+        Expiry { client, node, issuer, ca: ca.flatten().into_iter().chain(own_ca).min() }
     }
 }

@@ -4,7 +4,7 @@
 use super::pem::{PemFile, invalid};
 use super::provider::fastest_first;
 use super::token::digest;
-use super::{SecurityError, x509};
+use super::{SecurityError, issuer, x509};
 use crate::clock;
 use crate::config::{CertificateUsers, ClientCertificates, Tls};
 use arc_swap::ArcSwap;
@@ -33,6 +33,7 @@ struct Loaded {
     not_before: u64,
     expiry: u64,
     ca_expiry: Option<u64>,
+    issuer_expiry: Option<u64>,
 }
 
 /// The contents of the files.
@@ -41,6 +42,7 @@ struct Texts {
     key: PemFile,
     /// `None` if clients are not asked for certificates.
     ca: Option<PemFile>,
+    issuers: Vec<CertificateDer<'static>>,
 }
 
 impl ClientTls {
@@ -88,6 +90,11 @@ impl ClientTls {
         (current.expiry, current.ca_expiry)
     }
 
+    /// When the CA that has signed the node's certificate expires, if its file is beside that.
+    pub fn issuer_expiry(&self) -> Option<u64> {
+        self.current.load().issuer_expiry
+    }
+
     /// The names in a client's verified certificate that can select a user, as `tls.users` says.
     pub fn user_names(&self, certificate: &CertificateDer<'_>) -> Vec<String> {
         match self.settings.users {
@@ -113,12 +120,14 @@ impl Texts {
             cert: PemFile::read(&settings.cert)?,
             key: PemFile::read(&settings.key)?,
             ca: verifies.then(|| PemFile::read(&settings.ca)).transpose()?,
+            issuers: issuer::candidates(&settings.cert),
         })
     }
 
     fn digest(&self) -> [u8; 32] {
         let ca = self.ca.as_ref().map_or("", PemFile::text);
-        digest(&[self.cert.text(), "\0", self.key.text(), "\0", ca].map(str::as_bytes))
+        let texts = [self.cert.text(), "\0", self.key.text(), "\0", ca].map(str::as_bytes);
+        digest(&Vec::from_iter(texts.into_iter().chain(self.issuers.iter().map(|it| &it[..]))))
     }
 }
 
@@ -132,6 +141,7 @@ impl Loaded {
             return Err(invalid(&settings.cert, "the certificate has expired"));
         }
         let expiry = x509::first_expiry(&chain).unwrap_or(validity.not_after);
+        let issuer_expiry = issuer::expiry(&chain, &texts.issuers, &provider, expiry);
         let key = Arc::new(texts.cert.with_key(&texts.key, &provider)?);
         let (verifier, ca_expiry) = verifier(settings, texts.ca.as_ref(), &provider)?;
         let config = |verifier| {
@@ -153,6 +163,7 @@ impl Loaded {
             not_before: validity.not_before,
             expiry,
             ca_expiry,
+            issuer_expiry,
         })
     }
 }

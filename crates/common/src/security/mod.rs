@@ -9,6 +9,7 @@ mod error;
 mod files;
 mod home_made;
 mod identity;
+mod issuer;
 mod join;
 mod name;
 mod outgoing;

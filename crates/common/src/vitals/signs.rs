@@ -127,6 +127,7 @@ impl Signs<'_> {
         let access = &self.facts.access;
         let certificates = [
             ("tls.cert", access.client_expiry),
+            ("the CA that signed tls.cert", access.issuer_expiry),
             ("cluster.cert", access.node_expiry),
             ("a CA in tls.ca or cluster.ca", access.ca_expiry),
         ];

@@ -8,7 +8,7 @@ use super::node_file::{NODE_FILE, NewNode, certified, update};
 use super::password::User;
 use super::ports::{host, is_local};
 use super::site::{Site, around};
-use super::tls_ca::{SERVER_CERT, TLS_CA_KEY, TlsCa};
+use super::tls_ca::{SERVER_CERT, TLS_CA_KEY, TlsCa, copy_ca};
 use super::wait::{Progress, Watch};
 use super::{CallResult, Waiting, inherit, print, refuse, shell_path};
 use crate::cli::Settings;
@@ -145,6 +145,7 @@ pub(super) fn prepare(
         node.token = Some(token(&options.target, node.id, None)?);
     }
     let path = node.write(&authority, &out)?;
+    copy_ca(&around(&options.ca), &out)?;
     if let Some(old) = replaces {
         update(&out.join(REPLACES), &format!("{old}\n"))?;
     }

@@ -9,7 +9,7 @@ use super::node_file::{
 use super::password::{self, User};
 use super::ports::{NodePorts, host, is_local};
 use super::site::{ADMIN_ENV, DEPLOY, HAPROXY, Inventory, PACKAGE_SETTINGS, PROMETHEUS, Site};
-use super::tls_ca::{Profile, TLS_CA_CERT, TLS_CA_KEY, TlsCa};
+use super::tls_ca::{Profile, TLS_CA_CERT, TLS_CA_KEY, TlsCa, copy_ca};
 use super::{CallResult, other, print, refuse, shell_path};
 use crate::cli::client::CallError;
 use crate::config::shared::{self, Values};
@@ -166,7 +166,10 @@ impl InitOptions {
     fn sets(&self) -> Result<Sets, CallError> {
         let mut sets = Sets::default();
         if self.systemd && self.shares_hosts() {
-            return refuse("--systemd needs a host for each node, since the packages run only one");
+            return refuse(
+                "--systemd needs a host for each node, since the packages run only one. All \
+                 loopback addresses count as one host",
+            );
         }
         let defaults = PACKAGE_SETTINGS.into_iter().filter(|_| self.systemd);
         for set in defaults.chain(self.sets.iter().map(String::as_str)) {
@@ -283,6 +286,7 @@ impl Plan {
         }
         for node in &self.nodes {
             node.write(&authority, &dir.join(directory(node)))?;
+            copy_ca(dir, &dir.join(directory(node)))?;
         }
         for (user, password) in &self.passwords {
             write_private(&user.file(dir), &format!("{password}\n"))?;

@@ -186,6 +186,15 @@ pub(super) fn certificates_in(path: &Path) -> Result<String, CallError> {
     PemFile::read(path).and_then(|file| file.certificates_pem()).map_err(other)
 }
 
+/// Copies [`TLS_CA_CERT`] to a node with a generated certificate, which warns before it expires.
+pub(super) fn copy_ca(from: &Path, node: &Path) -> CallResult {
+    let path = from.join(TLS_CA_CERT);
+    if path.exists() && has_generated_certificate(node)? {
+        update(&node.join(TLS_CA_CERT), &certificates_in(&path)?)?;
+    }
+    Ok(())
+}
+
 /// Whether a directory has a [`SERVER_CERT`] that is not the operator's own. The issuer's name
 /// decides, because its key may have been lost or replaced.
 pub(super) fn has_generated_certificate(dir: &Path) -> Result<bool, CallError> {

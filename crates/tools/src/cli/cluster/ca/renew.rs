@@ -92,6 +92,8 @@ pub(super) fn run(options: &RenewOptions) -> Result<String, CallError> {
         }
         text.push('\n');
     }
-    deploy.run(paths)?;
+    deploy.run(paths).map_err(|error| {
+        other(format!("{error}\nAll directories were renewed, and any others were deployed"))
+    })?;
     Ok(text + &deploy.reminder("these files"))
 }
