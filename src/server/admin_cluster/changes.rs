@@ -246,12 +246,27 @@ impl Wish<'_> {
         Ok(others.len())
     }
 
+    /// Warns if the other nodes, or those of them that are up, are too few for all replicas.
     fn fewer_copies(&self, others: usize) -> String {
-        let factor = self.state.settings.factor_max();
-        if others >= factor {
-            return String::new();
+        let (factor, mut note) = (self.state.settings.factor_max(), String::new());
+        if others < factor {
+            note =
+                format!("; the effective replication factor will be {others} instead of {factor}");
+            if others >= usize::from(self.state.settings.factor) {
+                note += " for synchronous databases";
+            }
         }
-        format!("; the effective replication factor will be {others} instead of {factor}")
+        let heirs = self.state.nodes.iter().filter(|(id, it)| **id != self.id && it.takes_copies());
+        let down = BTreeSet::from_iter(heirs.map(|(id, _)| *id).filter(|id| !self.up.contains(id)));
+        let (left, id) = (others - down.len(), self.id.number());
+        if !down.is_empty() && left < factor {
+            note += &format!(
+                "; warning: with {} down, only {left} of {factor} copies will be on running nodes, \
+                 unless you run `crabcache cluster undrain {id}`",
+                name_nodes(&down)
+            );
+        }
+        note
     }
 
     fn forget(&self, node: &Node, force: bool) -> Changed {

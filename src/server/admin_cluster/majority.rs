@@ -3,15 +3,24 @@
 use super::message;
 use crate::worker::{ClusterAdmin, Shared};
 use cluster::control::Settings;
-use cluster::control::majority::{Summary, name_nodes};
+use cluster::control::majority::{Census, Presence, Summary, name_nodes};
 use cluster::database::name_groups;
 use cluster::node::NodeId;
 use cluster::slot::Group;
 use std::collections::BTreeSet;
 
+/// Why there is no majority, and what to rule out before a recovery; `None` if there is one.
+pub(super) fn diagnosis(census: &Census) -> Option<String> {
+    let mut text = census.diagnosis()?;
+    if !census.nodes(Presence::Unreachable).is_empty() {
+        text += ". Check the hosts' load first: a node that is starved of CPU or memory looks lost";
+    }
+    Some(text)
+}
+
 /// The error for a change that cannot be committed, if this node has found the majority lost.
 pub(super) fn refusal(admin: &dyn ClusterAdmin) -> Option<String> {
-    let diagnosis = admin.census()?.diagnosis()?;
+    let diagnosis = diagnosis(&admin.census()?)?;
     Some(format!("ERR the cluster cannot change without a majority of its voters: {diagnosis}"))
 }
 

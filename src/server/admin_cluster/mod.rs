@@ -229,7 +229,7 @@ impl Server {
         let (published, view) = (admin.published(), self.shared.views.get());
         let census = admin.census().filter(|census| !census.has_majority());
         let (up, lost_majority) = match census {
-            Some(census) => (census.nodes(Presence::Survivor), census.diagnosis()),
+            Some(census) => (census.nodes(Presence::Survivor), majority::diagnosis(&census)),
             None => (up(&self.shared, &published), None),
         };
         let copies = self.shared.others.copies.get();

@@ -96,7 +96,11 @@ impl OptionNames {
 
     /// Explains a handshake that ended without a TLS error.
     pub(super) fn no_handshake(self, event: &str) -> String {
-        format!("{event}. If this port does not speak TLS, {}", self.tls_off)
+        format!(
+            "{event}. The server may be stalled, or a proxy may have no working node. If this port \
+             does not speak TLS, {}",
+            self.tls_off
+        )
     }
 
     /// Explains a TLS connection that ended before its first reply.
@@ -139,7 +143,10 @@ impl OptionNames {
                 "Pass the token or password with {password}, and a user with {flag}user NAME"
             ),
             "WRONGPASS" => {
-                format!("Check the user ({flag}user NAME) and the password (the URL, {password})")
+                format!(
+                    "Check the user ({flag}user NAME) and the password (the URL, {password}). \
+                     Without them, the user is `default` and the password is empty"
+                )
             }
             "NOPERM" => format!(
                 "Grant the permission with ACL SETUSER, or log in as another user with {flag}user \

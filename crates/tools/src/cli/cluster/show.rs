@@ -277,7 +277,7 @@ pub(super) fn waits(status: &Status) -> String {
     };
     format!(
         "; waiting for node {node}, which is down: `crabcache cluster remove {node}` continues \
-         without it, if it cannot be started again"
+         without it, if it cannot be started again, and `replace {node}` also adds a successor"
     )
 }
 

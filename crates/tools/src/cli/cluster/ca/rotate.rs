@@ -55,7 +55,8 @@ enum Obstacle {
     #[error("node {0} is a member, but its directory was not given")]
     NoDirectory(u64),
     #[error(
-        "node {0} is down: start it, remove it with `crabcache cluster forget`, or use --offline"
+        "node {0} is down: start it, or run `crabcache cluster replace {0}` if it is lost. For a \
+         stopped cluster, use --offline"
     )]
     Down(u64),
     #[error("cannot query node {0}: {1}")]

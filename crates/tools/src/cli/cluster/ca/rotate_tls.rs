@@ -83,7 +83,10 @@ pub(super) fn run(options: &RotateTlsOptions) -> Result<String, CallError> {
         (Step::Switch, Some(next)) if trusted.contains(&next) => {
             switch(dir, has_switched, &nodes)?;
             let copy = deploy.reminder("server.crt and server.key");
-            format!("the new CA has signed each server.crt\n{copy}next: the same with `finish`\n")
+            format!(
+                "the new CA has signed each server.crt\n{copy}next: the same with `finish` once \
+                 your clients connect, or with `revert` if they do not\n"
+            )
         }
         (Step::Revert, Some(_)) => {
             revert(dir, has_switched, &nodes)?;
