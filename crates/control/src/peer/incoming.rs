@@ -127,7 +127,15 @@ impl Outsiders {
 /// `None` if the other node has given up, as it may when it dials just before this one starts, or
 /// just before it learns that one of the two was removed.
 async fn handshake(core: &Core, incoming: Incoming) -> Result<Option<(Connection, Peer)>, String> {
-    let connecting = incoming.accept().map_err(|error| error.to_string())?;
+    let connecting = match incoming.accept() {
+        // A late packet of an abandoned attempt looks like a new one, but cannot be decrypted.
+        Err(ConnectionError::TransportError(error))
+            if error.code == TransportErrorCode::PROTOCOL_VIOLATION =>
+        {
+            return Ok(None);
+        }
+        accepted => accepted.map_err(|error| error.to_string())?,
+    };
     let time = Duration::from_millis(limits::PEER_DIAL_MS_MAX);
     let Ok(connection) = timeout(time, connecting).await else {
         return Err("the handshake timed out".into());
