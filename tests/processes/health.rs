@@ -1,6 +1,7 @@
 //! `cluster status` reports what clients experience, and shows every node and database.
 
-use serde_json::Value;
+use serde_json::{Value, json};
+use std::net::UdpSocket;
 use testkit::dashboard::Browser;
 use testkit::disk::Disk;
 use testkit::nodes::{Nodes, answered};
@@ -29,6 +30,30 @@ fn until_status(nodes: &Nodes, exit_code: i32, parts: &[&str]) {
     });
 }
 
+/// Sends QUIC Initial packets that cannot be decrypted, like the late ones of a closed connection.
+fn send_stray_packets(address: &str) {
+    let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
+    // Only one in four has valid reserved bits.
+    for filler in 0..32 {
+        let mut packet = [&[0xc0, 0, 0, 0, 1, 8][..], &[filler; 8], &[0, 0, 0x44, 0x9e]].concat();
+        packet.resize(1200, filler);
+        socket.send_to(&packet, address).expect("a sent packet");
+    }
+}
+
+#[test]
+fn findings_name_their_hosts_in_json_and_in_the_log() {
+    let mut nodes = Nodes::start(3, &[]);
+    nodes.kill(3);
+    let hosts = json!([{ "node": 3, "host": "127.0.0.1" }]);
+    eventually("the host in the status", || finding(&nodes, "node_down")["hosts"] == hosts);
+    eventually("the host in the log", || {
+        nodes.said(1).contains(r#"finding: node 3 is down code="node_down" hosts="127.0.0.1""#)
+    });
+    let events = Browser::new(nodes.http_port(1)).get("/v1/events").json();
+    assert!(events.as_array().expect("events").iter().any(|it| it["hosts"] == hosts), "{events}");
+}
+
 #[test]
 fn first_start_warns_of_nothing_but_a_node_that_loses_its_cluster_does() {
     let mut nodes = Nodes::prepare(3, &[], (0, ""));
@@ -38,6 +63,7 @@ fn first_start_warns_of_nothing_but_a_node_that_loses_its_cluster_does() {
             nodes.said(number).contains("waiting for seed")
         });
     }
+    send_stray_packets(&nodes.control_addresses()[0]);
     nodes.start_one(3);
     nodes.until_well();
     for number in 1..=3 {
@@ -52,6 +78,7 @@ fn first_start_warns_of_nothing_but_a_node_that_loses_its_cluster_does() {
     (2..=3).for_each(|number| nodes.kill(number));
     let is_warning = |line: &str| line.contains("WARN") && line.contains("is not in sync");
     eventually("a warning", || nodes.said(1).lines().any(is_warning));
+    until_status(&nodes, 1, &["recover-majority", "starved of CPU"]);
 }
 
 #[test]
@@ -108,4 +135,15 @@ fn waiting_client_is_reported_although_no_cause_is_detected() {
     assert_eq!(finding(&nodes, "writes_stalled")["node"], 1);
     disk.heal();
     until_status(&nodes, 0, &[]);
+}
+
+#[test]
+fn drain_warns_if_too_few_nodes_are_up_for_all_copies() {
+    let mut nodes = Nodes::start(3, &[]);
+    nodes.kill(3);
+    eventually("the warning", || {
+        nodes.try_operate(1, &["undrain", "2", "--no-wait"]);
+        let told = nodes.try_operate(1, &["drain", "2", "--no-wait"]).stdout;
+        String::from_utf8_lossy(&told).contains("with node 3 down, only 1 of 2 copies")
+    });
 }

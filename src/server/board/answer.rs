@@ -9,7 +9,7 @@ use crate::acl::User;
 use crate::clock;
 use crate::limits::board::ROWS_MAX;
 use crate::server::admin_cluster::synchronous;
-use crate::vitals::{Finding, Overview, Question, Reply, Row, Vitals, overview};
+use crate::vitals::{Finding, Level, Overview, Question, Reply, Row, Vitals, overview};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,18 @@ impl Event {
 
     pub(super) fn ended(what: Finding, at_ms: u64) -> Event {
         Event { at_ms, begun: false, what }
+    }
+
+    /// Logs the event unless it is a notice. It is no warning, because a planned restart causes
+    /// findings too, and a fault is logged as one where it occurs.
+    pub(super) fn log(&self) {
+        let Finding { code, level, hosts, title, .. } = &self.what;
+        if *level != Level::Notice {
+            let hosts = Vec::from_iter(hosts.iter().map(|it| it.host.as_str())).join(",");
+            let hosts = Some(hosts.as_str()).filter(|hosts| !hosts.is_empty());
+            let change = if self.begun { "new" } else { "resolved" };
+            tracing::info!(code = &**code, hosts, "{change} finding: {title}");
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use super::remote::Query;
 use crate::clock;
 use crate::config::{self, Service};
 use crate::limits::board::OUTAGE_WITNESSES_MAX;
+use crate::vitals::Finding;
 use cluster::node::{ClientAddress, Node, NodeId};
 use futures_util::future::join_all;
 use serde::Serialize;
@@ -82,6 +83,15 @@ impl Server {
         };
         members(seen).map(describe).collect()
     }
+}
+
+/// Completes findings with the hosts of the nodes that they name.
+pub(super) fn resolve_hosts(findings: &mut [Finding], seen: Option<&Seen>) {
+    let host_of = |number| {
+        let node = seen?.published.state.nodes.get(&NodeId::new(number)?)?;
+        Some(config::host_of(&node.addresses.control))
+    };
+    findings.iter_mut().for_each(|finding| finding.resolve_hosts(host_of));
 }
 
 fn members(seen: &Seen) -> impl Iterator<Item = (&NodeId, &Node)> {

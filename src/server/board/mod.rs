@@ -130,6 +130,7 @@ impl Server {
         let inner = self.board.inner.lock();
         findings.extend(inner.policies.clone());
         findings.extend(inner.silence.findings());
+        members::resolve_hosts(&mut findings, Some(seen));
         inner.cluster_since.date(&mut findings, clock::now().0);
         findings
     }

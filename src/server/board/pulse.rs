@@ -3,6 +3,7 @@
 use super::super::Server;
 use super::super::admin_cluster::status::Seen;
 use super::answer::Event;
+use super::members::resolve_hosts;
 use super::traffic::Rates;
 use super::{Inner, misplaced, seen_cluster};
 use crate::clock;
@@ -12,8 +13,7 @@ use crate::limits::board::{DISK_RATE_NANOS, DISK_SEGMENTS_MIN, EVENTS_MAX};
 use crate::limits::{MAX_MEMORY_BYTES_MIN, WORKER_STALL_MS_MAX, board};
 use crate::metrics::{Distribution, Process, PulseTotals};
 use crate::vitals::{
-    CgroupMemory, ClusterFacts, DatabaseSample, Disk, Finding, Pulse, Series, Signs, Startup,
-    Totals, headline,
+    CgroupMemory, DatabaseSample, Disk, Finding, Pulse, Series, Signs, Startup, Totals, headline,
 };
 use cluster::database::Database;
 use std::path::PathBuf;
@@ -171,9 +171,9 @@ impl Server {
         let syncs = facts.log.sync_latency.clone();
         let (items, traffic) = (sum(|shard| shard.items), counted);
         inner.counted = Some(Counted { totals, traffic, syncs, around, looks, items, used_bytes });
-        let cluster = seen.as_ref().map(Seen::facts);
-        inner.find(headline(own), cluster.as_ref().map(ClusterFacts::findings));
-        inner.seen = seen.zip(cluster).map(|(seen, facts)| seen_cluster(&seen, facts.groups));
+        let events = inner.find(headline(own), seen.as_ref());
+        drop(inner);
+        events.iter().for_each(Event::log);
     }
 
     /// Returns the findings about commands that have recently failed, waited or been forwarded.
@@ -238,14 +238,19 @@ impl Inner {
         }
     }
 
-    /// Notes findings, and what has changed since the last ones.
-    fn find(&mut self, mut own: Vec<Finding>, cluster: Option<Vec<Finding>>) {
+    /// Notes findings, and returns what has changed since the last ones.
+    fn find(&mut self, mut own: Vec<Finding>, seen: Option<&Seen>) -> Vec<Event> {
+        resolve_hosts(&mut own, seen);
         let now_ms = clock::now().0;
         let mut changes = self.since.update(&mut own, now_ms);
         self.own = own;
-        if let Some(mut cluster) = cluster {
+        if let Some(seen) = seen {
+            let facts = seen.facts();
+            let mut cluster = facts.findings();
+            self.seen = Some(seen_cluster(seen, facts.groups));
             cluster.extend(self.policies.clone());
             cluster.extend(self.silence.findings());
+            resolve_hosts(&mut cluster, Some(seen));
             self.startup.update(&cluster, clock::monotonic_nanos() / 1_000_000);
             if self.startup == Startup::Finished {
                 let (begun, ended) = self.cluster_since.update(&mut cluster, now_ms);
@@ -256,12 +261,14 @@ impl Inner {
         }
         let begun = changes.0.into_iter().map(|one| Event::begun(one, now_ms));
         let ended = changes.1.into_iter().map(|one| Event::ended(one, now_ms));
-        for event in ended.chain(begun) {
+        let events: Vec<Event> = ended.chain(begun).collect();
+        for event in &events {
             if self.events.len() >= EVENTS_MAX {
                 self.events.pop_back();
             }
-            self.events.push_front(event);
+            self.events.push_front(event.clone());
         }
+        events
     }
 }
 

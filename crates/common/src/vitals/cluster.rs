@@ -137,24 +137,27 @@ impl ClusterFacts {
         if let Some(affected) = affected(|groups| groups.without_primary) {
             let title = format!("{affected} have no primary");
             let databases = self.unavailable.without_primary;
-            found.push(outage("groups_unserved", title, databases).detail(self.waits()));
+            let awaited = self.awaited.keys().flatten().chain(&self.awaited_by_slots).copied();
+            let finding = outage("groups_unserved", title, databases).detail(self.waits());
+            found.push(finding.naming(awaited.filter(|_| self.leased)));
         }
-        let mut add = |code, title| found.push(Finding::new(code, None, title));
         if let Some(affected) = affected(|groups| groups.under_replicated) {
-            add("few_copies", format!("{affected} are under-replicated"));
+            let title = format!("{affected} are under-replicated");
+            found.push(Finding::new("few_copies", None, title));
         }
-        let down = self.members.iter().filter(|member| !member.up);
-        let down: Vec<String> = down.map(|member| member.node.to_string()).collect();
-        match &down[..] {
-            [] => {}
-            [one] => add("node_down", format!("node {one} is down")),
-            _ => add("node_down", format!("nodes {} are down", down.join(", "))),
-        }
+        let down = || self.members.iter().filter(|member| !member.up).map(|member| member.node);
+        let title = match &Vec::from_iter(down().map(|node| node.to_string()))[..] {
+            [] => None,
+            [one] => Some(format!("node {one} is down")),
+            several => Some(format!("nodes {} are down", several.join(", "))),
+        };
+        found.extend(title.map(|title| Finding::new("node_down", None, title).naming(down())));
         if !self.leased && !self.has_withdrawn {
             let asked = self.asked.map_or("this node".into(), |id| format!("node {id}"));
             let title = format!("{asked} cannot reach a quorum of voters");
             let cause = self.lost_majority.as_deref().unwrap_or_default();
-            found.push(Finding::new("no_majority", None, title).detail(cause));
+            let finding = Finding::new("no_majority", None, title).detail(cause);
+            found.push(finding.naming(down().chain(self.asked)));
         }
         if !self.has_leader {
             let title = "no Raft leader is known, so the topology cannot change";
@@ -240,7 +243,11 @@ pub fn policies_differ(
         }
     };
     let title = format!("nodes have different {what}");
-    Some(Finding::new("policies_differ", None, title).detail(detail))
+    Some(
+        Finding::new("policies_differ", None, title)
+            .detail(detail)
+            .naming(policies.keys().copied()),
+    )
 }
 
 /// Lists the value of each node, unless all have the same.

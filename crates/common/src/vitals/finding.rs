@@ -97,6 +97,9 @@ pub struct Finding {
     pub level: Level,
     /// The node that it is about, by its number; `None` if it is about all, or there is only one.
     pub node: Option<u64>,
+    /// The nodes that it names, with their hosts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<NodeHost>,
     /// The databases that it affects, where that is known.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub databases: Vec<u8>,
@@ -110,13 +113,39 @@ pub struct Finding {
     pub since_ms: u64,
 }
 
+/// A node that a finding names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeHost {
+    /// The node's number.
+    pub node: u64,
+    /// The host that it advertises, once [`Finding::resolve_hosts`] has looked it up.
+    pub host: String,
+}
+
 impl Finding {
     /// Creates a finding with the level that belongs to its code.
     pub(super) fn new(code: &'static str, node: Option<u64>, title: String) -> Finding {
         let known = CODES.iter().find(|(known, _)| *known == code);
         let level = known.map_or(Level::Attention, |(_, level)| *level);
-        let (databases, detail) = Default::default();
-        Finding { code: code.into(), level, node, databases, title, detail, since_ms: 0 }
+        let (hosts, databases, detail) = Default::default();
+        Finding { code: code.into(), level, node, hosts, databases, title, detail, since_ms: 0 }
+            .naming(node)
+    }
+
+    /// Adds nodes that its text names.
+    pub(super) fn naming(mut self, nodes: impl IntoIterator<Item = u64>) -> Finding {
+        self.hosts.extend(nodes.into_iter().map(|node| NodeHost { node, host: String::new() }));
+        self.hosts.sort_by_key(|named| named.node);
+        self.hosts.dedup();
+        self
+    }
+
+    /// Looks up the hosts of the nodes that it names, and leaves out those that are unknown.
+    pub fn resolve_hosts<'a>(&mut self, host_of: impl Fn(u64) -> Option<&'a str>) {
+        self.hosts.retain_mut(|named| {
+            named.host = host_of(named.node).unwrap_or_default().to_owned();
+            !named.host.is_empty()
+        });
     }
 
     /// Adds the databases that it affects.

@@ -85,7 +85,8 @@ fn of_links(published: &Published, links: &Links, plane: Plane) -> Option<Findin
         count => format!("{count} {kind} links are down, including those between {names}"),
     };
     let detail = format!("check UDP traffic to {}", Vec::from_iter(addresses).join(", "));
-    Some(Finding::new(code, None, title).detail(detail))
+    let ends = links.iter().take(NAMED_LINKS_MAX).flat_map(|(a, b)| [a.number(), b.number()]);
+    Some(Finding::new(code, None, title).detail(detail).naming(ends))
 }
 
 fn address(published: &Published, id: NodeId, plane: Plane) -> &str {

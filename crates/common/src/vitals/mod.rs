@@ -27,7 +27,7 @@ pub use balance::{SwapReport, balance_findings};
 pub use cluster::{ClusterFacts, Member, Unavailable, policies_differ, replicas_do_not_fit};
 pub use dashboard::{Board, Refusal, Reply, Request, Visitor};
 pub use data_limit::DataLimit;
-pub use finding::{CODES, Finding, Level, REPLICAS_DO_NOT_FIT, Since, headline};
+pub use finding::{CODES, Finding, Level, NodeHost, REPLICAS_DO_NOT_FIT, Since, headline};
 pub use fragmentation::{Fragmentation, Gaps, HeapSample};
 pub use fullness::{Unevictable, memory_nearly_full};
 pub use history::{History, Pulse, Series, Totals};
