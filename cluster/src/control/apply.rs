@@ -244,9 +244,11 @@ impl ControlState {
                 } else if restored {
                     let place = config.in_sync.iter_mut().find(|member| member.node == now.node);
                     place.into_iter().for_each(|member| *member = now);
-                    // Its files may lack any number of writes.
-                    config.continuity = Continuity(Some(Epoch(config.epoch.0 + 1)));
                 }
+            }
+            if config.in_sync.contains(&now) {
+                // Its files may lack any number of writes, since even intact ones can be a copy.
+                config.continuity = Continuity(Some(Epoch(config.epoch.0 + 1)));
             }
             config.version += 1;
         }

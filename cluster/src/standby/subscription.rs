@@ -35,6 +35,8 @@ pub struct Head {
     pub link: u64,
     /// The ID of the switchover in progress.
     pub switchover: Option<u64>,
+    /// Whether all nodes of the cluster log read marks, which those of release 0.1.1 do not.
+    pub has_read_marks: bool,
 }
 
 /// What to do next for a subscription.
@@ -44,6 +46,8 @@ pub enum Next {
     Send(Step),
     /// Copy the group, and then call [`Subscription::after_copy`].
     Copy,
+    /// Log the state that [`Upstream::with_read_mark`] returns, and poll again later.
+    Mark,
     /// The standby has been sent everything.
     Current,
     /// Nothing can be sent now. The standby has been sent all records from before this time.
@@ -99,7 +103,9 @@ impl Subscription {
         if let Some(time) = self.copied {
             return self.end_copy(head, from, time);
         }
-        if self.held.is_some_and(|held| backlog.is_later(head.group, from, held.time)) {
+        if head.upstream.read_mark(head.link).is_some_and(|mark| mark.epoch < from.epoch)
+            || self.held.is_some_and(|held| backlog.is_later(head.group, from, held.time))
+        {
             return self.copy_if(head, false);
         }
         let seal = head.switchover.and_then(|id| head.upstream.seal_of(id));
@@ -108,7 +114,7 @@ impl Subscription {
             return if is_new { Next::Send(Step::Sealed(seal.id)) } else { Next::Current };
         }
         if from == head.position {
-            return Next::Current;
+            return head.until_marked().filter(|it| *it == Next::Mark).unwrap_or(Next::Current);
         }
         let prefers_copy = self.held.is_some_and(|held| held.prefers_copy);
         let Some(records) = backlog.after(head.group, from).filter(|_| !prefers_copy) else {
@@ -122,6 +128,9 @@ impl Subscription {
                 self.replace(head, from, backlog)
             };
         };
+        if let Some(next) = head.until_marked() {
+            return next;
+        }
         let last = head.replicated.min(seal.map_or(head.position, |seal| seal.at).seq);
         let mut next = Next::Behind(GroupTime(0));
         for record in records {
@@ -143,6 +152,9 @@ impl Subscription {
             *self = Subscription::new(Cursor::Start, None);
             return head.copy_or_wait();
         }
+        if let Some(next) = head.until_marked() {
+            return next;
+        }
         if head.replicated < position.seq && !Mutant::UnreplicatedCopy.is_on() {
             return Next::Behind(GroupTime(0));
         }
@@ -154,8 +166,10 @@ impl Subscription {
         // This cluster logs no deletion of a key that it has evicted, so the other would keep it.
         let is_complete = !head.upstream.is_partial || Mutant::ResumePartialGroup.is_on();
         let is_same = head.upstream.position == position || Mutant::AnySealResumes.is_on();
+        // A read mark has replaced the position, so a standby that asks again needs a copy.
+        let is_known = head.upstream.read_mark(head.link).is_none();
         match head.upstream.seal_of(head.link) {
-            Some(seal) if is_complete && is_same => {
+            Some(seal) if is_complete && is_known && is_same => {
                 (self.cursor, self.held) = (Cursor::After(seal.at), None);
                 Next::Send(Step::Records(seal.at, GroupTime(0)))
             }
@@ -202,6 +216,18 @@ impl Subscription {
 }
 
 impl Head {
+    /// What has to happen before the standby may get a position of this epoch: no failover may
+    /// bring back an earlier read mark. A seal removes the mark, which has the same effect.
+    fn until_marked(&self) -> Option<Next> {
+        let seal = self.switchover.and_then(|id| self.upstream.seal_of(id));
+        let mark = self.upstream.read_mark(self.link).filter(|it| it.epoch == self.position.epoch);
+        match mark.or(seal.map(|seal| seal.at)) {
+            _ if !self.has_read_marks => None,
+            Some(at) => (self.replicated < at.seq).then_some(Next::Behind(GroupTime(0))),
+            None => Some(Next::Mark),
+        }
+    }
+
     /// No copy begins during a switchover. It would empty a group that the standby may already have
     /// reported as sealed.
     fn copy_or_wait(&self) -> Next {

@@ -10,7 +10,8 @@ use crate::slot::Group;
 /// A group's position in the log of the active cluster. The default means that it has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Upstream {
-    /// The [`Pairing::link`] under which the group has received `position`; 0 for its own log.
+    /// The [`Pairing::link`] under which the group has received `position`; 0 for its own log,
+    /// and the link's complement for a [read mark](Upstream::read_mark).
     pub link: u64,
     /// The last record that the group contains. If the group has diverged, the epoch is 0, which no
     /// record has, and the sequence number is the [`Pairing::version`] of that time.
@@ -117,6 +118,20 @@ impl Upstream {
     /// The seal of this switchover, if the group has it.
     pub fn seal_of(&self, switchover: u64) -> Option<Seal> {
         self.seal.filter(|seal| seal.id == switchover)
+    }
+
+    /// On the active cluster, a record of the last epoch in which the standby of this link was
+    /// served. A cluster that is restored from files repeats its epochs, but cannot repeat their
+    /// marks without the standby. A standby with a later epoch therefore has another log.
+    pub fn read_mark(&self, link: u64) -> Option<Position> {
+        (self.link == !link).then_some(self.position)
+    }
+
+    /// The state after a read mark that is logged as the record `own`; `None` if the group must not
+    /// get one. Release 0.1.1 takes it for a position under another link, and ignores it.
+    pub fn with_read_mark(self, pairing: &Pairing, own: Position) -> Option<Upstream> {
+        let marked = Upstream { link: !pairing.link, position: own, ..self };
+        (pairing.role == Role::Active).then_some(marked)
     }
 
     /// The state after a step that is logged as the record `own`; `None` if the step cannot follow.

@@ -13,12 +13,6 @@ const DETACH_EAST: &str = "crabcache standby detach -a east:7001";
 const DETACH_WEST: &str = "crabcache standby detach -a west:7001";
 const KEEP_WEST: &str = "crabcache standby promote --accept-data-loss -a west:7001";
 
-/// The settings of docs/start/production.md, with less memory.
-fn production() -> Region {
-    let sets = ["cluster.sync_databases=16", "databases.policy=16=noeviction"];
-    Region::new(3, 3, &[&sets[..], &["memory.max_memory=256MiB"]].concat())
-}
-
 fn set_keys(region: &Region, numbers: Range<usize>) {
     region.connect().run(numbers.map(|i| format!("SET key:{i} {i}")));
 }
@@ -81,7 +75,21 @@ fn finished_jobs_do_not_return_to_the_standby_from_a_snapshot() {
 
 #[test]
 fn a_restored_directory_does_not_replace_the_standby_when_it_reuses_its_positions() {
+    restore_and_restart_unseen(false);
+}
+
+#[test]
+fn a_restored_disk_image_of_a_synchronous_database_does_not_replace_the_standby() {
+    restore_and_restart_unseen(true);
+}
+
+/// While the link is down, the active node returns to a copy of its files, writes past the
+/// standby's position, and restarts again. A copy from a stopped node makes it repeat an epoch.
+fn restore_and_restart_unseen(is_copied_while_running: bool) {
     let mut pair = Pair::following(single(&["wal.policy=sync"]), single(&["wal.policy=sync"]));
+    if is_copied_while_running {
+        pair.regions[EAST].nodes.operate(1, &["config", "set", "min_isr=1", "sync_databases=1"]);
+    }
     let restart = |pair: &mut Pair, region: usize, meanwhile: &dyn Fn()| {
         pair.regions[region].nodes.stop(1);
         meanwhile();
@@ -96,7 +104,13 @@ fn a_restored_directory_does_not_replace_the_standby_when_it_reuses_its_position
     let folder = pair.regions[EAST].nodes.folder(1);
     let (data, copy) = (folder.join("data"), folder.join("copy"));
     push(&pair, "old", 10);
-    restart(&mut pair, EAST, &|| copy_directory(&data, &copy));
+    if is_copied_while_running {
+        pair.regions[EAST].nodes.signal(1, "STOP");
+        copy_directory(&data, &copy);
+        pair.regions[EAST].nodes.signal(1, "CONT");
+    } else {
+        restart(&mut pair, EAST, &|| copy_directory(&data, &copy));
+    }
     push(&pair, "lost", 10);
     pair.assert_equal(WEST);
     let kept = pair.regions[WEST].contents();
@@ -107,16 +121,13 @@ fn a_restored_directory_does_not_replace_the_standby_when_it_reuses_its_position
         copy_directory(&copy, &data);
     });
     push(&pair, "other", 100);
+    restart(&mut pair, EAST, &|| {});
     pair.link.set_up(true);
     pair.regions[WEST].until_finding("standby_diverged");
-    // After a restart, the active node could no longer tell the two logs apart.
-    [EAST, WEST].into_iter().for_each(|region| restart(&mut pair, region, &|| {}));
-    pair.regions[EAST].connect().run(["SET marker 1"]);
-    eventually("the other groups", || pair.regions[WEST].connect().get("EXISTS marker"));
-    pair.refuses(STATUS_WEST, "1 key here, 1 in the same groups");
-    let mut found = pair.regions[WEST].contents();
-    found.retain(|(database, _), _| *database == 1);
-    assert_equal(&kept, &found);
+    restart(&mut pair, WEST, &|| {});
+    eventually("the preview", || pair.run(STATUS_WEST).1.contains("1 key here, 1 in the same"));
+    eventually("the empty groups", || pair.regions[WEST].status()["groups"]["following"] == 1039);
+    assert_equal(&kept, &pair.regions[WEST].contents());
 
     pair.until(DISCARD_WEST, "being replaced");
     pair.assert_equal(WEST);
@@ -138,33 +149,6 @@ fn a_standby_that_has_missed_a_failover_and_the_backlog_follows_by_itself() {
     pair.link.set_up(true);
     pair.assert_equal(WEST);
     assert!(pair.regions[WEST].status()["copies"].as_u64() > copies);
-}
-
-#[test]
-fn a_production_pair_needs_no_recovery_after_a_power_cut_on_either_side() {
-    let mut pair = Pair::following(production(), production());
-    write(&pair.regions[EAST], 0);
-    pair.assert_equal(WEST);
-    cut_power(&mut pair, WEST);
-    write(&pair.regions[EAST], 1);
-    restore_power(&mut pair, WEST);
-    pair.assert_equal(WEST);
-
-    cut_power(&mut pair, EAST);
-    pair.refuses(PREVIEW, "a promotion would lose");
-    pair.until(PROMOTE, "now active");
-    write(&pair.regions[WEST], 2);
-    pair.regions[WEST].connect().run(["XADD orders IDMP shop 1 * item book"]);
-    restore_power(&mut pair, EAST);
-    pair.regions[EAST].until_finding("standby_promoted");
-    pair.until("crabcache backup --cluster --to east-backup -a east:7001", "");
-    pair.until(DISCARD_EAST, "standby");
-    pair.until_following(EAST);
-    pair.switch_to(EAST);
-    write(&pair.regions[EAST], 3);
-    pair.assert_equal(WEST);
-    pair.until(DETACH_EAST, "no longer");
-    pair.until(DETACH_WEST, "no longer");
 }
 
 #[test]

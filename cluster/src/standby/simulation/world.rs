@@ -49,6 +49,8 @@ pub(super) struct World {
     fault_interval: u64,
     /// Whether records are sent before the replica has them, as when a learner is promoted.
     pub(super) sends_unreplicated: bool,
+    /// False for clusters whose upgrade is unfinished.
+    has_read_marks: bool,
     backlog_bytes: u64,
     pub(super) switchovers: u64,
     pub(super) promotions: u64,
@@ -89,6 +91,7 @@ impl World {
             fault_interval: [10, 40, 200][random.below(3) as usize],
             sends_unreplicated: random.one_in(3),
             locked_out: Some(random.below(4) as usize).filter(|cluster| *cluster < 2),
+            has_read_marks: !seed.is_multiple_of(5),
             random,
             bug,
             now: 1,
@@ -272,6 +275,7 @@ impl World {
             is_recreation_accepted: seen.losses <= link.side.pairing.accepted_losses,
             link: seen.pairing.link,
             switchover: seen.pairing.role.switchover(),
+            has_read_marks: self.has_read_marks,
         };
         let mut payload = Selection::default();
         let is_first = link.in_flight.is_empty();
@@ -293,6 +297,12 @@ impl World {
                 }
                 *subscription = Subscription::after_copy(data.position, data.time);
                 self.copies += 1;
+            }
+            Next::Mark => {
+                if let Some(new) = data.upstream.with_read_mark(&seen.pairing, data.next_position())
+                {
+                    self.log((1 - standby, group), Vec::new(), new, 0);
+                }
             }
             Next::Current | Next::Behind(_) => {}
         }

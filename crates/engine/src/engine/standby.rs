@@ -121,6 +121,19 @@ impl Engine {
         Err(StepError::Outdated)
     }
 
+    /// Logs that the standby of `link` reads the group, if this node still leads it in `epoch`.
+    pub fn log_read_mark(&self, group: Group, epoch: Epoch, link: u64) {
+        let mut guard = self.lock(self.shard_of_group(group));
+        let store = guard.store();
+        if let Some(state) = state_of(store, group).filter(|_| store.serves(group))
+            && (state.position.epoch, state.pairing.link) == (epoch, link)
+            && let Some(marked) = state.upstream.with_read_mark(&state.pairing, next(&state))
+            && let Some(journal) = store.journal()
+        {
+            journal.append_upstream(group, &Bytes::new(), marked, GroupTime(0));
+        }
+    }
+
     /// Checks that a payload fits. If not, and the database may evict, returns one that deletes the
     /// keys instead.
     fn fit(&self, group: Group, payload: &[u8], now: Time) -> Result<Option<Bytes>, StepError> {
