@@ -17,7 +17,7 @@ pub use peer::{Details, PeerRequest, PeerState, Reader, Subscribed, Summary, exp
 use crate::clock;
 use crate::config;
 use crate::dispatch::ClusterView;
-use crate::engine::GroupState;
+use crate::engine::{GroupState, Policy, StatsReader, StoreStats};
 use crate::metrics::StandbyFacts;
 use crate::replication::{Followers, StandbyBacklog};
 use crate::worker::Shared;
@@ -75,6 +75,9 @@ pub struct NodeReport {
     /// Whether some groups count as copying only because a switchover has just ended.
     #[serde(default)]
     pub is_resuming: bool,
+    /// Whether it would evict keys without the extra memory of a standby.
+    #[serde(default)]
+    pub is_over_limit: bool,
 }
 
 fn now() -> Millis {
@@ -229,6 +232,7 @@ impl Standby {
         NodeReport {
             facts,
             is_resuming,
+            is_over_limit: pairing.role == Role::Standby && self.is_over_limit(),
             group_keys: states.iter().map(|state| state.keys).collect(),
             diverged: diverged.map(|state| state.group.number()).collect(),
             is_configured: self.is_configured(),
@@ -237,6 +241,18 @@ impl Standby {
             sealed: states.iter().filter(is_sealed).map(|state| state.group.number()).collect(),
             keys: states.iter().map(|state| state.keys).sum(),
         }
+    }
+
+    fn is_over_limit(&self) -> bool {
+        let engine = &self.shared.engine;
+        let shards = StatsReader::new(engine.clone()).all_shards();
+        let needed: u64 = shards.iter().map(StoreStats::bytes_after_cleaning).sum();
+        let may_evict = |(shard, stats): (usize, &StoreStats)| {
+            let policy = || engine.try_lock(shard).map(|mut it| it.store().policy());
+            stats.items > 0 && policy() != Some(Policy::NoEviction)
+        };
+        engine.max_memory().is_some_and(|limit| needed > limit)
+            && shards.iter().enumerate().any(may_evict)
     }
 
     /// How far the backlog reaches back, once it is full.

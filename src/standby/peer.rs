@@ -66,6 +66,12 @@ pub struct Summary {
     /// A hash of each search index and alias, by `DATABASE:NAME`. Release 0.1.1 has none.
     #[serde(default)]
     pub indexes: BTreeMap<String, u64>,
+    /// The memory limit of the node that replied; `u64::MAX` if it has none.
+    #[serde(default)]
+    pub node_bytes: u64,
+    /// The memory of all nodes for one replica of the data, if they have that limit.
+    #[serde(default)]
+    pub cluster_bytes: u64,
 }
 
 /// The parts of a description that seldom change.

@@ -13,7 +13,7 @@ pub struct Options {
     pub id: u64,
     /// How long the standby may take to catch up.
     pub timeout_ms: u64,
-    /// Whether keys that the standby has evicted may be lost.
+    /// Whether keys that the standby has evicted, or would evict, may be lost.
     pub accepts_loss: bool,
 }
 
@@ -25,6 +25,8 @@ pub struct Groups {
     pub waiting: u32,
     /// The groups that have evicted keys.
     pub partial: u32,
+    /// Whether a node would evict keys once it is active, for which the other cluster has memory.
+    pub would_evict: bool,
 }
 
 /// What the caller does next.
@@ -62,6 +64,8 @@ pub enum Failure {
     NotFollowing(u32),
     /// This many groups lack keys, which the switchover would delete from the other cluster too.
     WouldLoseKeys(u32),
+    /// See [`Groups::would_evict`].
+    WouldEvict,
     /// The other cluster has not confirmed that it stops writes.
     NotDrained,
     /// This many groups did not catch up in time.
@@ -139,8 +143,12 @@ impl Switchover {
 
     fn check_loss(&self, groups: Groups) -> Result<(), Failure> {
         let grounds = Grounds::Operator { accepts_loss: self.options.accepts_loss };
-        let is_allowed = groups.partial == 0 || may_discard(grounds);
-        is_allowed.then_some(()).ok_or(Failure::WouldLoseKeys(groups.partial))
+        match groups {
+            _ if may_discard(grounds) => Ok(()),
+            Groups { partial: count @ 1.., .. } => Err(Failure::WouldLoseKeys(count)),
+            Groups { would_evict: true, .. } => Err(Failure::WouldEvict),
+            _ => Ok(()),
+        }
     }
 
     fn on_seals(&mut self, groups: Groups, now: Millis) -> Action {

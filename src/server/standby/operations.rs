@@ -63,6 +63,11 @@ impl Reports {
         self.0.iter().flat_map(|(_, report)| report.diverged.iter().copied()).collect()
     }
 
+    /// Whether any node would evict keys if the cluster became active.
+    pub(super) fn is_over_limit(&self) -> bool {
+        self.0.iter().any(|(_, report)| report.is_over_limit)
+    }
+
     pub(super) fn check_complete(&self) -> Result<(), String> {
         if let missing @ 1.. = self.missing_groups() {
             let groups = plural(missing as u64, "group has", "groups have");
@@ -215,7 +220,10 @@ impl Pair {
             refusal => explain(refusal),
         })?;
         let (facts, missing) = (reports.facts(), reports.missing_groups());
-        let losses = losses(own.pairing.role, &facts, missing, flush);
+        let mut losses = losses(own.pairing.role, &facts, missing, flush);
+        if reports.is_over_limit() {
+            losses.push("the keys that nodes evict to return to memory.max_memory".into());
+        }
         if accepts_loss {
             self.commit(pairing).await?;
         }

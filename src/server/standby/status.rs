@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 
+const POLICY: &str = "eviction policy";
+
 impl Pair {
     pub(super) async fn status(&self) -> Outcome {
         let view = self.view()?;
@@ -58,7 +60,7 @@ impl Pair {
         let nodes = state.nodes.values().filter(|node| node.takes_copies()).count();
         let settings = [
             ("synchronous databases", Some(synchronous)),
-            ("eviction policy", self.policies()),
+            (POLICY, self.policies()),
             ("memory.max_memory", Some(engine.max_memory().map_or("none".into(), format_size))),
             ("nodes", Some(nodes.to_string())),
             ("replication_factor", Some(state.settings.factor.to_string())),
@@ -67,7 +69,11 @@ impl Pair {
         let indexes = state.indexes.entries.iter().map(|((database, name), entry)| {
             (format!("{database}:{}", String::from_utf8_lossy(name)), xxh3_64(entry.text()))
         });
+        let node_bytes = engine.max_memory().unwrap_or(u64::MAX);
+        let replicas = usize::from(state.settings.factor).min(nodes).max(1);
         Summary {
+            node_bytes,
+            cluster_bytes: node_bytes.saturating_mul(nodes as u64) / replicas as u64,
             keys: reports.keys(),
             diverged: reports.diverged(),
             settings: settings.collect(),
@@ -90,6 +96,15 @@ impl Pair {
             policies.iter().map(|(name, of)| format!(", {name} in {}", name_databases(of)));
         Some([usual.to_owned()].into_iter().chain(others).collect())
     }
+}
+
+/// Whether this cluster may have to evict what the other one keeps. Otherwise both are full caches,
+/// which evict whichever of them is active.
+pub(super) fn may_keep_less(own: &Summary, theirs: &Summary) -> bool {
+    let policies = own.settings.get(POLICY).zip(theirs.settings.get(POLICY));
+    own.node_bytes < theirs.node_bytes
+        || own.cluster_bytes < theirs.cluster_bytes
+        || policies.is_some_and(|(own, theirs)| own != theirs)
 }
 
 /// The names that only one cluster has, or whose hashes differ.

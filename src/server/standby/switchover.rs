@@ -1,6 +1,7 @@
 //! STANDBY SWITCHOVER: performs the actions of `cluster::standby::switchover`.
 
 use super::operations::{Outcome, Pair, Reports, SUPERSEDED, changed, seconds, unchanged};
+use super::status::may_keep_less;
 use crate::clock;
 use crate::config::plural;
 use crate::limits::standby::{STEP_POLL_MS, SWITCHOVER_LAG_MS_MAX};
@@ -11,6 +12,10 @@ use cluster::time::Millis;
 use std::time::Duration;
 use tokio::time::sleep;
 
+const WOULD_EVICT: &str = "the roles are unchanged: this cluster is above its memory limit, which \
+    only a standby may be, and would evict keys that the other one keeps; raise memory.max_memory \
+    here, or else use ACCEPT-DATA-LOSS";
+
 impl Pair {
     pub(super) async fn switchover(&self, timeout_ms: u64, accepts_loss: bool) -> Outcome {
         if self.side()?.pairing.role.is_source() {
@@ -19,9 +24,14 @@ impl Pair {
             ));
         }
         let (mut connection, peer) = self.contact().await?;
+        let theirs = connection.summary().await;
         let (reports, own) = (self.settled_reports().await, self.side()?);
         let (counts, began) = (reports.facts().groups, clock::boot_millis());
-        let mut groups = Groups { waiting: counts.not_following(), partial: counts.partial };
+        let summary = self.summary(&*self.view()?, &reports);
+        let keeps_less = theirs.is_some_and(|theirs| may_keep_less(&summary, &theirs));
+        let would_evict = keeps_less && reports.is_over_limit();
+        let mut groups =
+            Groups { waiting: counts.not_following(), partial: counts.partial, would_evict };
         let options = Options { id: clock::random_u64().max(1), timeout_ms, accepts_loss };
         let (mut switchover, mut action) =
             Switchover::begin((own, &peer.side), groups, options, Millis(began));
@@ -39,6 +49,7 @@ impl Pair {
                 Action::CollectSeals => {
                     sleep(Duration::from_millis(STEP_POLL_MS)).await;
                     groups = self.seals(options.id).await;
+                    groups.would_evict &= keeps_less;
                     Event::Seals(groups)
                 }
                 Action::TakeOver(pairing) => return self.take_over(pairing, groups, began).await,
@@ -56,7 +67,11 @@ impl Pair {
     async fn seals(&self, id: u64) -> Groups {
         let reports = self.reports(Some(id)).await;
         let waiting = reports.groups_not_in(|report| &report.sealed) as u32;
-        Groups { waiting, partial: reports.facts().groups.partial }
+        Groups {
+            waiting,
+            partial: reports.facts().groups.partial,
+            would_evict: reports.is_over_limit(),
+        }
     }
 
     /// Waits until every group has the seal of a switchover on all its in-sync replicas.
@@ -117,6 +132,7 @@ fn describe(failure: Failure, link_error: &str) -> String {
              detach` and `crabcache standby follow --discard`, or else use ACCEPT-DATA-LOSS",
             lacking(count)
         ),
+        Failure::WouldEvict => WOULD_EVICT.into(),
         Failure::NotDrained => format!("the roles are unchanged: {link_error}"),
         Failure::TimedOut(count) => format!("the roles are unchanged: {}", timed_out(count)),
         Failure::Uncertain => format!(

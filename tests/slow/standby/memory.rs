@@ -52,6 +52,26 @@ fn an_equal_standby_of_a_full_cache_evicts_nothing_itself() {
     let keys = |region: usize| pair.regions[region].connect().get::<u64>("DBSIZE");
     eventually("the same keys", || keys(EAST) == keys(WEST));
     assert_eq!(pair.regions[WEST].status()["groups"]["partial"], 0);
+    pair.switch_to(WEST);
+}
+
+#[test]
+fn a_switchover_to_a_standby_that_would_then_evict_is_refused() {
+    let pair = Pair::following(single(&[]), single(&["memory.max_memory=128MiB"]));
+    let (mut west, value) = (pair.regions[WEST].connect(), "v".repeat(4000));
+    pair.regions[EAST].connect().run((0..15_000).map(|i| format!("SET key:{i} {value}")));
+    eventually("all keys", || west.get::<u64>("DBSIZE") == 15_000);
+    // The memory beside the keys varies for a while, so the limit follows it.
+    eventually("the refusal", || {
+        let limit = west.info("used_memory") / 100 * 99;
+        west.run([format!("CONFIG SET maxmemory {limit}")]);
+        let (code, output) = pair.run(SWITCHOVER);
+        assert_eq!(code, 1, "{output}");
+        output.contains("would evict keys")
+    });
+    west.run(["CONFIG SET maxmemory 128mb"]);
+    pair.switch_to(WEST);
+    assert_eq!(pair.regions[WEST].connect().get::<u64>("DBSIZE"), 15_000);
 }
 
 #[test]

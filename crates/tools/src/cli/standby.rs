@@ -41,7 +41,7 @@ pub(super) struct Switchover {
     /// Resume writes on the active cluster if the standby has not caught up by then [default: 10s].
     #[arg(long, value_name = "DURATION", value_parser = millis)]
     timeout: Option<u64>,
-    /// Continue although this standby has evicted keys, which both clusters then lack.
+    /// Continue although this standby has evicted keys or will, which both clusters then lack.
     #[arg(long)]
     accept_data_loss: bool,
     #[command(flatten)]

@@ -34,6 +34,15 @@ const DEAD_SHARE_MAX_MOVING: u64 = 2;
 /// Least number of items in the reserve beside replicas.
 const RESERVE_ITEMS_MIN: u64 = 2;
 
+impl super::StoreStats {
+    /// The memory in use once all dead bytes are freed whose cleaning comes before eviction.
+    #[doc(hidden)]
+    pub fn bytes_after_cleaning(&self) -> u64 {
+        let tolerated = self.live_bytes * DEAD_SHARE_MAX / (100 - DEAD_SHARE_MAX);
+        self.used_bytes.saturating_sub(self.dead_bytes.saturating_sub(tolerated))
+    }
+}
+
 /// Whether a step towards free memory may evict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Eviction {
