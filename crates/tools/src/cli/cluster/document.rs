@@ -1,7 +1,7 @@
 //! The JSON documents in which nodes describe their cluster, as values. Knows no wire and no
 //! terminal.
 
-use crate::cli::client::{CallError, Target};
+use crate::cli::client::{CallError, ClientError, Reply, Target};
 use crate::config::{host_of, is_local_listener, is_replicated_listener};
 use crate::vitals::{
     ClusterFacts, Finding, Groups, Member, NodeUsage, StandbyFacts, SwapReport, SyncFacts, headline,
@@ -229,6 +229,22 @@ impl Status {
     /// Requests the status from a node.
     pub(in crate::cli) fn of(target: &Target) -> Result<Status, CallError> {
         read(&target.ask(&["STATUS"])?)
+    }
+
+    /// Reads the reply for a command that can do without the status. `None` means that the node is
+    /// in no cluster, or that the user may not ask, in which case `on_denied` is called.
+    pub(in crate::cli) fn of_reply(
+        reply: Reply,
+        on_denied: impl FnOnce(),
+    ) -> Result<Option<Status>, ClientError> {
+        match reply.into_text() {
+            Err(ClientError::Refused(text)) if text.starts_with("ERR") => Ok(None),
+            Err(ClientError::Refused(text)) if text.starts_with("NOPERM") => {
+                on_denied();
+                Ok(None)
+            }
+            text => read(&text?).map(Some).or(Err(ClientError::Protocol)),
+        }
     }
 
     /// Findings for operators, the most urgent first. Earlier versions do not report them, so they

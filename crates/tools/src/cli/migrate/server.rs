@@ -8,7 +8,7 @@ use crate::cli::client::{
     Client, ClientError, ClientLimits, Endpoint, Explained, OptionNames, Reply, call_within_rate,
     ends_connection, throttled_ms,
 };
-use crate::cli::cluster::document::{self, Status};
+use crate::cli::cluster::document::Status;
 use crate::cli::cluster::wait::pause;
 use crate::clock;
 use crate::limits::operators::{MIGRATE_PAUSE_MS, MIGRATE_TRIES_MAX};
@@ -251,11 +251,19 @@ impl Server {
 
     /// The status of its cluster, if it is in a CrabCache cluster and the user may see that.
     pub(super) fn cluster_status(&mut self) -> Result<Option<Status>, MigrateError> {
+        self.cluster_status_or(|| {})
+    }
+
+    /// Like [`Server::cluster_status`], and calls `on_denied` if the user may not see it.
+    pub(super) fn cluster_status_or(
+        &mut self,
+        on_denied: impl FnOnce(),
+    ) -> Result<Option<Status>, MigrateError> {
         if !self.is_crabcache {
             return Ok(None);
         }
-        let text = self.call(&[b"CRABCACHE", b"STATUS"])?.into_text();
-        Ok(text.ok().and_then(|text| document::read(&text).ok()))
+        let reply = self.read(&[[b"CRABCACHE".as_slice(), b"STATUS"]])?.remove(0);
+        Status::of_reply(reply, on_denied).map_err(|error| self.refused("CRABCACHE STATUS", error))
     }
 
     /// Number of keys in the database, if the server allows DBSIZE.

@@ -7,7 +7,7 @@ use super::report::Report;
 use super::server::{Info, Server, Side};
 use crate::cli::backup::download::settled_standby;
 use crate::cli::client::{ClientError, Endpoint, Reply};
-use crate::cli::cluster::document::{self, Status};
+use crate::cli::cluster::document::Status;
 use crate::cli::completeness::{Evidence, Policy, check_source};
 use crate::limits::operators::MIGRATE_SCAN_KEYS;
 use std::collections::BTreeSet;
@@ -105,22 +105,7 @@ impl Source {
     fn status(&mut self, report: &mut Report) -> Result<Option<Status>, MigrateError> {
         const UNCHECKED: &str = "not checked: whether the source is a standby, and writes to its \
             other nodes; the user needs +crabcache|status";
-        if !self.is_crabcache() {
-            return Ok(None);
-        }
-        let reply = self.seed.read(&[[b"CRABCACHE".as_slice(), b"STATUS"]])?.pop();
-        match reply.unwrap_or(Reply::Null).into_text() {
-            Ok(text) => document::read(&text)
-                .map(Some)
-                .map_err(|error| MigrateError::Fatal(format!("{}: {error}", self.seed))),
-            Err(ClientError::Refused(text)) if text.starts_with("NOPERM") => {
-                report.note(UNCHECKED.to_owned());
-                Ok(None)
-            }
-            // The node does not belong to a cluster.
-            Err(ClientError::Refused(text)) if text.starts_with("ERR") => Ok(None),
-            Err(error) => Err(self.seed.refused("CRABCACHE STATUS", error)),
-        }
+        self.seed.cluster_status_or(|| report.note(UNCHECKED.to_owned()))
     }
 
     /// Visits the nodes in turn, each on a new connection. A node that fails is reported and not
