@@ -4,6 +4,24 @@ use super::pair::{EAST, Pair, WEST, single};
 use std::fs;
 use testkit::eventually;
 use testkit::import::{Run, migrate, start_node};
+use testkit::replies::Reply;
+
+/// Asserts that all commands that read this backup know of its incomplete source.
+fn assert_incomplete(file: &str, target: &str) {
+    for (code, option) in [(1, "--quiet"), (0, "--allow-partial")] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let [data, rdb] = ["data", "rdb"].map(|name| dir.path().join(name).display().to_string());
+        for words in [
+            ["restore", "--from", file, "--data-dir", &data, option],
+            ["export", "--from", file, "--rdb", &rdb, option],
+            ["import", file, "--replace", "-a", target, option],
+        ] {
+            Run::of(&words).expect(code, &["from a standby"]);
+        }
+        let (node, ..) = start_node(&[&format!("data.dir={data}")]);
+        node.until("its keys", |client| matches!(client.run(&["DBSIZE"]), Reply::Integer(1..)));
+    }
+}
 
 #[test]
 fn a_standby_is_a_complete_source_only_while_it_has_all_data() {
@@ -38,7 +56,9 @@ fn a_standby_is_a_complete_source_only_while_it_has_all_data() {
         assert!(files() == before && target.get::<u64>("DBSIZE") == 0);
         for words in &others {
             Run::of(&[&words[..], &["--allow-partial"]].concat()).expect(0, &[reason]);
+            Run::of(&["restore", "--verify-only", "--from", &file]).expect(0, &["is intact"]);
         }
+        assert_incomplete(&file, &to);
     };
 
     pair.link.set_up(false);
@@ -119,6 +139,7 @@ fn only_a_plain_backup_accepts_a_superseded_cluster() {
     ] {
         Run::of(&[&words[..], &["-a", &from]].concat()).expect(code, &["superseded cluster"]);
     }
+    Run::of(&["restore", "--verify-only", "--from", &file]).expect(0, &["is complete"]);
     pair.until("crabcache backup --cluster --to east-backup -a east:7001", "superseded cluster");
     migrate(&from, &to, &[]).expect(1, &["superseded cluster", "--allow-partial"]);
 }

@@ -76,6 +76,11 @@ pub(super) enum BackupFailure {
     /// The source is a standby that may lack data, and can catch up without an operator.
     #[error("{0}")]
     Behind(String),
+    #[error(
+        "a node stored its first JSON document, Bloom filter or IDMP stream while it was read, \
+         which needs another format version: run the command again"
+    )]
+    NewFormat,
 }
 
 impl BackupFailure {
@@ -87,7 +92,9 @@ impl BackupFailure {
                     || text.starts_with("ERR another backup")
                     || text.starts_with("ERR no such backup")
             }
-            BackupFailure::Transfer(ClientError::Io(..)) | BackupFailure::Behind(_) => true,
+            BackupFailure::Transfer(ClientError::Io(..))
+            | BackupFailure::Behind(_)
+            | BackupFailure::NewFormat => true,
             BackupFailure::Connect(error) => error.is_temporary(),
             _ => false,
         }
@@ -164,8 +171,7 @@ fn make(options: &BackupOptions) -> Result<(), BackupFailure> {
     unsaved.extend(sections::dropped(&appendix, &facts.appendix));
     check_complete(options, &unsaved)?;
     if keep.is_some() {
-        let file = Evidence::File { absent: &facts.absent, database: None };
-        check_source(file, policy).map_err(BackupFailure::Incomplete)?;
+        check_source(Evidence::of_backup(&facts), policy).map_err(BackupFailure::Incomplete)?;
         output.name = to.join(retention::file_name(&facts.header));
     }
     report(&format!("backed up to {}: {}", output.finish()?.display(), describe(&facts)));

@@ -6,15 +6,19 @@ mod lua_syntax;
 use super::{Product, SharedCheck};
 use crate::config::plural;
 use crate::vitals::StandbyFacts;
+use crate::wal::backup::{BackupFacts, Contents};
 use cluster::database::{Database, name_databases};
 use cluster::group_set::GroupSet;
 use cluster::slot::{GROUPS, GROUPS_WITH_PINNED, Group};
 
+const FROM_STANDBY: &str =
+    "this backup was made from a standby that may have had only part of the data";
+
 /// Something that a command has learnt about its source.
 #[derive(Clone, Copy)]
 pub(super) enum Evidence<'a> {
-    /// The groups that a backup or a snapshot lacks, and the database that the user has chosen.
-    File { absent: &'a GroupSet, database: Option<u64> },
+    /// What a backup or a snapshot lacks, and the database that the user has chosen.
+    File { absent: &'a GroupSet, has_incomplete_source: bool, database: Option<u64> },
     /// What a CrabCache cluster reports about its pair, if it is part of one.
     Pair(Option<&'a StandbyFacts>),
     /// A Redis or Valkey at this address is a replica, with this `master_link_status`.
@@ -25,6 +29,18 @@ pub(super) enum Evidence<'a> {
     Writes(u64),
     /// The node at this address reported its writes before the copy, but not after it.
     LostCounter { address: &'a str },
+}
+
+impl<'a> Evidence<'a> {
+    pub(super) fn of_backup(facts: &'a BackupFacts) -> Evidence<'a> {
+        let has_incomplete_source = facts.has_incomplete_source;
+        Evidence::File { absent: &facts.absent, has_incomplete_source, database: None }
+    }
+
+    pub(super) fn of_file(contents: &'a Contents, database: Option<u64>) -> Evidence<'a> {
+        let has_incomplete_source = contents.has_incomplete_source;
+        Evidence::File { absent: &contents.absent, has_incomplete_source, database }
+    }
 }
 
 /// What the options say about a source that is not complete.
@@ -79,7 +95,11 @@ pub(super) fn check_source(
     policy: Policy,
 ) -> Result<Option<String>, String> {
     let gap = match evidence {
-        Evidence::File { absent, database } => absent_groups(absent, database),
+        Evidence::File { absent, has_incomplete_source, database } => {
+            let standby = has_incomplete_source.then(|| FROM_STANDBY.to_owned());
+            let gaps = standby.into_iter().chain(absent_groups(absent, database));
+            gaps.reduce(|first, second| format!("{first}, and {second}"))
+        }
         Evidence::Pair(facts) => facts.and_then(standby_gap),
         Evidence::Replica { link: Some("up"), .. } | Evidence::Writes(0) => None,
         // Such a replica may be empty, or about to be emptied, so no option accepts it.

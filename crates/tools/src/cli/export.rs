@@ -122,7 +122,7 @@ fn convert(
     load: SharedCheck<'_>,
 ) -> Result<(), MigrateError> {
     let routes = routes(options.db, map, file, report)?;
-    let evidence = Evidence::File { absent: &file.contents.absent, database: options.db };
+    let evidence = Evidence::of_file(&file.contents, options.db);
     report.check_source(evidence, options.allow_partial);
     if file.contents.appendix.functions.is_none() {
         report.note("the backup was made without function libraries".into());

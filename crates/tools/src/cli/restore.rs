@@ -37,7 +37,7 @@ pub(super) struct RestoreOptions {
     /// Restore a truncated or corrupt append-only file up to the damage. The exit code is still 1.
     #[arg(long, requires = "rdb", conflicts_with = "from")]
     allow_truncated: bool,
-    /// Exit with 0 although the backup has only one node's part of a cluster's data.
+    /// Exit with 0 although the backup is of one node of a cluster, or of an incomplete standby.
     #[arg(long, conflicts_with = "rdb")]
     allow_partial: bool,
     /// Data directory to create. It must be empty or not exist.
@@ -76,9 +76,11 @@ fn from_backup(options: &RestoreOptions, name: &Path, from: &Path) -> Result<boo
         Some(directory) => backup::restore(from, directory, &mut seen)?,
         None => backup::verify(from, &mut seen)?,
     };
+    let gap =
+        completeness::check_source(Evidence::of_backup(&facts), Policy::Accept).ok().flatten();
     let outcome = match &options.data_dir {
         Some(directory) => format!("restored to {}", directory.display()),
-        None if facts.absent.is_empty() => format!("{} is complete", name.display()),
+        None if gap.is_none() => format!("{} is complete", name.display()),
         None => format!("{} is intact", name.display()),
     };
     let mut report = Report::with_verb("restored");
@@ -91,8 +93,7 @@ fn from_backup(options: &RestoreOptions, name: &Path, from: &Path) -> Result<boo
     if options.data_dir.is_some() && facts.appendix.settings.is_some() {
         report.note(format!("`{import} --settings` restores the cluster settings"));
     }
-    let evidence = Evidence::File { absent: &facts.absent, database: None };
-    if let Ok(Some(gap)) = completeness::check_source(evidence, Policy::Accept) {
+    if let Some(gap) = gap {
         match &options.data_dir {
             // --verify-only asks whether the file is intact, which one node's backup can be.
             None => eprintln!("crabcache: {gap}"),

@@ -3,8 +3,8 @@
 use super::sections::{self, Section, Unsaved};
 use super::whole_cluster::Nodes;
 use super::{BackupFailure, Progress, is_single_node, pace};
-use crate::cli::client::{Client, ClientError, ClientLimits, Target, call_within_rate};
-use crate::cli::cluster::document;
+use crate::cli::client::{Client, ClientLimits, Target, call_within_rate};
+use crate::cli::cluster::document::{self, Status};
 use crate::cli::cluster::wait::pause;
 use crate::cli::completeness::{Evidence, Policy, Recovery, check_source};
 use crate::clock;
@@ -67,12 +67,21 @@ impl<'a> Source<'a> {
         if let Some(before) = before {
             let (after, has_waited) = settled_standby(policy, || self.standby())?;
             warning = check_standby(after.as_ref(), policy)?.or(warning);
+            // A superseded cluster has all of its own writes, which are what its backup is for.
+            let is_incomplete =
+                |it: &StandbyFacts| it.role == "standby" && Recovery::of(it).is_some();
+            if is_incomplete(&before) || after.as_ref().is_some_and(is_incomplete) {
+                download.writer.mark_incomplete_source();
+            }
             // Unlike a failover, a new copy of a group may have been read while it was incomplete.
             if has_waited && after.is_some_and(|after| after.copies > before.copies) {
                 let reason = "the source is a standby that copied groups from the active cluster \
                     while it was read: run the command again";
                 return Err(BackupFailure::Behind(reason.into()));
             }
+        }
+        if download.writer.has_outdated_header() {
+            return Err(BackupFailure::NewFormat);
         }
         Ok((download.writer.finish()?, warning))
     }
@@ -85,15 +94,9 @@ impl<'a> Source<'a> {
             Source::Cluster(nodes) => return Ok(nodes.status()?.standby),
             Source::Node(client) => client,
         };
-        match call_within_rate(client, &[b"CRABCACHE", b"STATUS"])?.into_text() {
-            // The node has no cluster, or has not joined it.
-            Err(ClientError::Refused(text)) if text.starts_with("ERR") => Ok(None),
-            Err(ClientError::Refused(text)) if text.starts_with("NOPERM") => {
-                eprintln!("crabcache: {UNCHECKED}");
-                Ok(None)
-            }
-            text => Ok(document::read::<document::Status>(&text?)?.standby),
-        }
+        let reply = call_within_rate(client, &[b"CRABCACHE", b"STATUS"])?;
+        let status = Status::of_reply(reply, || eprintln!("crabcache: {UNCHECKED}"))?;
+        Ok(status.and_then(|status| status.standby))
     }
 
     /// Updates the metric for the last backup. Older nodes lack the command, and any other failure
@@ -167,13 +170,24 @@ impl<'a> Download<'a> {
         arguments: &[&[u8]],
         open: &mut Option<Vec<u8>>,
     ) -> Result<(), BackupFailure> {
-        end(client, open)?;
-        let start = [&[b"BACKUP".as_slice(), b"START"], arguments].concat();
-        let id = open.insert(client.call(&start)?.into_bulk()?);
+        let id = start(client, arguments, open)?;
         match self.read_to_end(client, id) {
             Err(error @ BackupFailure::Transfer(_)) => Err(error),
             result => result.and(end(client, open)),
         }
+    }
+
+    /// Like [`Download::read`], but only notes the format version that the node's keys need.
+    pub(super) fn read_version(
+        &mut self,
+        client: &mut Client,
+        arguments: &[&[u8]],
+        open: &mut Option<Vec<u8>>,
+    ) -> Result<(), BackupFailure> {
+        let id = start(client, arguments, open)?;
+        let bytes = client.call(&[b"BACKUP", b"READ", id, b"0"])?.into_bulks()?.concat();
+        end(client, open)?;
+        Ok(self.writer.expect_part(&bytes)?)
     }
 
     fn read_to_end(&mut self, client: &mut Client, id: &[u8]) -> Result<(), BackupFailure> {
@@ -192,6 +206,17 @@ impl<'a> Download<'a> {
             pace(self.began_nanos, self.writer.bytes(), self.bytes_per_second);
         }
     }
+}
+
+/// Starts a backup in place of the open one, and returns its ID.
+fn start<'a>(
+    client: &mut Client,
+    arguments: &[&[u8]],
+    open: &'a mut Option<Vec<u8>>,
+) -> Result<&'a [u8], BackupFailure> {
+    end(client, open)?;
+    let words = [&[b"BACKUP".as_slice(), b"START"], arguments].concat();
+    Ok(open.insert(client.call(&words)?.into_bulk()?).as_slice())
 }
 
 /// Ends the open backup, if there is one. The node may have dropped it already.

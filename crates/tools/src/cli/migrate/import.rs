@@ -42,7 +42,7 @@ pub(in crate::cli) struct ImportOptions {
     /// Overwrite keys, function libraries and search indexes that already exist.
     #[arg(long)]
     replace: bool,
-    /// Exit with 0 although the file has only one node's part of a cluster's data.
+    /// Exit with 0 although the file is of one node of a cluster, or of an incomplete standby.
     #[arg(long)]
     allow_partial: bool,
     #[command(flatten)]
@@ -86,7 +86,7 @@ fn import(
     let mut written = Ok(());
     if !options.no_keys {
         let (routes, pattern) = (routes(options, &file, &mut loader)?, options.pattern.as_deref());
-        let evidence = Evidence::File { absent: &file.contents.absent, database: options.db };
+        let evidence = Evidence::of_file(&file.contents, options.db);
         loader.report.check_source(evidence, options.allow_partial);
         if !is_dry_run {
             changes.apply_storage_settings(&mut loader.writer.target, &mut loader.report)?;

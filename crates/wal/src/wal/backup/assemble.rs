@@ -2,9 +2,10 @@
 //! seeks, so the output may be a pipe.
 
 use super::read::Content;
-use super::write::{end_marker, restart_marker};
+use super::write::{INCOMPLETE_SOURCE, end_marker_at, restart_marker};
 use super::{Appendix, BackupError, BackupFacts};
 use crate::wal::segment::{self, FileKind, HEADER_BYTES, Header, VERSION_APPENDIX};
+use cluster::record::GroupTime;
 use cluster::record::frame::Frame;
 use cluster::slot::Group;
 use std::io::Write;
@@ -18,8 +19,9 @@ pub struct BackupWriter<'a> {
     appendix: Appendix,
     /// The header of the first part, once that has begun.
     header: Option<Header>,
-    /// Whether the format version has an appendix, which may be empty.
-    has_appendix: bool,
+    /// The version in the header. Before that is written, the least one that the keys need.
+    version: u32,
+    end_time: GroupTime,
     content: Content,
     bytes: u64,
 }
@@ -32,7 +34,8 @@ impl<'a> BackupWriter<'a> {
             name,
             appendix,
             header: None,
-            has_appendix: false,
+            version: 0,
+            end_time: GroupTime(0),
             content: Content::default(),
             bytes: 0,
         }
@@ -48,6 +51,30 @@ impl<'a> BackupWriter<'a> {
         Group::from_number(self.content.groups)
     }
 
+    /// Makes the header cover the keys of another node, given the first reply of any of its parts.
+    /// Call this before the first part begins.
+    ///
+    /// # Errors
+    /// When the bytes are invalid.
+    pub fn expect_part(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
+        Header::decode_as(FileKind::Backup, bytes).map_err(|it| self.invalid(it))?;
+        if segment::version_of(bytes) > segment::VERSION {
+            self.version = self.version.max(segment::version_of(bytes));
+        }
+        Ok(())
+    }
+
+    /// Whether a key needs a later version than the header has, because a node has stored its first
+    /// key of that kind during the backup.
+    pub fn has_outdated_header(&self) -> bool {
+        self.content.keys_version() > self.version.max(segment::VERSION)
+    }
+
+    /// Records that the source is a standby that may lack data.
+    pub fn mark_incomplete_source(&mut self) {
+        self.end_time = INCOMPLETE_SOURCE;
+    }
+
     /// Adds the first reply of a part: a header and whole frames. If the previous part ended within
     /// a group, readers will discard what it had of that group.
     ///
@@ -56,7 +83,7 @@ impl<'a> BackupWriter<'a> {
     pub fn begin_part(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
         let header = Header::decode_as(FileKind::Backup, bytes).map_err(|it| self.invalid(it))?;
         if self.header.is_none() {
-            let mut version = segment::version_of(bytes);
+            let mut version = segment::version_of(bytes).max(self.version);
             if version < segment::VERSION {
                 // The backup of an older node is its way back from an upgrade.
                 self.appendix = Appendix::default();
@@ -65,7 +92,7 @@ impl<'a> BackupWriter<'a> {
             } else if !self.appendix.is_empty() {
                 version = version.max(VERSION_APPENDIX);
             }
-            (self.header, self.has_appendix) = (Some(header), version >= VERSION_APPENDIX);
+            (self.header, self.version) = (Some(header), version);
             self.content = Content::new(FileKind::Backup, &header, version);
             let mut block = vec![0; HEADER_BYTES];
             header.encode_version(FileKind::Backup, version, &mut block);
@@ -76,12 +103,20 @@ impl<'a> BackupWriter<'a> {
         self.append(&bytes[HEADER_BYTES..])
     }
 
-    /// Adds whole frames.
+    /// Adds whole frames. A node's end marker is left out, since only [`BackupWriter::finish`] may
+    /// make the file look complete.
     ///
     /// # Errors
     /// When they are invalid or cannot be written.
     pub fn append(&mut self, frames: &[u8]) -> Result<(), BackupError> {
-        let (salt, mut at) = (self.header()?.salt, 0);
+        let last = self.verify(frames)?;
+        let has_end = std::mem::take(&mut self.content.closed);
+        self.write(if has_end { &frames[..last] } else { frames })
+    }
+
+    /// Checks the next frames, and returns where the last of them begins.
+    fn verify(&mut self, frames: &[u8]) -> Result<usize, BackupError> {
+        let (salt, mut at, mut last) = (self.header()?.salt, 0, 0);
         while at < frames.len() {
             let frame = Frame::read(&frames[at..], salt);
             let frame = frame.map_err(|_| self.invalid("a frame is corrupt"))?;
@@ -89,9 +124,9 @@ impl<'a> BackupWriter<'a> {
                 let taken = self.content.take(&record, self.bytes + at as u64);
                 taken.map_err(|reason| self.invalid(reason))?;
             }
-            at += frame.bytes().len();
+            (last, at) = (at, at + frame.bytes().len());
         }
-        self.write(frames)
+        Ok(last)
     }
 
     /// Writes the end of the backup.
@@ -100,11 +135,11 @@ impl<'a> BackupWriter<'a> {
     /// When groups are missing, or the end cannot be written.
     pub fn finish(mut self) -> Result<BackupFacts, BackupError> {
         let header = self.header()?;
-        if !self.content.closed {
-            self.append(&end_marker(self.bytes, header.salt))?;
-        }
+        let end = end_marker_at(self.bytes, self.end_time, header.salt);
+        self.verify(&end)?;
+        self.write(&end)?;
         let keys_end = self.bytes;
-        if self.has_appendix {
+        if self.version >= VERSION_APPENDIX {
             let bytes = self.appendix.encode();
             if Appendix::decode(&bytes).as_ref() != Some(&self.appendix) {
                 return Err(
@@ -114,10 +149,7 @@ impl<'a> BackupWriter<'a> {
             self.write(&bytes)?;
         }
         self.out.flush().map_err(BackupError::io(self.name))?;
-        let keys_version = self.content.keys_version();
-        let Content { groups, items, absent, .. } = self.content;
-        let (bytes, appendix) = (self.bytes, self.appendix);
-        Ok(BackupFacts { header, bytes, keys_end, groups, items, absent, keys_version, appendix })
+        Ok(self.content.into_facts(header, self.bytes, keys_end, self.appendix))
     }
 
     fn header(&self) -> Result<Header, BackupError> {

@@ -1,6 +1,7 @@
 //! Verifies a backup and reports its content, or the place of the first error. Applies nothing.
 
 use super::count::KeyCount;
+use super::write::INCOMPLETE_SOURCE;
 use super::{Appendix, BackupError};
 use crate::command::effect::Effect;
 use crate::limits::{BACKUP_APPENDIX_BYTES_MAX, RECOVERY_PROGRESS_BYTES, SNAPSHOT_TIME_MARGIN_MS};
@@ -30,8 +31,9 @@ pub struct BackupFacts {
     pub items: u64,
     /// The groups that were saved as empty because only other nodes of the cluster stored them.
     pub absent: GroupSet,
-    /// The version that a snapshot of its keys needs. The header does not always show that, since
-    /// it is written before the keys are read.
+    /// Whether it was made from a standby that may have lacked data.
+    pub has_incomplete_source: bool,
+    /// The version that a snapshot of its keys needs, which can differ from that of the header.
     pub keys_version: u32,
     /// What it holds besides keys.
     pub appendix: Appendix,
@@ -115,9 +117,7 @@ pub(super) fn scan<E: From<BackupError>>(
     } else {
         return Err(damaged(keys_end, "there is data after the end marker"));
     };
-    let keys_version = content.keys_version();
-    let Content { groups, items, absent, .. } = content;
-    Ok(BackupFacts { header, bytes, keys_end, groups, items, absent, keys_version, appendix })
+    Ok(content.into_facts(header, bytes, keys_end, appendix))
 }
 
 /// Reads the header and its format version.
@@ -148,6 +148,7 @@ pub(super) struct Content {
     pub(super) groups: u16,
     pub(super) items: u64,
     pub(super) absent: GroupSet,
+    has_incomplete_source: bool,
     has_producers: bool,
     has_documents: bool,
     has_filters: bool,
@@ -159,6 +160,28 @@ pub(super) struct Content {
 }
 
 impl Content {
+    pub(super) fn into_facts(
+        self,
+        header: Header,
+        bytes: u64,
+        keys_end: u64,
+        appendix: Appendix,
+    ) -> BackupFacts {
+        let keys_version = self.keys_version();
+        let Content { groups, items, absent, has_incomplete_source, .. } = self;
+        BackupFacts {
+            header,
+            bytes,
+            keys_end,
+            groups,
+            items,
+            absent,
+            has_incomplete_source,
+            keys_version,
+            appendix,
+        }
+    }
+
     /// See [`BackupFacts::keys_version`].
     pub(super) fn keys_version(&self) -> u32 {
         match (self.has_documents, self.has_producers) {
@@ -196,6 +219,7 @@ impl Content {
                 return Err("the end marker comes before the last group");
             }
             self.closed = true;
+            self.has_incomplete_source = header.time == INCOMPLETE_SOURCE;
             return Ok(());
         }
         if header.group.number() != self.groups || self.groups == self.groups_total {

@@ -15,6 +15,10 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+/// The time of the end marker if the source was a standby that may have lacked data. It is 0 in
+/// other backups, and earlier releases ignore it.
+pub(super) const INCOMPLETE_SOURCE: GroupTime = GroupTime(1);
+
 /// A backup in progress. Dropping it ends its walk.
 pub struct BackupStream {
     engine: Arc<Engine>,
@@ -228,7 +232,7 @@ impl BackupStream {
 
     /// Writes the last frame.
     fn close(&mut self) {
-        self.out.end_marker(self.offset + self.out.bytes as u64, self.salt);
+        self.out.end_marker(self.offset + self.out.bytes as u64, GroupTime(0), self.salt);
         self.finished = true;
     }
 
@@ -250,8 +254,13 @@ impl Drop for BackupStream {
 
 /// The last frame of a backup, for this offset.
 pub fn end_marker(offset: u64, salt: Salt) -> Vec<u8> {
+    end_marker_at(offset, GroupTime(0), salt)
+}
+
+/// Like [`end_marker`], with a time such as [`INCOMPLETE_SOURCE`].
+pub(super) fn end_marker_at(offset: u64, time: GroupTime, salt: Salt) -> Vec<u8> {
     let mut parts = Parts::default();
-    parts.end_marker(offset, salt);
+    parts.end_marker(offset, time, salt);
     parts.open
 }
 
@@ -268,9 +277,9 @@ impl Parts {
         self.frame(&Header { kind: Kind::Truncate, group, epoch, seq, time }, &[], &[], salt);
     }
 
-    fn end_marker(&mut self, offset: u64, salt: Salt) {
+    fn end_marker(&mut self, offset: u64, time: GroupTime, salt: Salt) {
         let Some(group) = Group::new(0) else { unreachable!("there are groups") };
-        let (epoch, seq, time) = (Epoch(0), Seq(1), GroupTime(0));
+        let (epoch, seq) = (Epoch(0), Seq(1));
         let header = Header { kind: Kind::Synced, group, epoch, seq, time };
         self.frame(&header, &[&offset.to_le_bytes()], &[], salt);
     }

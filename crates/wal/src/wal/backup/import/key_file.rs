@@ -54,6 +54,8 @@ pub struct Contents {
     pub databases: BTreeSet<u64>,
     /// The groups that only other nodes of a cluster stored.
     pub absent: GroupSet,
+    /// Whether it is the backup of a standby that may have lacked data.
+    pub has_incomplete_source: bool,
     /// The code of each function library.
     pub libraries: Vec<Vec<u8>>,
     /// What a backup holds besides keys.
@@ -109,6 +111,7 @@ impl KeyFile {
             Ok(())
         })?;
         (contents.keys, contents.absent) = (facts.items, facts.absent);
+        contents.has_incomplete_source = facts.has_incomplete_source;
         contents.libraries = facts.appendix.functions.clone().unwrap_or_default();
         contents.appendix = facts.appendix;
         Ok(KeyFile { path: path.to_owned(), form: Form::Own(kind), contents })
