@@ -1,6 +1,7 @@
 //! The idempotent producers of streams in files, and on their way from and to Redis.
 
 use crate::backup_files::run;
+use crate::import::proxy::{Action, proxy};
 use crabcache::wal::segment::{VERSION, VERSION_PRODUCERS, version_of};
 use std::fs;
 use std::path::Path;
@@ -150,10 +151,58 @@ fn server_wide_settings_of_redis_do_not_keep_a_plain_stream_from_valkey() {
     let source = Redis::start_program(&redis, "--stream-idmp-duration 500");
     source.connect().run(["XADD s * a 1"]);
     let directory = tempfile::tempdir().expect("a directory");
-    let (path, (_node, address, mut server)) = (directory.path().display(), start_node(&[]));
+    let (path, (_node, address, _)) = (directory.path().display(), start_node(&[]));
     migrate(&source.address, &address, &[]).expect(0, &["1 keys"]);
-    run(&format!("export --rdb {path}/dump.rdb -a {address}")).expect(0, &["1 keys"]);
-    let older = Redis::start_program(&valkey, "");
+    run(&format!("export --rdb {path}/dump.rdb -a {address}"))
+        .expect(0, &["1 keys", "without their IDMP settings"]);
+    let older = Redis::start_program(&valkey, &format!("--dir {path}"));
+    assert_eq!(older.connect().get::<u64>("DEL s"), 1);
+    migrate(&address, &older.address, &[]).expect(0, &["1 keys"]);
+}
+
+#[test]
+fn settings_of_a_stream_without_producers_are_dumped_and_exported() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (path, (_node, address, mut server)) = (directory.path().display(), start_node(&[]));
+    server.run(["XADD s * a 0", "XCFGSET s IDMP-MAXSIZE 1"]);
+    run(&format!("export --for redis-8.6 --rdb {path}/dump.rdb -a {address}")).expect(0, &[]);
     let payload: Vec<u8> = server.get("DUMP s");
-    assert_eq!(older.connect().get_with::<String>("RESTORE s 0", &[&payload]), "OK");
+    assert_eq!(server.get_with::<String>("RESTORE copy 0", &[&payload]), "OK");
+    run(&format!("import {path}/dump.rdb --replace -a {address}")).expect(0, &["1 keys"]);
+    for key in ["s", "copy"] {
+        server.run([1, 2, 1].map(|id| format!("XADD {key} IDMP p {id} * a 1")));
+        assert_eq!(server.get::<u64>(&format!("XLEN {key}")), 4, "{key}");
+    }
+}
+
+#[test]
+fn stream_that_is_read_in_pieces_keeps_its_ids() {
+    let (Some(redis), Some(valkey)) = (Redis::reference(), Redis::valkey()) else { return };
+    let [current, older] = [redis, valkey].map(|program| Redis::start_program(&program, ""));
+    let (_node, address, mut server) = start_node(&[]);
+    let (mut writer, add) = (current.connect(), "XADD s IDMP p 1 * a");
+    writer.run(["XADD s * a 0", "XCFGSET s IDMP-DURATION 9000"]);
+    let first: String = writer.get_with(add, &[&noise(300_000)]);
+    // At this rate, a request has at most 256 KiB.
+    let options = ["--rate=1", "--replace"];
+    migrate(&current.address, &address, &options).expect(0, &["1 keys"]).expect_no("IDMP");
+    assert_eq!(server.get_with::<String>(add, &[b"again"]), first);
+    migrate(&address, &current.address, &options).expect(0, &["1 keys"]).expect_no("IDMP");
+    assert_eq!(writer.get_with::<String>(add, &[b"again"]), first);
+    migrate(&address, &older.address, &options).expect(0, &["without their IDMP IDs"]);
+}
+
+#[test]
+fn backup_starts_again_if_the_first_producer_arrives_after_its_header() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (path, (_node, address, mut server)) = (directory.path().display(), start_node(&[]));
+    let address = proxy(&address, move |command| {
+        if command.starts_with("BACKUP READ") {
+            server.run([MESSAGES[0]]);
+        }
+        Action::Forward
+    });
+    run(&format!("backup -a {address} --to {path}/all.crab --retry-for=1m"))
+        .expect(0, &["another format version"]);
+    assert_eq!(version_in(directory.path(), "crab"), Some(VERSION_PRODUCERS));
 }

@@ -18,6 +18,8 @@ const FILTERS: &str = "a server without RedisBloom refuses a file with Bloom fil
      it, use --for redis";
 const PRODUCERS: &str = "the entries were exported without them, because only Redis 8.6 and later \
     can load them: add --for redis-8.6";
+const UNUSED_SETTINGS: &str = "streams that never had a producer were exported without their IDMP \
+    settings; --for redis-8.6 keeps them";
 const FLAGS: &str = "the values were exported without them, because RDB files have no flags";
 const STALE: &str = "a memcached client has invalidated the value or is refreshing it";
 
@@ -107,7 +109,12 @@ impl<'a> RdbFile<'a> {
             let is_needed = !own.has_default_settings()
                 || messages.any(|(_, id)| is_live(id.ms.checked_add(own.seconds * 1000)));
             if is_needed && self.flavor != Flavor::Redis86 {
-                self.report.fail(name, "IDMP settings and IDs", PRODUCERS);
+                // Redis writes its server-wide settings into every stream, even unused ones.
+                if own.added == 0 && own.producers.is_empty() {
+                    self.report.note(UNUSED_SETTINGS.to_owned());
+                } else {
+                    self.report.fail(name, "IDMP settings and IDs", PRODUCERS);
+                }
             }
         }
         Ok(match self.writer.item(database, name, *deadline_ms, &value)? {

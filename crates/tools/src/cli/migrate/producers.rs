@@ -5,6 +5,7 @@ use super::MigrateError;
 use super::loader::Writer;
 use super::outcome::Outcome;
 use super::report::Report;
+use super::target::Target;
 use crate::cli::client::Reply;
 use crate::command::types::streams::{PRODUCER_ID_TOO_LONG, PRODUCERS_NEED_UPGRADE};
 use crate::limits::{PRODUCER_ID_BYTES_MAX, RESTORE_MEMORY_MAX};
@@ -49,11 +50,15 @@ pub(super) fn check(
         streams.iter().map(|(name, _)| [b"XINFO".as_slice(), b"STREAM", name]).collect();
     let target = &mut writer.target;
     for ((_, sent), info) in streams.iter().zip(target.server.read(&commands)?) {
-        let has_long_id = sent.producers.iter().any(|it| it.name.len() > PRODUCER_ID_BYTES_MAX);
-        target.has_lost_producers |=
-            lacks(&info, sent) || has_long_id && target.server.is_crabcache;
+        compare(target, &info, sent);
     }
     Ok(())
+}
+
+/// Notes a loss if the target's reply to XINFO STREAM shows one.
+pub(super) fn compare(target: &mut Target, info: &Reply, sent: &Idempotence) {
+    let has_long_id = sent.producers.iter().any(|it| it.name.len() > PRODUCER_ID_BYTES_MAX);
+    target.has_lost_producers |= lacks(info, sent) || has_long_id && target.server.is_crabcache;
 }
 
 /// Tells the user if any stream has lost its producers so far.
@@ -64,7 +69,7 @@ pub(super) fn report_loss(writer: &Writer, report: &mut Report) {
 }
 
 /// The producers and settings in the payload of a stream, unless there are none to lose.
-fn idempotence_of(payload: &[u8]) -> Option<Idempotence> {
+pub(super) fn idempotence_of(payload: &[u8]) -> Option<Idempotence> {
     if !rdb::may_have_producers(payload) {
         return None;
     }

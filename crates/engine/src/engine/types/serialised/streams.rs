@@ -34,14 +34,9 @@ pub(super) fn value_of(stream: &Stream, now: Time) -> rdb::Stream {
     }
 }
 
-/// Leaves out the messages that have expired, and the settings of a stream that has never had a
-/// producer. Redis writes its server-wide settings into every stream, and those alone must not make
-/// a payload unreadable for Valkey and older Redis.
+/// Leaves out the messages that have expired.
 fn idempotence_of(all: &Producers, now: Time) -> rdb::Idempotence {
     let Idempotence { retention, added, duplicates } = all.idempotence();
-    if added == 0 && all.iter().next().is_none() {
-        return rdb::Idempotence::default();
-    }
     let producers = all.iter().map(|(name, messages)| {
         let live = messages.filter(|(_, id)| id.ms > retention.horizon(now.0));
         let messages = live.map(|(message, id)| (message.to_vec(), to_id(id))).collect();

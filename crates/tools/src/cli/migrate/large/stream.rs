@@ -8,6 +8,7 @@ use super::staging::Staging;
 use crate::cli::client::{ClientError, Reply};
 use crate::cli::migrate::budget::Window;
 use crate::cli::migrate::outcome::{KeyError, Outcome};
+use crate::cli::migrate::producers;
 use crate::limits::operators::{MIGRATE_PENDING_RESTORED_MAX, MIGRATE_PIECE_ELEMENTS_MAX};
 use rdb::{Consumer, Group, Idempotence, Pending, Stream, StreamId, Value};
 use std::collections::BTreeMap;
@@ -26,12 +27,13 @@ pub(super) fn copy(
         groups.push(group);
     }
     let name = staging.name.clone();
-    let info = copy.source.require(&[b"XINFO", b"STREAM", copy.key])?;
-    let idempotence = read_idempotence(&info);
-    copy.writer.target.has_lost_producers |=
-        info.field("iids-tracked").and_then(Reply::into_unsigned) > Some(0);
-    let payload = copy.writer.target.dump(&without_entries(groups, idempotence))?;
+    let idempotence = read_idempotence(copy)?;
+    let payload = copy.writer.target.dump(&without_entries(groups, idempotence.clone()))?;
     staging.write(&mut copy.writer.target, &[vec![b"RESTORE", &name, b"0", &payload]])?;
+    if idempotence != Idempotence::default() {
+        let info = copy.writer.target.server.call(&[b"XINFO", b"STREAM", &name])?;
+        producers::compare(&mut copy.writer.target, &info, &idempotence);
+    }
     copy_entries(copy, length, staging)?;
     for (group, start) in unfinished {
         claim_pending(copy, &group, start, staging)?;
@@ -47,15 +49,26 @@ pub(super) fn copy(
     staging.write(&mut copy.writer.target, &[words]).map(drop)
 }
 
-/// The IDMP settings in a reply to XINFO STREAM. Only DUMP could read the idempotent IDs.
-fn read_idempotence(info: &Reply) -> Idempotence {
-    let default = Idempotence::default();
-    let setting = |name| info.field(name).and_then(Reply::into_unsigned);
-    Idempotence {
-        seconds: setting("idmp-duration").unwrap_or(default.seconds),
-        messages_max: setting("idmp-maxsize").unwrap_or(default.messages_max),
-        ..default
+/// The IDMP settings and IDs. Only DUMP returns the IDs, so the source needs memory for that.
+fn read_idempotence(copy: &mut LargeCopy<'_>) -> Result<Idempotence, KeyError> {
+    let info = copy.source.require(&[b"XINFO", b"STREAM", copy.key])?;
+    let number = |name| info.field(name).and_then(Reply::into_unsigned);
+    if number("iids-tracked") > Some(0) {
+        if copy.size <= copy.budget.dump_bytes
+            && let Reply::Bulk(payload) = copy.source.call(&[b"DUMP", copy.key])?
+            && let Some(idempotence) = producers::idempotence_of(&payload)
+        {
+            copy.meter.add(payload.len());
+            return Ok(idempotence);
+        }
+        copy.writer.target.has_lost_producers = true;
     }
+    let default = Idempotence::default();
+    Ok(Idempotence {
+        seconds: number("idmp-duration").unwrap_or(default.seconds),
+        messages_max: number("idmp-maxsize").unwrap_or(default.messages_max),
+        ..default
+    })
 }
 
 /// A stream that has only these groups and producers.
