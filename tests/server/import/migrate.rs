@@ -115,17 +115,23 @@ fn migrate_and_then(
 }
 
 #[test]
-fn writes_that_may_concern_other_keys_are_only_noted() {
+fn only_writes_to_the_selected_keys_make_a_copy_incomplete() {
     let Some(redis) = Redis::start("") else { return };
     let copy = |option, commands: &'static [&str]| {
         let mut source = redis.connect();
         source.run(["SELECT 1", "SET other 1", "SELECT 0", "SET key0 1", "SET key1 1"]);
         migrate_and_then(&redis.address, &[option], move || source.run(commands))
     };
-    copy("--db=0", &["SELECT 1", "DEL other"]).expect(0, &["not checked", "1 possible change"]);
-    copy("--match=key*", &["SET foreign 1"]).expect(0, &["1 possible change"]);
+    copy("--db=0", &["SELECT 1", "DEL other"]).expect(0, &["0 differ", "1 possible change"]);
+    copy("--match=key*", &["SET foreign 1"]).expect(0, &["0 differ"]).expect_no("not checked");
+    for write in [&["SET key0 2"], &["DEL key0"], &["EXPIRE key0 9000"]] {
+        copy("--match=key*", write).expect(1, &["1 write during the copy", "--allow-partial"]);
+    }
+    copy("--db=1", &["SELECT 1", "SET other 2"]).expect(1, &["1 write during the copy"]);
     copy("--db=0", &["DEL key0"]).expect(1, &["1 write during the copy"]);
     copy("--match=*", &["SET key0 2"]).expect(1, &["1 write during the copy"]);
+    redis.connect().run(["SETRANGE key2 5000000 large"]);
+    copy("--match=key*", &["SET foreign 2"]).expect(0, &["not checked: whether 1 of the copied"]);
 }
 
 #[test]

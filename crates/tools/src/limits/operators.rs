@@ -72,6 +72,8 @@ pub const MIGRATE_STAGING_TTL_MS: u64 = 10 * 60 * 1000;
 pub const MIGRATE_CLOCK_TOLERANCE_MS: u64 = 250;
 /// Keys and hash fields that expire this soon are left out of the final check.
 pub const MIGRATE_EXPIRY_MARGIN_MS: u64 = 1000;
+/// TTLs that differ by up to this count as equal, since a copy's TTL includes its time in transit.
+pub const MIGRATE_TTL_TOLERANCE_MS: u64 = 10_000;
 /// How often it tries to copy a key while a server says that it cannot serve for now.
 pub const MIGRATE_TRIES_MAX: u32 = 10;
 /// Pause between these tries.

@@ -7,6 +7,7 @@ use super::large::{Kind, LargeCopy};
 use super::loader::Writer;
 use super::outcome::{Outcome, remaining_ttl};
 use super::progress::Meter;
+use super::recheck::CopiedKeys;
 use super::report::Report;
 use super::server::Side;
 use super::source::{Node, Source};
@@ -30,6 +31,7 @@ pub(super) struct Copier<'a> {
     writer: &'a mut Writer,
     meter: Meter,
     sample: Sample,
+    names: &'a mut CopiedKeys,
 }
 
 /// What is needed to check the copy of a database.
@@ -43,10 +45,11 @@ impl<'a> Copier<'a> {
     pub(super) fn new(
         options: &'a MigrateOptions,
         writer: &'a mut Writer,
+        names: &'a mut CopiedKeys,
         total_keys: u64,
     ) -> Self {
         let meter = Meter::new(options.quiet, options.rate, total_keys);
-        Copier { options, writer, meter, sample: Sample::default() }
+        Copier { options, writer, meter, sample: Sample::default(), names }
     }
 
     /// Copies a database until it is full on the target. Others may still have memory then.
@@ -122,6 +125,8 @@ impl<'a> Copier<'a> {
         }
         let keys: Vec<_> = batch.iter().map(|(key, _)| key.as_slice()).collect();
         let mut results = self.copy_whole(node, &keys)?;
+        let copied = keys.iter().zip(&results).filter(|(_, result)| result.1 == Outcome::Copied);
+        self.names.add(node, &Vec::from_iter(copied.map(|(key, _)| *key)));
         for ((key, size), (kind, outcome)) in batch.iter().zip(&mut results) {
             match outcome {
                 Outcome::Copied => self.sample.offer(node, key, clock::random_u64()),

@@ -2,8 +2,8 @@
 //!
 //! A source delivers keys: a scanned server (`source`, `inventory`, `copy`), a replication stream
 //! (`follow`) or a `file`. A target stores them; for a running server that is `loader`, with
-//! `large` for keys in pieces. `verify`, `evictions` and `writes` look for losses, and `report`
-//! decides the exit code.
+//! `large` for keys in pieces. `verify`, `evictions`, `writes` and `recheck` look for losses, and
+//! `report` decides the exit code.
 
 mod appendix;
 mod budget;
@@ -22,6 +22,7 @@ mod outcome;
 mod overlap;
 mod producers;
 mod progress;
+mod recheck;
 mod report;
 mod router;
 mod server;
@@ -44,6 +45,7 @@ use endpoint::SourceOptions;
 use evictions::Evictions;
 use inventory::{Plan, Route};
 use loader::{WriteOptions, Writer};
+use recheck::CopiedKeys;
 use server::Side;
 use source::Source;
 use std::io::{self, Write};
@@ -217,7 +219,11 @@ fn migrate(
     })?;
     let evictions = Evictions::of(&mut target.server);
     let mut writer = Writer { target, options: options.write_options() };
-    let mut copier = Copier::new(options, &mut writer, total);
+    let mut names = match options.allow_partial || matches!(selected, Selected::All) {
+        true => CopiedKeys::default(),
+        false => CopiedKeys::new(options.rate),
+    };
+    let mut copier = Copier::new(options, &mut writer, &mut names, total);
     let copy = |route: &Route| copier.copy_database(*route, &mut source, report);
     let copied: Result<Vec<_>, _> = plan.routes.iter().map(copy).collect();
     drop(copier);
@@ -235,7 +241,9 @@ fn migrate(
     indexes::of_source(&mut source.seed, &plan.map).into_iter().for_each(|line| report.note(line));
     source.check_slots_unchanged(report)?;
     match writes {
-        Some(writes) => writes.check(options.allow_partial, report),
+        Some(writes) => writes.check(options.allow_partial, report, |report| {
+            names.recheck(&plan.routes, &mut source, &mut writer, report)
+        })?,
         None => report.note("not checked: writes to the source, which is the target too".into()),
     }
     // Where the counters are unknown, every key has been looked up.

@@ -103,7 +103,7 @@ fn compare_sample(
 }
 
 /// Whether two payloads encode the same value, apart from hash fields that expire by `horizon_ms`.
-fn is_same(a: &[u8], b: &[u8], horizon_ms: u64) -> bool {
+pub(super) fn is_same(a: &[u8], b: &[u8], horizon_ms: u64) -> bool {
     let value = |payload: &[u8]| {
         let mut value = rdb::load(payload).ok()?;
         if let rdb::Value::Hash(fields) = &mut value {
@@ -178,7 +178,7 @@ pub(super) fn check_file(
 }
 
 /// When a hash disappears because all of its fields have expired.
-fn last_field_deadline(payload: &[u8]) -> Option<u64> {
+pub(super) fn last_field_deadline(payload: &[u8]) -> Option<u64> {
     let value = rdb::has_field_deadlines(payload).then(|| rdb::load(payload))?;
     let Ok(rdb::Value::Hash(fields)) = value else { return None };
     fields.iter().try_fold(0, |last, field| Some(field.deadline_ms?.max(last)))

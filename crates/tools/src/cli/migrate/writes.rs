@@ -4,6 +4,8 @@
 //! The counters also include changes that the target does not lack, such as expiries and writes to
 //! other keys. Only what must have been a write to a selected key makes the copy incomplete.
 
+use super::MigrateError;
+use super::recheck::Rechecked;
 use super::report::Report;
 use super::server::{Info, Keyspace, Server, Side, info_part};
 use super::source::Source;
@@ -121,8 +123,13 @@ impl Writes {
         Writes { nodes, pinned, selected, has_unlisted_databases, has_unknown_node }
     }
 
-    /// Reports the writes since then.
-    pub(super) fn check(mut self, allow_partial: bool, report: &mut Report) {
+    /// Reports the writes since then. Calls `recheck` if the counters cannot attribute them.
+    pub(super) fn check(
+        mut self,
+        allow_partial: bool,
+        report: &mut Report,
+        recheck: impl FnOnce(&mut Report) -> Result<Rechecked, MigrateError>,
+    ) -> Result<(), MigrateError> {
         const UNCHECKED: &str =
             "not checked: writes to the source during the copy, which needs INFO on all its nodes";
         let mut total = Count::default();
@@ -149,15 +156,25 @@ impl Writes {
         }
         report.check_source(Evidence::Writes(total.certain), allow_partial);
         if total.certain == 0 && total.all > 0 {
-            report.note(format!(
-                "not checked: whether the target lacks any of {} on the source during the copy; \
-                 INFO does not tell writes to the copied keys from expiries or other writes",
-                plural(total.all, "possible change", "possible changes")
-            ));
+            let Rechecked { equal, changed } = recheck(report)?;
+            let changes = plural(total.all, "possible change", "possible changes");
+            report.check_source(Evidence::Writes(changed), allow_partial);
+            report.note(match report.copied.saturating_sub(equal + changed) {
+                0 => format!(
+                    "compared again after {changes} on the source: all copied keys, of which \
+                     {changed} differ"
+                ),
+                rest => format!(
+                    "not checked: whether {rest} of the copied keys lack any of {changes} on the \
+                     source during the copy; INFO does not tell writes to them from expiries or \
+                     other writes"
+                ),
+            });
         }
         if self.has_unknown_node {
             report.note(UNCHECKED.to_owned());
         }
+        Ok(())
     }
 }
 
