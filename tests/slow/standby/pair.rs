@@ -116,7 +116,7 @@ impl Pair {
     pub(crate) fn set_up(&self, region: usize) {
         self.regions[region].nodes.until_well();
         self.regions[region].nodes.hurry();
-        let start = format!("crabcache cli -a {}:7001 ACL SETUSER", NAMES[region]);
+        let start = format!("crabcache cli -u {}:7001 ACL SETUSER", NAMES[region]);
         let line = PAGE.lines().map(str::trim).find(|line| line.starts_with(&start));
         self.until(line.expect("a command that creates the user"), "OK");
     }
