@@ -1,5 +1,6 @@
 //! Pairs of real clusters over a link with a round trip of 80 ms. The simulation in `cluster`
-//! covers the interleavings; these tests cover the procedures of docs/operate/standby.md.
+//! covers the interleavings; these tests cover the procedures of docs/operate/standby.md, which
+//! tests/deploy/test_standby.py also runs on production clusters.
 
 mod faults;
 mod link;
