@@ -193,19 +193,29 @@ class Standby(Case):
         self.on_nodes(region, "systemctl stop --no-block crabcache; systemctl kill -s KILL crabcache; systemctl stop crabcache")
         self.on_nodes(region, f"{script} && systemctl start --no-block crabcache")
 
-    def lose_a_job(self) -> None:
-        self.check_following("west")
+    def restore_image(self) -> None:
         self.replace_data("east", f"rm -r {DATA} && cp -a image {DATA}")
+
+    def check_diverged(self) -> None:
         self.check_finding("west", "standby_diverged")
         self.documented("standby status", "west", "1 key here, 1 in the same groups", 1)
         self.check_jobs("west")
 
     def lost_data(self) -> None:
         self.on_nodes("east", f"systemctl kill -s STOP crabcache; cp -a {DATA} image; systemctl kill -s CONT crabcache")
-        self.lose_a_job()
+        self.check_following("west")
+        # While `west` cannot log in, `east` writes past its position and restarts a second time.
+        self.on_nodes("west", "mv /etc/crabcache/east-password .")
+        self.restore_image()
+        self.expect("east", "crabcache cli -e -u east:7401 -r 20 ZINCRBY jobs -1 job1")
+        self.replace_data("east", "true")
+        self.on_nodes("west", "mv east-password /etc/crabcache")
+        self.check_diverged()
         self.documented("standby follow --discard", "west")
         self.jobs.pop()
-        self.lose_a_job()
+        self.check_following("west")
+        self.restore_image()
+        self.check_diverged()
         self.hosts.kill(*nodes("east"))
         self.documented("standby promote --accept-data-loss", "west", "active")
         self.hosts.boot(*nodes("east"))

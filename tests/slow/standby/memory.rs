@@ -57,21 +57,27 @@ fn an_equal_standby_of_a_full_cache_evicts_nothing_itself() {
 
 #[test]
 fn a_switchover_to_a_standby_that_would_then_evict_is_refused() {
-    let pair = Pair::following(single(&[]), single(&["memory.max_memory=128MiB"]));
-    let (mut west, value) = (pair.regions[WEST].connect(), "v".repeat(4000));
-    pair.regions[EAST].connect().run((0..15_000).map(|i| format!("SET key:{i} {value}")));
-    eventually("all keys", || west.get::<u64>("DBSIZE") == 15_000);
-    // The memory beside the keys varies for a while, so the limit follows it.
+    const LIMIT: u64 = 16 << 20;
+    let small = single(&[&format!("memory.max_memory={LIMIT}")]);
+    let pair = Pair::following(single(&["standby.backlog=64MiB"]), small);
+    let (mut east, mut west) = (pair.regions[EAST].connect(), pair.regions[WEST].connect());
+    let (value, mut keys) = ("v".repeat(2000), 0);
+    // Ever smaller steps lead to the middle of the 3 % by which a standby may exceed its limit.
+    while let Some(free) = (LIMIT + LIMIT / 64).checked_sub(west.info("used_memory"))
+        && west.info("evicted_keys") == 0
+    {
+        let end = keys + 10 + free / 8000;
+        east.run((keys..end).map(|i| format!("SET key:{i} {value}")));
+        eventually("the keys", || west.get::<u64>("DBSIZE") + west.info("evicted_keys") >= end);
+        keys = end;
+    }
     eventually("the refusal", || {
-        let limit = west.info("used_memory") / 100 * 99;
-        west.run([format!("CONFIG SET maxmemory {limit}")]);
         let (code, output) = pair.run(SWITCHOVER);
         assert_eq!(code, 1, "{output}");
-        output.contains("would evict keys")
+        output.contains("use --accept-data-loss")
     });
-    west.run(["CONFIG SET maxmemory 128mb"]);
-    pair.switch_to(WEST);
-    assert_eq!(pair.regions[WEST].connect().get::<u64>("DBSIZE"), 15_000);
+    pair.until(ACCEPT_LOSS, "now active");
+    eventually("the loss", || pair.regions[WEST].connect().get::<u64>("DBSIZE") < keys);
 }
 
 #[test]

@@ -75,21 +75,7 @@ fn finished_jobs_do_not_return_to_the_standby_from_a_snapshot() {
 
 #[test]
 fn a_restored_directory_does_not_replace_the_standby_when_it_reuses_its_positions() {
-    restore_and_restart_unseen(false);
-}
-
-#[test]
-fn a_restored_disk_image_of_a_synchronous_database_does_not_replace_the_standby() {
-    restore_and_restart_unseen(true);
-}
-
-/// While the link is down, the active node returns to a copy of its files, writes past the
-/// standby's position, and restarts again. A copy from a stopped node makes it repeat an epoch.
-fn restore_and_restart_unseen(is_copied_while_running: bool) {
     let mut pair = Pair::following(single(&["wal.policy=sync"]), single(&["wal.policy=sync"]));
-    if is_copied_while_running {
-        pair.regions[EAST].nodes.operate(1, &["config", "set", "min_isr=1", "sync_databases=1"]);
-    }
     let restart = |pair: &mut Pair, region: usize, meanwhile: &dyn Fn()| {
         pair.regions[region].nodes.stop(1);
         meanwhile();
@@ -104,13 +90,7 @@ fn restore_and_restart_unseen(is_copied_while_running: bool) {
     let folder = pair.regions[EAST].nodes.folder(1);
     let (data, copy) = (folder.join("data"), folder.join("copy"));
     push(&pair, "old", 10);
-    if is_copied_while_running {
-        pair.regions[EAST].nodes.signal(1, "STOP");
-        copy_directory(&data, &copy);
-        pair.regions[EAST].nodes.signal(1, "CONT");
-    } else {
-        restart(&mut pair, EAST, &|| copy_directory(&data, &copy));
-    }
+    restart(&mut pair, EAST, &|| copy_directory(&data, &copy));
     push(&pair, "lost", 10);
     pair.assert_equal(WEST);
     let kept = pair.regions[WEST].contents();
@@ -121,6 +101,7 @@ fn restore_and_restart_unseen(is_copied_while_running: bool) {
         copy_directory(&copy, &data);
     });
     push(&pair, "other", 100);
+    // From here on, only its files can tell the two logs apart.
     restart(&mut pair, EAST, &|| {});
     pair.link.set_up(true);
     pair.regions[WEST].until_finding("standby_diverged");

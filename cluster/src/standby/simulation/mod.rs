@@ -51,7 +51,7 @@ mod tests {
         (Bug::LocalExpiry, 21),
         (Bug::UnreplicatedSeal, 82),
         (Bug::UnmarkedEviction, 6),
-        (Bug::Core(Mutant::ActivateBeforeYield), 4),
+        (Bug::Core(Mutant::ActivateBeforeYield), 5),
         (Bug::Core(Mutant::ResumePartialGroup), 6),
         (Bug::Core(Mutant::IgnoredHistory), 0),
         (Bug::Core(Mutant::IgnoredRollback), 1),

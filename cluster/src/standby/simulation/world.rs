@@ -91,7 +91,7 @@ impl World {
             fault_interval: [10, 40, 200][random.below(3) as usize],
             sends_unreplicated: random.one_in(3),
             locked_out: Some(random.below(4) as usize).filter(|cluster| *cluster < 2),
-            has_read_marks: !seed.is_multiple_of(5),
+            has_read_marks: seed % 5 > 2,
             random,
             bug,
             now: 1,
