@@ -3,21 +3,28 @@
     python3 benches/documents.py target/release/crabcache redis-server,rejson.so,redisearch.so
 
 Each server is a program, followed by the modules that it loads. Ratios are relative to the last one.
+The parts named `delay` run only on CrabCache.
 """
 
 import argparse
 import json
+import os
 import random
+import select
 import struct
+import sys
+import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack
-from functools import partial
+from contextlib import ExitStack, closing
+from functools import cache, partial
+from itertools import pairwise
 from pathlib import Path
 
 import compare_servers
-from commands_client import PING, Client
+from commands_client import PING, PONG, SCRATCH, TIMEOUT, Client
 from commands_servers import Server, load, settle
 from compare_load import encode
+from demo_cluster import demo
 
 DIMENSIONS = 384
 WORDS = [f"word{number}" for number in range(2000)]
@@ -25,6 +32,14 @@ WORDS = [f"word{number}" for number in range(2000)]
 CORPUS = [word for rank, word in enumerate(WORDS, 1) for _ in range(len(WORDS) // rank)]
 FIELDS = {"id": "TAG", "city": "TAG", "plan": "TAG", "age": "NUMERIC SORTABLE", "visits": "NUMERIC", "about": "TEXT"}
 PIPELINE = 16
+SENTENCES = [" ".join(random.Random(number).choices(CORPUS, k=33)) for number in range(1000)]
+LARGE_QUERIES = {
+    "all documents": "FT.SEARCH index * SORTBY age LIMIT 0 1000000",
+    "the best ten of all": "FT.SEARCH index word0|word1|word2",
+    "a group for each": "FT.AGGREGATE index * GROUPBY 1 @id REDUCE COUNT 0",
+    "COUNT_DISTINCT": "FT.AGGREGATE index * GROUPBY 0 REDUCE COUNT_DISTINCT 1 @id",
+    "an error after loading all": "FT.AGGREGATE index * LOAD * APPLY @about+1 AS sum",
+}
 
 Figures = Iterator[tuple[str, float]]
 
@@ -45,8 +60,8 @@ def record(number: int) -> dict[str, object]:
 
 
 def checkpoint(messages: int, number: int) -> dict[str, object]:
-    rng = random.Random(number)
-    texts = (" ".join(rng.choices(CORPUS, k=34)) for _ in range(messages))
+    # All texts differ, since Redis stores equal strings only once.
+    texts = (f"{number}.{at} {SENTENCES[(number + at) % len(SENTENCES)]}" for at in range(messages))
     return {"messages": [{"id": at, "role": "user", "content": it} for at, it in enumerate(texts)], "visits": number}
 
 
@@ -59,17 +74,38 @@ def embedding(number: int) -> dict[str, object]:
     return {"embedding": vector(number), "visits": number}
 
 
-def blob(number: int) -> bytes:
-    return struct.pack(f"<{DIMENSIONS}f", *vector(number))
+@cache
+def blobs(count: int) -> list[bytes]:
+    """Vectors that overlap in one random sequence. Shifted ones are as far apart as independent ones."""
+    rng, length = random.Random(0), count + DIMENSIONS
+    sequence = struct.pack(f"<{length}f", *(rng.uniform(-0.1, 0.1) for _ in range(length)))
+    return [sequence[4 * at : 4 * (at + DIMENSIONS)] for at in range(count)]
 
 
+@cache
+def text(make: Callable[[int], object], number: int) -> bytes:
+    return json.dumps(make(number), separators=(",", ":")).encode()
+
+
+@cache
 def json_sets(prefix: str, make: Callable[[int], object], count: int) -> list[bytes]:
-    return [encode("JSON.SET", f"{prefix}:{n}", "$", json.dumps(make(n), separators=(",", ":"))) for n in range(count)]
+    # Printing floats is slow, and no server gains from repeated ones.
+    distinct = 500 if make is embedding else count
+    return [encode("JSON.SET", f"{prefix}:{n}", "$", text(make, n % distinct)) for n in range(count)]
+
+
+def create_index() -> bytes:
+    schema = " ".join(f"$.{name} AS {name} {kind}" for name, kind in FIELDS.items())
+    return encode(*f"FT.CREATE index ON JSON PREFIX 1 doc: SCHEMA {schema}".split())
+
+
+def is_ours(description: str) -> bool:
+    return compare_servers.name_of(description.split(",")[0]).lower().startswith("crabcache")
 
 
 def start(stack: ExitStack, description: str) -> Server:
     program, *modules = description.split(",")
-    if compare_servers.name_of(program).lower().startswith("crabcache"):
+    if is_ours(program):
         process = compare_servers.crabcache(stack, program, "memory.max_memory=4GiB")
     else:
         options = " ".join(f"--loadmodule {Path(module).absolute()}" for module in modules)
@@ -119,15 +155,14 @@ def documents(make: Callable[[int], object], count: int, server: Server) -> Figu
 
 
 def records(count: int, server: Server) -> Figures:
-    schema = " ".join(f"$.{name} AS {name} {kind}" for name, kind in FIELDS.items())
-    load([server], [encode(*f"FT.CREATE index ON JSON PREFIX 1 doc: SCHEMA {schema}".split())])
+    load([server], [create_index()])
     # The first keys also pay for memory that a server prepares once, which would flatter the index.
     fill(server, json_sets("old", record, count))
     _, unindexed = fill(server, json_sets("raw", record, count))
     microseconds, memory = fill(server, json_sets("doc", record, count))
     yield "indexed JSON.SET, µs", microseconds
     yield "index per document, bytes", memory - unindexed
-    many = random.Random(0).choices(range(count), k=count // 20)
+    many = random.Random(0).choices(range(count), k=5000)
     few = many[:400]
     yield "one unique tag, µs", search(server, [f"@id:{{u{n}}}" for n in many])
     queries = [f"@city:{{city{n % 20}}} @age:[30 50]" for n in few]
@@ -139,11 +174,59 @@ def records(count: int, server: Server) -> Figures:
 def vectors(count: int, server: Server) -> Figures:
     schema = f"v VECTOR FLAT 6 TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC COSINE"
     load([server], [encode(*f"FT.CREATE index SCHEMA {schema}".split())])
-    microseconds, memory = fill(server, [encode("HSET", f"doc:{n}", "v", blob(n)) for n in range(count)])
+    probe, *stored = blobs(count + 1)
+    microseconds, memory = fill(server, [encode("HSET", f"doc:{n}", "v", it) for n, it in enumerate(stored)])
     yield "indexed HSET, µs", microseconds
     yield "hash with its index, bytes", memory
-    options = ("SORTBY", "d", "RETURN", "1", "d", "PARAMS", "2", "v", blob(count))
+    options = ("SORTBY", "d", "RETURN", "1", "d", "PARAMS", "2", "v", probe)
     yield "KNN 10, µs", search(server, ["*=>[KNN 10 @v $v AS d]"] * 100, *options)
+
+
+def longest_delay(client: Client, query: str, port: int) -> float:
+    """The most CPU time, in ms, that the worker at `port` uses between two replies to another client."""
+    with closing(Client(port)) as probe:
+        threads = Path(f"/proc/{probe.number('server', 'process_id')}/task").iterdir()
+        [worker] = (it for it in threads if (it / "comm").read_text().startswith("worker"))
+        times: list[int] = []
+        head, tail, end = b"", b"", time.monotonic() + TIMEOUT
+        client.socket.sendall(encode(*query.split(), "TIMEOUT", "9000") + PING)
+        while time.monotonic() < end:
+            times.append(int((worker / "schedstat").read_text().split()[0]))
+            if select.select([client.socket], [], [], 0.0005)[0]:
+                size = client.socket.recv_into(SCRATCH)
+                head, tail = head or bytes(SCRATCH[:100]), tail[-8:] + SCRATCH[max(0, size - 8) : size]
+                if tail.endswith(PONG):
+                    # Freeing the results may follow the reply.
+                    end = time.monotonic() + 0.15
+            probe.skip(PING)
+    if not tail.endswith(PONG) or not head.startswith(b"-ERR" if "APPLY" in query else b"*") or b"Timeout" in head:
+        raise SystemExit(f"{query} got {head!r}")
+    return max(after - before for before, after in pairwise(times)) / 1e6
+
+
+def delays(count: int, nodes: int, program: str) -> Iterator[tuple[str, str]]:
+    """Everything shares one core, so each node has one worker, whose CPU time is exact whenever the probe runs."""
+    with ExitStack() as stack:
+        stack.callback(os.sched_setaffinity, 0, os.sched_getaffinity(0))
+        os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
+        if nodes == 1:
+            ports = {"": start(stack, program).port}
+        else:
+            base = stack.enter_context(demo(program, nodes, 1, "--memory 4GiB")).base + compare_servers.FORWARD_OFFSET
+            ports = {", the client's node": base + 1, ", another node": base + 2}
+        client = stack.enter_context(closing(Client(min(ports.values()))))
+        commands = [create_index(), *json_sets("doc", record, count)]
+        for at in range(0, len(commands), 1000):
+            client.parse(b"".join(commands[at : at + 1000]) + PING)
+        try:
+            os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
+            stack.callback(os.sched_setscheduler, 0, os.SCHED_OTHER, os.sched_param(0))
+        except PermissionError:
+            print("Without real-time priority, delays include the probe's own wait for the core.", file=sys.stderr)
+        for name, query in LARGE_QUERIES.items():
+            for place, port in ports.items():
+                rounds = [longest_delay(client, query, port) for _ in range(2)]
+                yield f"{name}{place}, ms in two runs", ", ".join(f"{it:.1f}" for it in rounds)
 
 
 def main() -> None:
@@ -175,6 +258,11 @@ def main() -> None:
             values = [column[figure] for column in columns[:-1]]
             cells = [f"{it:,.1f} ({it / base:.2f})" if base > 0 else f"{it:,.1f}" for it in values]
             print(f"| {' | '.join([name, figure, *cells])} | {base:,.1f} |", flush=True)
+    for name, nodes in (("delay, one node", 1), ("delay, three nodes", 3)):
+        if args.only in name:
+            tables = [dict(delays(count, nodes, it)) if is_ours(it) else {} for it in args.servers]
+            for figure in max(tables, key=len):
+                print(f"| {' | '.join([name, figure, *(it.get(figure, '') for it in tables)])} |", flush=True)
 
 
 if __name__ == "__main__":
