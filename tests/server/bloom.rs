@@ -7,6 +7,7 @@ use crabcache::wal::segment::VERSION_FILTERS;
 use testkit::Node;
 use testkit::acl::ask;
 use testkit::import::{Connection, migrate, start_node};
+use testkit::replies::Reply;
 
 #[test]
 fn replies_are_those_of_redisbloom() {
@@ -152,4 +153,21 @@ fn transaction_is_refused_as_a_whole_if_its_layers_do_not_fit() {
         assert_eq!(!reply.contains("OOM"), fits, "{lines}: {reply}");
     }
     check(&mut client, "GET runs", "$1¶2¶");
+}
+
+#[test]
+fn transaction_is_refused_if_the_next_layer_of_a_restored_filter_does_not_fit() {
+    let node = Node::start(&["memory.max_memory=32MiB", "memory.policy=noeviction"]);
+    let mut client = node.connect();
+    for line in ["BF.RESERVE full 0.01 1 EXPANSION 40000000", "BF.ADD full a", "BF.ADD small a"] {
+        assert!(!ask(&mut client, line).starts_with('-'), "{line}");
+    }
+    let Reply::Bulk(payload) = client.run(&["DUMP", "full"]) else { panic!("a payload") };
+    for (key, option, runs) in [("new", "", 0), ("small", " REPLACE", 0), ("small", "", 1)] {
+        let lines = format!("MULTI;INCR runs;RESTORE {key} 0 ?{option};BF.ADD {key} b;EXEC");
+        let word = |it: &str| if it == "?" { payload.to_vec() } else { it.as_bytes().to_vec() };
+        let commands = lines.split(';').map(|it| Vec::from_iter(it.split(' ').map(word)));
+        client.run_all(&Vec::from_iter(commands));
+        assert_eq!(client.number(&["EXISTS", "runs"]), runs, "{lines}");
+    }
 }

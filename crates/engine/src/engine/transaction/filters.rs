@@ -12,6 +12,13 @@ pub(super) fn may_grow(op: &KeyOp<'_>) -> bool {
     matches!(op, KeyOp::Typed(TypedOp::Bloom(BloomOp::Reserve(_) | BloomOp::Add { .. })))
 }
 
+/// What a RESTORE puts under its key.
+pub(super) struct Restored {
+    /// `None` unless that is a filter.
+    pub(super) last_layer: Option<Layer>,
+    pub(super) replaces: bool,
+}
+
 /// The filters that the commands so far have changed.
 #[derive(Default)]
 pub(super) struct Filters<'c> {
@@ -23,11 +30,12 @@ pub(super) struct Filters<'c> {
 
 impl<'c> Filters<'c> {
     /// Follows a command, and returns the bytes that it adds to a filter. `stored` finds the last
-    /// layer that a key had before the transaction.
+    /// layer that a key had before the transaction. `restored` is the result of a valid RESTORE.
     pub(super) fn follow(
         &mut self,
         command: &Command<'c>,
         bytes_max: usize,
+        restored: Option<Restored>,
         stored: impl Fn(&[u8]) -> Option<Layer>,
     ) -> u64 {
         let current =
@@ -64,6 +72,11 @@ impl<'c> Filters<'c> {
                 self.last_layers.extend(op.keys().map(|it| (it, None)));
             }
             Command::Key(name, KeyOp::Delete) => _ = self.last_layers.insert(name, None),
+            Command::Key(name, _) => {
+                if let Some(new) = restored.filter(|it| it.replaces || current(name).is_none()) {
+                    self.last_layers.insert(name, new.last_layer);
+                }
+            }
             _ => {}
         }
         0

@@ -4,7 +4,7 @@
 //! Only if that does not fit, a measured forecast executes the reads without keeping their replies.
 
 use super::costs::{self, ANY, Returned, Stored};
-use super::filters::{self, Filters};
+use super::filters::{self, Filters, Restored};
 use super::{Requirements, Transaction};
 use crate::command::reply::ReplyWriter;
 use crate::command::types::{Combine, SerialisedOp, TypedOp};
@@ -297,13 +297,26 @@ impl<'c> Forecaster<'_, '_, 'c> {
 
     /// Adds the layers that a command gives a Bloom filter, and the largest temporary copy.
     fn add_layers(&mut self, filters: &mut Filters<'c>, command: &Command<'c>) {
+        let restored = self.restored(command);
         let stored = |name: &[u8]| types::bloom::last_layer(self.value(name)?.elements()?);
         let counted = filters.temporary_bytes;
-        let bytes = filters.follow(command, self.value_bytes_max() as usize, stored);
+        let bytes = filters.follow(command, self.value_bytes_max() as usize, restored, stored);
         increase(&mut self.total.certain_bytes, bytes + filters.temporary_bytes - counted);
         if let Command::Key(name, _) = *command {
             self.grow(name, bytes);
         }
+    }
+
+    /// `None` unless the command is a RESTORE with a valid payload.
+    fn restored(&mut self, command: &Command<'_>) -> Option<Restored> {
+        let (Command::Key(name, _), Stored::Restored(op)) = (command, costs::stored(command))
+        else {
+            return None;
+        };
+        let Transaction { engine, guards, when, .. } = &mut *self.transaction;
+        let shard = guards.get_mut(engine.shard_of(&engine.key(name)))?;
+        let last_layer = types::restored_layer(shard.store(), &op, when.now).ok()?;
+        Some(Restored { last_layer, replaces: op.replace })
     }
 
     /// By how much the value of a RESTORE is larger than its payload.

@@ -31,7 +31,7 @@ mod waiting;
 
 pub(super) use documents::document_matches;
 pub use rows::Rows;
-pub(super) use serialised::restored_bytes;
+pub(super) use serialised::{restored_bytes, restored_layer};
 pub use waiting::Waits;
 
 use super::execute::Target;

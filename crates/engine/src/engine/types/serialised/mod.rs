@@ -85,8 +85,7 @@ fn is_live(deadline: Option<u64>, now: Time) -> bool {
 /// The memory that the value of a payload would take; `u64::MAX` if there is not enough to build
 /// it.
 pub(in crate::engine) fn restored_bytes(store: &mut Store, payload: &[u8], now: Time) -> u64 {
-    let memory_max = store.memory_max().clamp(RESTORE_MEMORY_MIN, RESTORE_MEMORY_MAX);
-    match build(payload, memory_max, store.elements_seed(), now, true) {
+    match preview(store, payload, now) {
         Ok(Built::String(string)) => string.len() as u64,
         Ok(Built::Collection(new)) => {
             let packed = || new.view().iter().map(<[u8]>::len).sum();
@@ -95,6 +94,26 @@ pub(in crate::engine) fn restored_bytes(store: &mut Store, payload: &[u8], now: 
         Err(Error::TooLarge) => u64::MAX,
         Err(_) => 0,
     }
+}
+
+/// The last layer of the Bloom filter that a RESTORE would store, if it stores one.
+pub(in crate::engine) fn restored_layer(
+    store: &mut Store,
+    op: &RestoreOp<'_>,
+    now: Time,
+) -> Result<Option<bloom::Layer>, Error> {
+    Ok(match preview(store, op.payload, now)? {
+        Built::Collection(new) if op.deadline.is_none_or(|deadline| deadline > now) => {
+            bloom::last_layer(new.view())
+        }
+        Built::Collection(_) | Built::String(_) => None,
+    })
+}
+
+/// Builds the value of a payload for a forecast.
+fn preview(store: &mut Store, payload: &[u8], now: Time) -> Result<Built, Error> {
+    let memory_max = store.memory_max().clamp(RESTORE_MEMORY_MIN, RESTORE_MEMORY_MAX);
+    build(payload, memory_max, store.elements_seed(), now, true)
 }
 
 fn restore(at: &mut Target<'_>, op: &RestoreOp<'_>, out: &mut dyn ReplyWriter) -> Done {
