@@ -248,10 +248,29 @@ impl Iterator for Children<'_> {
     }
 }
 
+/// The position of the first of these bytes. Most are so near that testing a word at a time takes
+/// less than the call of `memchr`.
+#[inline(always)]
+fn find(needles: [u8; 3], text: &[u8]) -> Option<usize> {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    // The lowest set bit lies in the first byte that is zero.
+    let zeros = |word: u64| word.wrapping_sub(ONES) & !word & (ONES << 7);
+    let [a, b, c] = needles;
+    for (number, word) in text.as_chunks::<8>().0.iter().take(2).enumerate() {
+        let equals = |needle| zeros(u64::from_le_bytes(*word) ^ u64::from_le_bytes([needle; 8]));
+        let found = equals(a) | equals(b) | equals(c);
+        if found != 0 {
+            return Some(8 * number + found.trailing_zeros() as usize / 8);
+        }
+    }
+    memchr::memchr3(a, b, c, text)
+}
+
 /// The offset after the string whose opening quote is at `start`.
+#[inline]
 pub(crate) fn string_end(text: &[u8], start: usize) -> usize {
     let mut at = start + 1;
-    while let Some(found) = text.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
+    while let Some(found) = text.get(at..).and_then(|rest| find(*br#""\\"#, rest)) {
         if text[at + found] == b'"' {
             return at + found + 1;
         }
@@ -263,15 +282,15 @@ pub(crate) fn string_end(text: &[u8], start: usize) -> usize {
 /// The offset after the value that begins at `at`.
 fn value_end(text: &[u8], mut at: usize) -> usize {
     let scalar_len = |rest: &[u8]| rest.iter().take_while(|byte| **byte != b',').count();
-    match text.get(at) {
+    // Brackets of the other kind are balanced within the value, so they need no count.
+    let structure = match text.get(at) {
         Some(b'"') => return string_end(text, at),
-        Some(b'[' | b'{') => {}
+        Some(b'[') => *b"\"[]",
+        Some(b'{') => *b"\"{}",
         _ => return at + scalar_len(&text[at..]),
-    }
+    };
     let mut depth = 0_usize;
-    // Square and curly brackets differ only in this bit.
-    let is_structure = |byte: &u8| *byte == b'"' || matches!(byte | 0x20, b'{' | b'}');
-    while let Some(found) = text[at..].iter().position(is_structure) {
+    while let Some(found) = find(structure, &text[at..]) {
         at += found;
         match text[at] {
             b'"' => at = string_end(text, at),
