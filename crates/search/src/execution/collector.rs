@@ -3,7 +3,9 @@
 use smallvec::SmallVec;
 
 use super::best::{Best, Rank};
-use super::limits::{PREFETCH_DISTANCE, READ_WORK, VISIT_WORK};
+use super::limits::{
+    PREFETCH_DISTANCE, PREFETCH_DOCUMENTS_MAX, PREFETCH_RECORD_BYTES, READ_WORK, VISIT_WORK,
+};
 use super::matching::matches;
 use super::plan::Plan;
 use super::scoring::Scoring;
@@ -49,6 +51,9 @@ impl Collector {
                 return Ok(false);
             }
             let window = view.prepare(|| Window::select(view, plan, next.number));
+            // The processor cannot predict the few documents that a selective query visits.
+            let first = window.candidates().take(PREFETCH_DOCUMENTS_MAX);
+            first.filter_map(|it| documents.get(it)).map(std::slice::from_ref).for_each(prefetch);
             let mut ahead = window.candidates().skip(PREFETCH_DISTANCE);
             for number in window.candidates() {
                 next.number = number;
@@ -60,7 +65,7 @@ impl Collector {
                     (Some(ahead), None) if ranks_records || !window.is_exact => {
                         let record =
                             documents.get(ahead).map_or(&[][..], |it| it.record.as_bytes());
-                        prefetch(&record[..record.len().min(128)]);
+                        prefetch(&record[..record.len().min(PREFETCH_RECORD_BYTES)]);
                     }
                     _ => {}
                 }

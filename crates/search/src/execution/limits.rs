@@ -13,8 +13,14 @@ pub(super) const PARSE_WORK: usize = 4;
 
 /// Pages of documents for which a condition is evaluated at once.
 pub(super) const WINDOW_PAGES: usize = 64;
+/// A range tests up to this many candidates of a page one by one, instead of the whole page.
+pub(super) const SPARSE_CANDIDATES_MAX: u32 = 16;
 /// How many candidates ahead of the current one a scan prefetches.
-pub(super) const PREFETCH_DISTANCE: usize = 4;
+pub(super) const PREFETCH_DISTANCE: usize = 8;
+/// How much of such a candidate's record is prefetched.
+pub(super) const PREFETCH_RECORD_BYTES: usize = 256;
+/// The candidates of a window whose entries are prefetched before its scan.
+pub(super) const PREFETCH_DOCUMENTS_MAX: usize = 128;
 /// Most terms to which a query's prefixes are expanded. Beyond it, each document is tested.
 pub(super) const EXPANSIONS_MAX: usize = 1024;
 
@@ -23,4 +29,4 @@ pub(super) const SHORTLIST_ROWS_MAX: usize = 2048;
 /// Most vectors whose exact distances are postponed. Further ones are calculated at once.
 pub(super) const POSTPONED_MAX: usize = 16 << 10;
 /// Most rows that one step moves into the result.
-pub(super) const DRAIN_ROWS_MAX: usize = 1024;
+pub(super) const DRAIN_ROWS_MAX: usize = 256;

@@ -1,6 +1,6 @@
 //! Evaluates a plan for thousands of consecutive documents at once, from postings and columns.
 
-use super::limits::{VISIT_WORK, WINDOW_PAGES};
+use super::limits::{SPARSE_CANDIDATES_MAX, VISIT_WORK, WINDOW_PAGES};
 use super::plan::{Plan, TermSet, Word};
 use super::view::View;
 use crate::index::{Numbers, PAGE_LEN, numbers};
@@ -132,10 +132,18 @@ impl Window {
     fn keep_range(&mut self, view: &View<'_>, column: &Numbers, (min, max): (f64, f64)) {
         let mut found = self.blank();
         found.is_exact = found.add(view, column.several.tail(self.start())) == 0;
-        for at in (0..WINDOW_PAGES).filter(|at| self.bits[*at] != 0) {
+        let overlaps = |at: &usize| column.overlaps(self.first_page + at, (min, max));
+        for at in (0..WINDOW_PAGES).filter(|at| self.bits[*at] != 0).filter(overlaps) {
             let (used, values) = column.first.page(self.first_page + at);
             view.spend(size_of_val(values) / 2);
             let within = |it: &f64| u64::from((min <= *it) & (*it <= max));
+            let candidates = self.bits[at] & used;
+            if candidates.count_ones() <= SPARSE_CANDIDATES_MAX {
+                for bit in numbers(0, candidates) {
+                    found.bits[at] |= within(&values[bit as usize]) << bit;
+                }
+                continue;
+            }
             // The compiler vectorises this test, which rules out most pages for a narrow range.
             if values.iter().map(within).sum::<u64>() > 0 {
                 found.bits[at] |= used & values.iter().rfold(0, |bits, it| bits << 1 | within(it));

@@ -21,6 +21,7 @@ impl<'a> Name<'a> {
         Name { head: u32::from_be_bytes(head), text }
     }
 
+    #[inline]
     fn follows<'t>(self, number: u32, entry: &Entry, text_of: impl TextOf<'t>) -> bool {
         if entry.head == self.head {
             return (text_of(entry.number), entry.number) < (self.text, number);
@@ -60,13 +61,13 @@ impl Directory {
         self.0.remove(|it| name.follows(number, it, text_of));
     }
 
-    /// The numbers with this name.
+    /// The numbers with this hashed name.
     pub(super) fn find<'t>(
         &self,
         name: Name<'_>,
         text_of: impl TextOf<'t>,
     ) -> impl Iterator<Item = u32> {
-        let tail = self.0.tail(|it| name.follows(0, it, text_of));
+        let tail = self.0.tail_by_hash(name.head, |it| it.head, |it| name.follows(0, it, text_of));
         tail.take_while(move |it| it.head == name.head && text_of(it.number) == name.text)
             .map(|it| it.number)
     }

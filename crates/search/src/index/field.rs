@@ -4,8 +4,10 @@ use std::borrow::Cow;
 
 use smallvec::SmallVec;
 
-use super::column::Column;
+use super::column::{Column, numbers};
 use super::content::InvalidValue;
+use super::heap;
+use super::limits::PAGE_LEN;
 use super::postings::Postings;
 use super::record::{GAP, TextBody, integers};
 use super::terms::Terms;
@@ -40,14 +42,44 @@ pub(crate) struct Numbers {
     pub first: Column<f64>,
     /// The documents that have further numbers in their records.
     pub several: Postings,
+    /// The smallest and the largest number in each page of `first`. Times and serial numbers follow
+    /// the order of the documents, so a range of them skips most pages.
+    extremes: Vec<(f64, f64)>,
 }
 
 impl Numbers {
+    /// Whether a page of `first` may have a number within a range.
+    pub(crate) fn overlaps(&self, page: usize, (min, max): (f64, f64)) -> bool {
+        self.extremes.get(page).is_some_and(|(low, high)| min <= *high && *low <= max)
+    }
+
+    fn bytes(&self) -> usize {
+        self.first.bytes() + self.several.bytes() + heap::buffer(&self.extremes)
+    }
+
+    /// Updates the extremes of a page in which `new` has replaced `old`.
+    fn update_extremes(&mut self, page: usize, old: Option<f64>, new: Option<f64>) {
+        const EMPTY: (f64, f64) = (f64::INFINITY, f64::NEG_INFINITY);
+        let widen = |(low, high): (f64, f64), number: f64| (low.min(number), high.max(number));
+        self.extremes.resize(self.first.page_count(), EMPTY);
+        let Some(extremes) = self.extremes.get_mut(page) else {
+            return heap::trim(&mut self.extremes);
+        };
+        *extremes = if old.is_some_and(|old| old <= extremes.0 || old >= extremes.1) {
+            let (used, values) = self.first.page(page);
+            numbers(0, used).map(|at| values[at as usize]).fold(EMPTY, widen)
+        } else {
+            new.into_iter().fold(*extremes, widen)
+        };
+    }
+
     fn set(&mut self, document: u32, first: Option<f64>, has_several: bool) {
+        let old = self.first.get(document).copied();
         match first {
             Some(number) => self.first.set(document, number),
             None => _ = self.first.take(document),
         }
+        self.update_extremes(document as usize / PAGE_LEN, old, first);
         match (self.several.tail(document).next() == Some(document), has_several) {
             (false, true) => self.several.insert(document),
             (true, false) => self.several.remove(document),
@@ -126,7 +158,7 @@ impl FieldIndex {
         match self {
             FieldIndex::Unindexed => 0,
             FieldIndex::Text { terms, .. } | FieldIndex::Tag { terms, .. } => terms.bytes(),
-            FieldIndex::Numeric(it) | FieldIndex::Geo(it) => it.first.bytes() + it.several.bytes(),
+            FieldIndex::Numeric(it) | FieldIndex::Geo(it) => it.bytes(),
             FieldIndex::Vector(vectors, _) => vectors.bytes(),
         }
     }

@@ -2,6 +2,8 @@
 
 /// Most items in a chunk of a sorted set, which an insertion has to move.
 pub(super) const CHUNK_ITEMS_MAX: usize = 256;
+/// A hash is usually within this many items of its expected place in a chunk.
+pub(super) const GUESS_ITEMS: usize = 8;
 /// Entries in a page of a column: one for each bit of a word.
 pub(crate) const PAGE_LEN: usize = u64::BITS as usize;
 /// Most pages of documents that one step of a sweep visits.

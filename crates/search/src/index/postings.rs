@@ -52,7 +52,9 @@ impl Postings {
             Postings::Empty => *self = Postings::One(number),
             Postings::One(old) => *self = Postings::Few(vec![number.min(*old), number.max(*old)]),
             Postings::Few(list) if list.len() < CHUNK_ITEMS_MAX => {
-                let at = list.partition_point(|it| *it < number);
+                // A new document usually has the highest number, and a search would miss the cache.
+                let is_last = list.last().is_some_and(|last| *last < number);
+                let at = if is_last { list.len() } else { list.partition_point(|it| *it < number) };
                 heap::insert(list, at, number);
             }
             Postings::Few(list) => {

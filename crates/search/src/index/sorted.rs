@@ -4,7 +4,7 @@
 //! elsewhere. Unlike a hash table, it never moves all of its items at once.
 
 use super::heap;
-use super::limits::CHUNK_ITEMS_MAX;
+use super::limits::{CHUNK_ITEMS_MAX, GUESS_ITEMS};
 
 struct Chunk<T> {
     /// A copy of the last item, so that a search reads only one chunk.
@@ -36,7 +36,33 @@ impl<T: Copy> Sorted<T> {
 
     /// The items from a position to the end.
     pub(super) fn tail(&self, is_before: impl Fn(&T) -> bool) -> Tail<'_, T> {
-        let (chunk, at) = self.locate(is_before);
+        self.tail_at(self.locate(is_before))
+    }
+
+    /// Like [`Sorted::tail`], for items that are ordered by a hash first. Hashes are spread evenly,
+    /// so a search that begins where this one should be has fewer cache misses.
+    pub(super) fn tail_by_hash(
+        &self,
+        hash: u32,
+        hash_of: impl Fn(&T) -> u32,
+        is_before: impl Fn(&T) -> bool,
+    ) -> Tail<'_, T> {
+        let chunk = self.chunks.partition_point(|chunk| is_before(&chunk.last));
+        let Some(Chunk { last, items }) = self.chunks.get(chunk) else { return Tail::of(&[]) };
+        let low = self.chunks[..chunk].last().map_or(0, |previous| hash_of(&previous.last));
+        let fraction = f64::from(hash - low) / (f64::from(hash_of(last) - low) + 1.0);
+        let guess = (fraction * items.len() as f64) as usize;
+        let from = guess.saturating_sub(GUESS_ITEMS);
+        let to = (guess + GUESS_ITEMS).min(items.len() - 1);
+        let (from, to) = match (is_before(&items[from]), is_before(&items[to])) {
+            (false, _) => (0, from),
+            (true, false) => (from, to),
+            (true, true) => (to, items.len()),
+        };
+        self.tail_at((chunk, from + items[from..to].partition_point(is_before)))
+    }
+
+    fn tail_at(&self, (chunk, at): (usize, usize)) -> Tail<'_, T> {
         match self.chunks[chunk..].split_first() {
             Some((first, chunks)) => Tail { items: &first.items[at..], chunks },
             None => Tail::of(&[]),

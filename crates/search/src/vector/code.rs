@@ -76,7 +76,8 @@ impl Estimator {
     #[inline]
     pub(crate) fn bounds(&self, code: &[u8]) -> Bounds {
         let (header, elements) = code.split_at(HEADER_BYTES);
-        let [norm, scale, error] = [0, 1, 2].map(|at| f64::from_ne_bytes(header.as_chunks().0[at]));
+        let number = |at: usize| f64::from_ne_bytes(header.as_chunks().0[at]);
+        let (norm, scale, error) = (number(0), number(1), number(2));
         let query = self.header;
         let error = error + query.error * (1.0 + error) + MARGIN;
         if !error.is_finite() {

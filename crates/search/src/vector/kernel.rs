@@ -27,6 +27,9 @@ impl Kernel {
     /// The bytes of `code` are signed, and there are as many as `query` has elements.
     #[inline]
     pub(super) fn dot(self, code: &[u8], query: &[i16]) -> i64 {
+        if code.len() <= BLOCK_DIMENSIONS {
+            return i64::from(self.0(code, query));
+        }
         let blocks = code.chunks(BLOCK_DIMENSIONS).zip(query.chunks(BLOCK_DIMENSIONS));
         blocks.map(|(code, query)| i64::from(self.0(code, query))).sum()
     }
@@ -62,15 +65,15 @@ fn avx2(code: &[u8], query: &[i16]) -> i32 {
 
 /// Starts to load memory into the cache, on processors where stable Rust can request that.
 #[inline]
-pub(crate) fn prefetch(bytes: &[u8]) {
+pub(crate) fn prefetch<T>(items: &[T]) {
     #[cfg(target_arch = "x86_64")]
-    for line in bytes.chunks(64) {
+    for line in items.chunks(64_usize.div_ceil(size_of::<T>())) {
         use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
         // SAFETY: every x86-64 processor has SSE, and a prefetch has no visible effect.
         unsafe { _mm_prefetch::<_MM_HINT_T0>(line.as_ptr().cast()) };
     }
     #[cfg(not(target_arch = "x86_64"))]
-    let _ = bytes;
+    let _ = items;
 }
 
 #[cfg(test)]
