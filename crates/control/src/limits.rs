@@ -199,6 +199,9 @@ pub const PEER_PIECE_BYTES: usize = 64 * 1024;
 /// Buffers for incoming messages grow to this many times what has arrived. The memory is not
 /// touched before more arrives.
 pub const PEER_ROOM_GROWTH: usize = 8;
+/// Once this much of a message has arrived, its buffer gets the whole length. Each later growth
+/// would hold up the thread for milliseconds.
+pub const PEER_GROWING_BYTES_MAX: usize = 256 * 1024;
 /// Chunks of a stream read from the transport at once.
 pub const PEER_CHUNKS_PER_READ: usize = 32;
 /// Longest message of the control plane.

@@ -1,5 +1,5 @@
 //! Splits a stream of bytes into messages: a length of four bytes, little-endian, then the message.
-//! Pure. Memory is allocated for received data, never for an announced length.
+//! Pure. An announced length alone allocates no memory.
 
 use super::PeerError;
 use crate::limits::{self, PEER_ROOM_GROWTH};
@@ -110,6 +110,7 @@ impl Splitter {
                 .max(limits::PEER_PIECE_BYTES)
                 .max(used + more)
                 .min(wanted);
+            let target = if used < limits::PEER_GROWING_BYTES_MAX { target } else { wanted };
             self.begun.reserve(target - used);
         }
     }
@@ -185,6 +186,15 @@ mod tests {
         assert_eq!(splitter.next(), Ok(None));
         assert!(!splitter.is_between());
         assert!(splitter.begun.capacity() <= 2 * crate::limits::PEER_PIECE_BYTES);
+    }
+
+    #[test]
+    fn a_long_message_is_not_moved_after_its_first_mebibyte() {
+        let mut splitter = Splitter::new(usize::MAX);
+        splitter.push(Bytes::copy_from_slice(&(64_u32 << 20).to_le_bytes()));
+        (0..1024).for_each(|_| splitter.push(Bytes::from_static(&[7; 1024])));
+        assert_eq!(splitter.next(), Ok(None));
+        assert!(splitter.begun.capacity() > 64 << 20);
     }
 
     #[test]
