@@ -138,9 +138,10 @@ impl Requester {
     }
 
     fn turn(self: &Arc<Requester>) {
-        let (began, woken) = (clock::monotonic_nanos(), self.woken.lock().len());
+        let woken = self.woken.lock().len();
         std::iter::from_fn(|| self.woken.lock().pop_front()).take(woken).for_each(Task::poll);
-        let mut may_have_more = true;
+        // The time for new requests begins only now, or running queries would use all of it.
+        let (began, mut may_have_more) = (clock::monotonic_nanos(), true);
         while self.has_space_for_long_replies() {
             let mut prefetched = self.prefetched.lock();
             if prefetched.is_empty() && may_have_more {
