@@ -7,7 +7,8 @@ use std::sync::{Arc, LazyLock};
 
 use libfuzzer_sys::fuzz_target;
 use search::{
-    Content, Definition, Error, Execution, Index, Merge, Operation, Partial, Request, Shard, Writer,
+    Content, Definition, Error, Execution, Index, Merge, Operation, Partial, PartialDecoder,
+    Request, Shard, Writer,
 };
 
 const BYTES_MAX: usize = 1 << 20;
@@ -31,7 +32,7 @@ fuzz_target!(|input: &[u8]| {
         Definition::parse(&args).map(round_trip),
         DEFINITION.altered(&args).map(round_trip),
         Definition::from_bytes(input).map(round_trip),
-        Partial::decode(input).map(|partial| assert_eq!(partial.encode(), input)),
+        decode(input).map(|partial| assert_eq!(encode(partial), input)),
         run(Operation::Search, &args, input.len().is_multiple_of(2)),
         run(Operation::Aggregate, &args, input.len().is_multiple_of(2)),
     ];
@@ -39,6 +40,19 @@ fuzz_target!(|input: &[u8]| {
         assert!(!error.to_string().contains(['\r', '\n']), "{error:?}");
     }
 });
+
+fn encode(mut partial: Partial) -> Vec<u8> {
+    let mut out = Vec::new();
+    partial.begin_encoding(&mut out);
+    while partial.encode_step(&mut out) {}
+    out
+}
+
+fn decode(bytes: &[u8]) -> Result<Partial, Error> {
+    let (mut decoder, mut partial) = PartialDecoder::begin(bytes)?;
+    while decoder.step(&mut partial)? {}
+    Ok(partial)
+}
 
 fn run(operation: Operation, args: &[&[u8]], resp3: bool) -> Result<(), Error> {
     let request = Arc::new(Request::parse(operation, DEFINITION.clone(), args)?);
@@ -50,7 +64,7 @@ fn run(operation: Operation, args: &[&[u8]], resp3: bool) -> Result<(), Error> {
     while execution.next_shard().is_some() {
         execution.step(&index, &Documents)?;
     }
-    let partial = Partial::decode(&execution.finish().encode()).expect("a valid encoding");
+    let partial = decode(&encode(execution.finish())).expect("a valid encoding");
     let mut merge = Merge::new(request, vec![partial], BYTES_MAX);
     let mut results = loop {
         if let Some(results) = merge.step()? {

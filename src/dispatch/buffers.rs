@@ -79,6 +79,10 @@ pub(crate) struct BufferCharge {
 }
 
 impl BufferCharge {
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Changes the bytes, and returns the previous number.
     pub(crate) fn set(&mut self, bytes: usize) -> usize {
         let old = std::mem::replace(&mut self.bytes, bytes);

@@ -35,8 +35,8 @@ struct Waits {
     commits: Vec<CommitWait>,
     /// When the wait for these began.
     since_ms: Option<u64>,
-    /// The search indexes of the last flush, until they are gone.
-    indexes: Option<IndexRemoval>,
+    /// The search indexes of flushes, until they are gone.
+    indexes: Vec<IndexRemoval>,
 }
 
 impl Waits {
@@ -54,9 +54,8 @@ impl Waits {
                 ReplyState::Waiting | ReplyState::Lost => return ReplyState::Lost,
             }
         }
-        self.indexes.take_if(|removal| node.has_removed(removal));
-        if self.records.is_empty() && self.indexes.is_none() {
-            ReplyState::Ready
+        if self.records.is_empty() {
+            node.poll_removals(&mut self.indexes)
         } else {
             ReplyState::Waiting
         }
@@ -114,7 +113,7 @@ impl Dispatch<'_> {
             self.end_sample();
         }
         self.write_audit_entries();
-        if self.drops_indexes.get() {
+        if !self.dropped_indexes.get().is_empty() {
             self.wait_for_dropped_indexes();
         }
         self.condition
@@ -122,7 +121,7 @@ impl Dispatch<'_> {
 
     #[cold]
     fn wait_for_dropped_indexes(&mut self) {
-        self.condition.waits.get_or_insert_default().indexes = self.node.pending_index_removal();
+        self.condition.waits.get_or_insert_default().indexes = self.index_removals();
     }
 
     /// Records that a command has used a group. `seq` returns the group's last record.
@@ -214,7 +213,7 @@ impl ReplyCondition {
         let waits = self.waits.get_or_insert_default();
         waits.records.append(&mut later.records);
         waits.commits.append(&mut later.commits);
-        waits.indexes = later.indexes.or(waits.indexes.take());
+        waits.indexes.append(&mut later.indexes);
     }
 
     /// Whether the replies have to wait for the log or for replicas.

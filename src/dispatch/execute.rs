@@ -185,11 +185,9 @@ impl<'a> Dispatch<'a> {
                 .map(|()| None),
             None => run(command, out),
         };
-        // A flush that fails may have emptied some groups.
-        self.invalidate_if_flush(command);
+        self.finish_if_flush(command, done.is_ok());
         let rest = done?;
         if is_flush(spec) {
-            self.drop_indexes_if_flush(command);
             self.audit_flush(spec, Via::Resp, client, OK);
         }
         // A client that stays blocked has no reply, and must not miss a wakeup while the log syncs.
@@ -227,8 +225,7 @@ impl<'a> Dispatch<'a> {
                     }
                     None => transaction.run(command, out)?,
                 }
-                self.invalidate_if_flush(command);
-                self.drop_indexes_if_flush(command);
+                self.finish_if_flush(command, true);
                 Ok(())
             }
             _ => unreachable!("callers pass only plans on data"),
@@ -321,13 +318,6 @@ impl<'a> Dispatch<'a> {
             let mut groups = GroupSet::default();
             self.add_groups(command, &mut groups);
             self.touch_groups(groups.iter(), writes, client);
-        }
-    }
-
-    /// After FLUSHALL, one message tells each tracking client to empty its cache.
-    fn invalidate_if_flush(&self, command: &Command<'_>) {
-        if let Command::Space(SpaceOp::Flush | SpaceOp::FlushAll { .. }) = command {
-            self.node.tracking.forget_all();
         }
     }
 }

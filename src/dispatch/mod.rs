@@ -78,8 +78,8 @@ pub use remote_waiters::{Notice, Registration, RemoteWait};
 pub use replica_ledger::ReplicaLedger;
 pub(crate) use route::{Elsewhere, NOT_IN_CLUSTER};
 pub(crate) use search::{
-    NodeResults, Pace, Queries, QueryFailure, client_command, decode_part, is_query_part,
-    query_part,
+    BUILD_PAUSED, Charged, NodeResults, Pace, Queries, QueryFailure, decode_parts, is_query_part,
+    query_part, results_freed,
 };
 pub use slot_maps::ListenerMap;
 pub(crate) use stats::{Tally, command_index, uses_database};
@@ -124,8 +124,8 @@ pub(crate) struct Dispatch<'a> {
     has_further_checks: bool,
     /// Whether audit entries wait to be written until the shards are unlocked.
     has_audit_entries: Cell<bool>,
-    /// Whether a flush has begun to drop search indexes.
-    drops_indexes: Cell<bool>,
+    /// The databases whose search indexes a flush has begun to drop.
+    dropped_indexes: Cell<DatabaseSet>,
     /// The cluster, if there is one.
     pub(crate) view: Option<&'a ClusterView>,
     /// Whether the node had its lease when the batch began. Always true without a cluster.
@@ -180,7 +180,7 @@ impl<'a> Dispatch<'a> {
             is_restricted,
             has_further_checks: is_restricted || user.is_some() || view.is_some(),
             has_audit_entries: Cell::new(false),
-            drops_indexes: Cell::new(false),
+            dropped_indexes: Cell::default(),
             view,
             is_leased,
             serves_led_groups: is_leased && !caller.is_replica,

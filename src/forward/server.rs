@@ -12,7 +12,7 @@ use super::waiters::WaitServer;
 use super::{ClusterAccess, channels};
 use crate::acl::UserId;
 use crate::dispatch::{
-    Caller, HeldBytes, NoSession, NodeContext, Origin, RemoteReplies, RemoteRequest,
+    Caller, HeldBytes, NoSession, NodeContext, Origin, Pace, RemoteReplies, RemoteRequest,
     ReplyCondition, WakeupBudget, is_query_part, needs_worker, spare_buffers,
 };
 use crate::engine::Prefetcher;
@@ -156,6 +156,10 @@ impl ForwardServer {
                 }
             };
             match executed {
+                Ok(done) if forward.groups.is_some() && is_query_part(forward.request) => {
+                    condition.merge(done.condition);
+                    Box::pin(put_results(done.replies, &mut out)).await;
+                }
                 Ok(done) => {
                     let slow_nanos = (done.is_slow && from.is_some()).then_some(done.nanos);
                     condition.merge(done.condition);
@@ -173,14 +177,8 @@ impl ForwardServer {
         if !condition.wait(self.node()).await {
             return None;
         }
-        match feed {
-            Some((node, feeds)) if has_reads => {
-                feeds.attach(node, FEED_ATTACHED_READS_BYTES_MAX, &mut out)
-            }
-            Some((node, feeds)) if position() != before => {
-                feeds.attach(node, FEED_ATTACHED_BYTES_MAX, &mut out)
-            }
-            Some(_) | None => {}
+        if let Some((node, feeds)) = feed.filter(|_| has_reads || position() != before) {
+            feeds.attach(node, attached_bytes_max(has_reads), &mut out);
         }
         Some(out)
     }
@@ -315,6 +313,11 @@ impl ForwardServer {
     }
 }
 
+/// The most bytes of reports that follow the replies of a call.
+fn attached_bytes_max(has_reads: bool) -> usize {
+    if has_reads { FEED_ATTACHED_READS_BYTES_MAX } else { FEED_ATTACHED_BYTES_MAX }
+}
+
 fn decode(message: &[u8]) -> Option<Forward<'_>> {
     match Message::decode(message) {
         Ok(Message::Forward(forward)) => Some(forward),
@@ -347,8 +350,14 @@ pub(super) fn put(message: &Message<'_>, out: &mut Vec<u8>) {
     let at = out.len();
     out.extend_from_slice(&[0; 4]);
     message.encode(out);
-    let len = u32::try_from(out.len() - at - 4).unwrap_or(u32::MAX);
-    out[at..at + 4].copy_from_slice(&len.to_le_bytes());
+    set_length(&mut out[at..]);
+}
+
+/// Fills in the length at the start of a message.
+#[inline]
+fn set_length(message: &mut [u8]) {
+    let len = u32::try_from(message.len() - 4).unwrap_or(u32::MAX);
+    message[..4].copy_from_slice(&len.to_le_bytes());
 }
 
 /// Appends the replies to a request, with its execution time if it was slow.
@@ -362,6 +371,16 @@ fn put_replies(mut replies: Vec<u8>, slow_nanos: Option<u64>, out: &mut Vec<u8>)
     out.reserve(replies.len() + 16);
     put(&Message::Forwarded(Forwarded::Reply(&replies)), out);
     spare_buffers::keep(replies);
+}
+
+/// Appends the reply to the part of a query, in turns.
+async fn put_results(results: Vec<u8>, out: &mut Vec<u8>) {
+    let at = out.len();
+    // Reports that are attached later must not move the buffer.
+    out.reserve(results.len() + results.len().min(2 * FEED_ATTACHED_READS_BYTES_MAX));
+    put(&Message::Forwarded(Forwarded::Reply(&[])), out);
+    Pace::append(out, &[results]).await;
+    set_length(&mut out[at..]);
 }
 
 /// Takes the next message from the front.

@@ -2,14 +2,14 @@
 //! groups in order, wherever they are. KEYS collects the names in steps, as SCAN does, because its
 //! reply begins with their number. A listener with its own slots covers only these.
 
-use super::client::{Exchange, NONSENSE, RetryDeadline, Unit, harmless, together};
+use super::client::{Exchange, NONSENSE, RetryDeadline, Unit, harmless};
 use super::keys::sum;
 use super::{PARTLY_DONE, Request, error};
 use crate::clock;
 use crate::command::reply::ReplyWriter;
 use crate::command::reply::errors::{MANY_NAMES, NOT_SERVED};
 use crate::command::spec::Spec;
-use crate::dispatch::{Caller, ClusterView, Origin, encoded};
+use crate::dispatch::{Caller, ClusterView, Origin, Pace, encoded};
 use crate::engine::Found;
 use crate::limits::{FORWARD_SCAN_COUNT_MAX, FORWARD_SCAN_RUNS_MAX, FORWARD_VALUES_BYTES};
 use crate::resp::{Encoder, Output, number, split_command, write_command};
@@ -32,7 +32,10 @@ impl Exchange {
             // Cluster clients ask only one node, so a query covers the slots of all listeners.
             "ft.search" => {
                 let parts = self.everywhere(spec, command, GroupSet::of(command.caller.database));
-                return parts.await.map_or_else(|error| error, together);
+                let (parts, mut all) =
+                    (parts.await.unwrap_or_else(|error| vec![error]), Vec::new());
+                Pace::append(&mut all, &parts).await;
+                return all.into();
             }
             "dbsize" => sum,
             _ => |_: &[Bytes]| Some(Bytes::from_static(b"+OK\r\n")),

@@ -8,20 +8,28 @@ pub const QUERY_MS_DEFAULT: u64 = 5000;
 pub const QUERY_MS_MAX: u64 = 9000;
 /// A query lets other clients of its thread run after this time.
 pub const QUERY_TURN_NANOS: u64 = 200_000;
-/// Queries of several turns that a node runs at once. Further ones wait up to their timeout.
+/// Queries of several turns that a node runs at once. Further ones wait.
 pub const QUERIES_RUNNING_MAX: usize = 8;
+/// The part of its timeout for which a query waits behind those. Under overload, each would
+/// otherwise start just before its timeout, and none would finish.
+pub const QUERY_QUEUE_PERCENT: u64 = 80;
+/// How long after its timeout a query waits for other nodes, whose errors name the cause.
+pub const QUERY_GRACE_MS: u64 = 500;
 /// The pause before a query tries again to use a locked shard or an incomplete index.
 pub const QUERY_RETRY_MS: u64 = 5;
 /// How long a query waits for its index's definition to reach a node.
 pub const QUERY_DEFINITION_MS_MAX: u64 = 1000;
-/// How long FT.INFO helps to build an index before it reports the progress.
-pub const INFO_BUILD_MS_MAX: u64 = 250;
+/// For how many steps FT.INFO helps to build an index before it reports the progress. Unlike a
+/// time, this completes an index of a few megabytes on a slow machine too.
+pub const INFO_BUILD_STEPS_MAX: usize = 1024;
 /// Memory that the results of a query may take even if the client buffers are full.
 pub const RESULTS_BYTES_MIN: usize = 32 * 1024;
 /// Most memory of the results of a query on one node.
 pub const RESULTS_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// A long reply is written in parts of about this size.
+/// Long results are copied, written and freed in parts of about this size.
 pub const RESULTS_PART_BYTES: usize = 64 * 1024;
+/// Results that wait for the thread that frees them. Further ones are freed by their workers.
+pub const RESULTS_DISCARDED_MAX: usize = 4096;
 /// Reports of accesses on their way to other nodes. Further ones are dropped.
 pub const TOUCHES_PENDING_MAX: usize = 256;
 /// Open cursors of a node.

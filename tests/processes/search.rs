@@ -85,12 +85,42 @@ fn any_node_and_port_answers_for_the_whole_database() {
         check_answered(&mut nodes.client(3), &query, "*1\r\n:0\r\n");
     }
 
+    // Long parts are encoded, copied and decoded in several turns.
+    let (mut client, padding) = (nodes.plain(1), "x".repeat(3000));
+    (0..DOCUMENTS).for_each(|n| accept(&mut client, &format!("HMSET item:{n} pad {padding}{n}")));
+    let found = send(&mut client, &QUERY.replace("RETURN 1 n", "RETURN 1 pad")).array();
+    assert_eq!(found.len(), 1 + 2 * DOCUMENTS);
+    for (n, row) in found[1..].chunks(2).enumerate() {
+        let fields = vec![Reply::bulk("pad"), Reply::bulk(format!("{padding}{n}"))];
+        assert_eq!(row[1], Reply::Array(fields));
+    }
+
     accept(&mut nodes.client(3), "FT.DROPINDEX items DD");
     check_answered(&mut nodes.plain(1), &["DBSIZE"], ":0\r\n");
     assert_eq!(index_count(&nodes, 1), 1);
     accept(&mut nodes.plain(2), "FLUSHDB");
     assert_eq!(index_count(&nodes, 3), 0);
     assert_complete(nodes.standalone_port(1));
+}
+
+#[test]
+fn a_long_query_lets_forwarded_commands_pass_and_a_silent_node_times_out() {
+    let nodes = Nodes::steady();
+    let (mut client, mut other) = (nodes.plain(1), nodes.plain(1));
+    accept(&mut client, "FT.CREATE texts SCHEMA text TEXT");
+    let write = |n| ["HSET".into(), format!("text:{n}"), "text".into(), "crab ".repeat(100)];
+    client.run_all(&Vec::from_iter((0..6000).map(write)));
+    client.check(&["FT.SEARCH", "texts", "*", "LIMIT", "0", "0"], "*1\r\n:6000\r\n");
+    let infixes = Vec::from_iter((0..1000).map(|n| format!("*no{n}*"))).join("|");
+    client.send_command(&["FT.SEARCH", "texts", &infixes, "DIALECT", "2"]);
+    (0..10).for_each(|n| other.check(&["EXISTS", &format!("text:{n}")], ":1\r\n"));
+    client.check_nothing();
+
+    nodes.signal(3, "STOP");
+    other.check(
+        &["FT.SEARCH", "texts", "none", "TIMEOUT", "100"],
+        "-ERR Timeout limit was reached\r\n",
+    );
 }
 
 /// Sets a flag when it is dropped, so that a failing test also ends its threads.

@@ -59,6 +59,50 @@ fn a_flush_drops_the_indexes_of_its_databases_before_it_replies() {
 }
 
 #[test]
+fn a_flush_that_cannot_drop_its_indexes_is_not_acknowledged() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (node, ..) = crate::producers::open(directory.path());
+    let (mut client, file) = (node.connect(), directory.path().join("indexes"));
+    ok(&mut client, CREATE);
+    std::fs::remove_file(&file).expect("the definitions");
+    std::fs::create_dir(&file).expect("an obstacle");
+    client.send("FLUSHALL\r\n");
+    assert_eq!(client.line_or_end(), None);
+    std::fs::remove_dir(&file).expect("the obstacle");
+    let mut client = node.connect();
+    assert_eq!(ask(&mut client, "FT._LIST"), "[docs]");
+    ok(&mut client, "FLUSHALL");
+    assert_eq!(ask(&mut client, "FT._LIST"), "[]");
+}
+
+#[test]
+fn documents_are_dropped_while_their_index_waits_for_memory() {
+    let node = Node::start(&["memory.policy=noeviction", "server.workers=1"]);
+    let mut client = node.connect();
+    write(&mut client, 0..12_000, 1);
+    client.number(&["SETRANGE", "ballast", "20000000", "x"]);
+    ok(&mut client, "CONFIG SET maxmemory 16mb");
+    ok(&mut client, CREATE);
+    fails(&mut client, "FT.SEARCH docs * TIMEOUT 50", "LOADING");
+    ok(&mut client, "FT.DROPINDEX docs DD");
+    assert_eq!((client.number(&["DBSIZE"]), ask(&mut client, "FT._LIST")), (1, "[]".into()));
+}
+
+#[test]
+fn info_counts_all_documents_of_a_new_index_on_a_busy_node() {
+    let node = Node::start(&["server.workers=1"]);
+    let (mut client, mut other) = (node.connect(), node.connect());
+    write(&mut client, 0..20_000, 1);
+    ok(&mut client, CREATE);
+    client.send("FT.INFO docs\r\n");
+    let spin = "local function now() local t = redis.call('TIME') return t[1] + t[2] / 1e6 end \
+        local began = now() for i = 1, 3e6 do if now() > began + 0.4 then break end end";
+    other.run(&["EVAL", spin, "0"]);
+    let info = next(&mut client);
+    assert!(info.contains("num_docs :20000 "), "{info}");
+}
+
+#[test]
 fn transactions_and_scripts_update_indexes_but_cannot_query_them() {
     let (_node, mut client) = start(&[], 0, 1);
     client.run_all(&[vec!["MULTI"], vec!["HSET", "doc:1", "n", "1"], vec!["EXEC"]]);

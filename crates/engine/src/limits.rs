@@ -279,6 +279,9 @@ pub const BLOOM_UNCHECKED_BYTES: usize = 1024 * 1024;
 
 /// A step of building an index ends after this many bytes of documents.
 pub const INDEX_BUILD_BYTES_MAX: usize = 16 * 1024;
+/// The size up to which FT.DROPINDEX DD builds a shard's index without free memory. Deleting those
+/// documents makes space for the next ones.
+pub const INDEX_DROP_BYTES_MAX: usize = 64 * 1024;
 /// What each document counts towards that beyond its size.
 pub const INDEX_DOCUMENT_WORK_BYTES: usize = 256;
 /// What each examined key counts towards it.

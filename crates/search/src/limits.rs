@@ -47,8 +47,12 @@ pub(crate) const OPERANDS_MAX: usize = 256;
 pub(crate) const FORMATTED_BYTES_MAX: usize = 1 << 20;
 /// The parts that `split` produces, and the groups that one row belongs to.
 pub(crate) const PARTS_MAX: usize = 1024;
-/// The bytes of rows that one step of a merge processes, unless a single row is larger.
-pub(crate) const MERGE_STEP_BYTES: usize = 128 << 10;
+/// The values that RANDOM_SAMPLE returns.
+pub(crate) const SAMPLE_MAX: usize = 1000;
+/// The bytes of rows that one step merges, encodes or decodes, unless a single row is larger.
+pub(crate) const STEP_BYTES: usize = 32 << 10;
+/// The rows that a queue keeps in one allocation.
+pub(crate) const CHUNK_ROWS: usize = 64;
 
 /// The part of a client's text that an error repeats.
 pub(crate) const QUOTED_BYTES_MAX: usize = 128;

@@ -1,6 +1,8 @@
 //! One node's result, and its encoding in messages between nodes.
 
 use crate::Error;
+use crate::limits::STEP_BYTES;
+use crate::rows::Rows;
 use crate::value::Value;
 
 /// One node's part of the results.
@@ -9,7 +11,7 @@ pub struct Partial {
     /// The number of matches, including those that are not among the rows.
     pub(crate) total: u64,
     /// The best matches.
-    pub(crate) rows: Vec<Row>,
+    pub(crate) rows: Rows,
     pub(crate) statistics: Statistics,
 }
 
@@ -53,7 +55,7 @@ const TEXT: u8 = 3;
 impl Partial {
     /// The memory that the rows take.
     pub fn bytes(&self) -> usize {
-        self.rows.iter().map(Row::bytes).sum()
+        self.rows.bytes()
     }
 
     /// Sets the fraction of the node's keys that is indexed, for FT.INFO. The default is 1.
@@ -61,25 +63,60 @@ impl Partial {
         self.statistics.backlog = 1.0 - fraction_indexed.clamp(0.0, 1.0);
     }
 
-    /// Encodes the fields in order. Numbers and lengths take eight bytes, little-endian.
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = Encoder(Vec::with_capacity(size_of::<Partial>() + self.bytes()));
+    /// Appends the fields in order, up to the number of rows, and reserves space for the rows.
+    /// Numbers and lengths take eight bytes, little-endian.
+    pub fn begin_encoding(&self, out: &mut Vec<u8>) {
+        out.reserve(size_of::<Partial>() + self.bytes());
+        let mut out = Encoder(out);
         let Statistics { terms, records, failures, bytes, vector_bytes, backlog } = self.statistics;
         for integer in [self.total, terms, records, failures, bytes, vector_bytes] {
             out.integer(integer);
         }
         out.number(backlog);
-        out.list(&self.rows, Encoder::row);
-        out.0
+        out.integer(self.rows.len() as u64);
     }
 
-    /// Reads the result of [`Partial::encode`].
+    /// Appends and frees a bounded part of the rows. Returns whether more are left.
+    pub fn encode_step(&mut self, out: &mut Vec<u8>) -> bool {
+        let end = out.len() + STEP_BYTES;
+        while out.len() < end
+            && let Some(row) = self.rows.pop()
+        {
+            Encoder(out).row(&row);
+        }
+        self.rows.len() > 0
+    }
+}
+
+/// Reads an encoded [`Partial`] in steps.
+pub struct PartialDecoder<'a> {
+    input: Decoder<'a>,
+    rows_left: u64,
+}
+
+impl<'a> PartialDecoder<'a> {
+    /// Reads everything but the rows.
     ///
     /// # Errors
     /// When the bytes are damaged.
-    pub fn decode(bytes: &[u8]) -> Result<Partial, Error> {
+    pub fn begin(bytes: &'a [u8]) -> Result<(PartialDecoder<'a>, Partial), Error> {
         let mut input = Decoder(bytes);
-        input.partial().filter(|_| input.0.is_empty()).ok_or(Error::Damaged)
+        let (partial, rows_left) = input.head().zip(input.integer()).ok_or(Error::Damaged)?;
+        Ok((PartialDecoder { input, rows_left }, partial))
+    }
+
+    /// Adds a bounded part of the rows. Returns whether more are left.
+    ///
+    /// # Errors
+    /// When the bytes are damaged.
+    pub fn step(&mut self, partial: &mut Partial) -> Result<bool, Error> {
+        let end = partial.bytes() + STEP_BYTES;
+        while self.rows_left > 0 && partial.bytes() < end {
+            partial.rows.push(self.input.row().ok_or(Error::Damaged)?);
+            self.rows_left -= 1;
+        }
+        let has_more = self.rows_left > 0;
+        if has_more || self.input.0.is_empty() { Ok(has_more) } else { Err(Error::Damaged) }
     }
 }
 
@@ -115,9 +152,9 @@ impl Statistics {
     }
 }
 
-struct Encoder(Vec<u8>);
+struct Encoder<'a>(&'a mut Vec<u8>);
 
-impl Encoder {
+impl Encoder<'_> {
     fn integer(&mut self, integer: u64) {
         self.0.extend(integer.to_le_bytes());
     }
@@ -131,7 +168,7 @@ impl Encoder {
         self.0.extend(text);
     }
 
-    fn list<T>(&mut self, items: &[T], put: fn(&mut Encoder, &T)) {
+    fn list<T>(&mut self, items: &[T], put: fn(&mut Self, &T)) {
         self.integer(items.len() as u64);
         items.iter().for_each(|item| put(self, item));
     }
@@ -157,7 +194,7 @@ impl Encoder {
         self.number(row.score);
         self.number(row.distance);
         self.value(&row.sort);
-        self.list(&row.columns, Encoder::value);
+        self.list(&row.columns, Self::value);
         self.list(&row.content, |out, (name, value)| {
             out.text(name);
             out.text(value);
@@ -208,7 +245,7 @@ impl Decoder<'_> {
         })
     }
 
-    fn partial(&mut self) -> Option<Partial> {
+    fn head(&mut self) -> Option<Partial> {
         Some(Partial {
             total: self.integer()?,
             statistics: Statistics {
@@ -219,7 +256,7 @@ impl Decoder<'_> {
                 vector_bytes: self.integer()?,
                 backlog: self.number()?,
             },
-            rows: self.list(Self::row)?,
+            rows: Rows::default(),
         })
     }
 }

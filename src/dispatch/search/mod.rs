@@ -1,31 +1,35 @@
 //! Runs a node's part of a search query, for a client of this node or of another one. Unlike other
 //! commands on data, a query takes turns with the other work of its thread.
 
+mod charged;
 mod flush;
 mod pace;
 mod remote;
 
+pub(crate) use charged::{Charged, results_freed};
 pub(super) use flush::IndexRemoval;
 pub(crate) use pace::Pace;
-pub(crate) use remote::{client_command, decode_part, is_query_part, query_part};
+pub(crate) use remote::{decode_parts, is_query_part, query_part};
 
 use super::{BufferCharge, Caller, Dispatch, NoSession, NodeContext, ReplyCondition, Rules, Tally};
 use crate::clock;
 use crate::engine::{Query, QueryStop};
 use crate::limits::queries::{
-    INFO_BUILD_MS_MAX, QUERIES_RUNNING_MAX, QUERY_DEFINITION_MS_MAX, RESULTS_BYTES_MAX,
+    INFO_BUILD_STEPS_MAX, QUERIES_RUNNING_MAX, QUERY_DEFINITION_MS_MAX, RESULTS_BYTES_MAX,
 };
+use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::message::Undone;
 use parking_lot::Mutex;
 use search::{Operation, Partial, Request};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 
 /// Client libraries match these words.
 const QUERY_TIMED_OUT: &str = "ERR Timeout limit was reached";
 const BUILDING: &str = "LOADING the index is still being built";
-const BUILD_PAUSED: &str =
+pub(crate) const BUILD_PAUSED: &str =
     "LOADING the index is still being built, and a node has no free memory to finish it";
 const CHANGING: &str = "TRYAGAIN the index is being changed or dropped";
 
@@ -33,20 +37,22 @@ const CHANGING: &str = "TRYAGAIN the index is being changed or dropped";
 pub(crate) struct Queries {
     /// Limits the long queries that run at once, and with them the delay of other clients.
     slots: Semaphore,
-    /// The removal of the last flush's indexes.
-    removal: Mutex<Option<IndexRemoval>>,
+    /// For each database's last flush, the version of the definitions and their removal.
+    removals: Mutex<BTreeMap<Database, (u64, IndexRemoval)>>,
 }
 
 impl Default for Queries {
     fn default() -> Queries {
-        Queries { slots: Semaphore::new(QUERIES_RUNNING_MAX), removal: Mutex::default() }
+        Queries { slots: Semaphore::new(QUERIES_RUNNING_MAX), removals: Mutex::default() }
     }
 }
 
-/// What one node has found.
+/// What one or more nodes have found.
+#[derive(Default)]
 pub(crate) struct NodeResults {
-    pub(crate) partial: Partial,
-    /// Whether the node is so full that accesses decide what it evicts.
+    /// One for each node.
+    pub(crate) partials: Vec<Partial>,
+    /// Whether any of them is so full that accesses decide what it evicts.
     pub(crate) counts_accesses: bool,
 }
 
@@ -64,105 +70,99 @@ impl<T: Into<String>> From<T> for QueryFailure {
     }
 }
 
-/// When a query starts again.
-enum Restart {
-    /// As soon as it gets a slot.
-    WithSlot,
-    /// After a pause. If its time is up by then, it fails with this error.
-    Later(&'static str),
+/// If a step has to be repeated after a pause, returns the error for the case that time runs out.
+fn reason_to_wait(
+    step: Option<Result<(), QueryStop>>,
+    pace: &Pace,
+) -> Result<Option<&'static str>, QueryFailure> {
+    match step {
+        Some(Ok(())) => Ok(None),
+        // Without a step, a long script holds the shard.
+        None | Some(Err(QueryStop::Refilled)) => Ok(Some(QUERY_TIMED_OUT)),
+        Some(Err(QueryStop::BuildPaused)) => Ok(Some(BUILD_PAUSED)),
+        Some(Err(QueryStop::NoIndex)) if pace.elapsed_ms() < QUERY_DEFINITION_MS_MAX => {
+            Ok(Some(CHANGING))
+        }
+        Some(Err(QueryStop::NoIndex)) => Err(CHANGING.into()),
+        Some(Err(QueryStop::Unserved)) => Err(QueryFailure::Retry(Undone::Elsewhere)),
+        Some(Err(QueryStop::Failed(error))) => Err(error.to_string().into()),
+    }
 }
 
 impl NodeContext {
     /// Runs a query on groups that this node leads, or without a cluster on the whole database. The
-    /// results are complete. They count against `charge`, and may be sent once the condition holds.
+    /// results are complete, and may be sent once the condition holds.
     pub(crate) async fn run_query(
         &self,
         (caller, request): (Caller, &Arc<Request>),
         groups: Option<&GroupSet>,
         pace: &mut Pace,
-        charge: &mut BufferCharge,
-    ) -> Result<(NodeResults, ReplyCondition), QueryFailure> {
-        let engine = self.engine.database(caller.database);
-        let mut slot = None;
-        let query = loop {
-            self.check_query_groups(groups).map_err(QueryFailure::Retry)?;
-            let query = engine.query(request, groups, self.results_bytes_max());
-            let is_info = request.operation() == Operation::Info;
-            match self.attempt((query, is_info), slot.take(), pace, charge).await? {
-                Ok(query) => break query,
-                Err(restart) => {
-                    charge.set(0);
-                    match restart {
-                        Restart::WithSlot => slot = Some(pace.acquire(&self.queries.slots).await?),
-                        Restart::Later(error) => pace.sleep(error).await?,
-                    }
-                }
-            }
-        };
-        self.check_query_groups(groups).map_err(QueryFailure::Retry)?;
+    ) -> Result<(Charged<NodeResults>, ReplyCondition), QueryFailure> {
+        let query = self.run_steps((caller.database, request), groups, pace).await?;
+        self.check_query_groups(groups)?;
         let condition = self.condition_of_query(caller, groups, pace).await?;
         let counts_accesses = query.counts_accesses;
-        Ok((NodeResults { partial: query.finish(), counts_accesses }, condition))
+        Ok((
+            query.map(|it| NodeResults { partials: vec![it.finish()], counts_accesses }),
+            condition,
+        ))
     }
 
     /// Runs a query to its end. Its first turn needs no slot, so short queries never wait for long
-    /// ones. If no slot is free after that, it gives up its memory and starts again later.
-    async fn attempt<'a>(
-        &'a self,
-        (mut query, is_info): (Query<'a>, bool),
-        mut slot: Option<SemaphorePermit<'a>>,
+    /// ones. If no slot is free after that, it gives up its memory and starts again with one.
+    async fn run_steps(
+        &self,
+        (database, request): (Database, &Arc<Request>),
+        groups: Option<&GroupSet>,
         pace: &mut Pace,
-        charge: &mut BufferCharge,
-    ) -> Result<Result<Query<'a>, Restart>, QueryFailure> {
+    ) -> Result<Charged<Query>, QueryFailure> {
+        let (engine, slots) = (self.engine.database(database), &self.queries.slots);
+        let start = || {
+            let query = || engine.query(request, groups, RESULTS_BYTES_MAX);
+            self.check_query_groups(groups).map(|()| Charged::new(self, query()))
+        };
+        let (mut query, mut slot, mut build_steps) = (start()?, None, 0);
         while let Some(shard) = query.next_shard() {
-            query.needs_whole_index &= !is_info || pace.elapsed_ms() < INFO_BUILD_MS_MAX;
+            if request.operation() == Operation::Info {
+                build_steps += usize::from(query.is_building);
+                query.needs_whole_index =
+                    build_steps < INFO_BUILD_STEPS_MAX && !pace.is_half_over();
+            }
             let step = self.lock(shard).map(|mut shard| query.step(&mut shard, clock::now()));
-            match step {
-                Some(Ok(())) => {}
-                // Without the lock, a long script holds the shard.
-                None | Some(Err(QueryStop::Refilled)) => {
-                    return Ok(Err(Restart::Later(QUERY_TIMED_OUT)));
-                }
-                Some(Err(QueryStop::BuildPaused)) if is_info => query.needs_whole_index = false,
-                Some(Err(QueryStop::BuildPaused)) => return Ok(Err(Restart::Later(BUILD_PAUSED))),
-                Some(Err(QueryStop::NoIndex)) if pace.elapsed_ms() < QUERY_DEFINITION_MS_MAX => {
-                    return Ok(Err(Restart::Later(CHANGING)));
-                }
-                Some(Err(QueryStop::NoIndex)) => return Err(CHANGING.into()),
-                Some(Err(QueryStop::Unserved)) => {
-                    return Err(QueryFailure::Retry(Undone::Elsewhere));
-                }
-                Some(Err(QueryStop::Failed(error))) => return Err(error.to_string().into()),
+            query.measure(self, Query::bytes)?;
+            if matches!(step, Some(Err(QueryStop::Refilled | QueryStop::NoIndex))) {
+                query = start()?;
             }
-            self.charge_results(charge, query.bytes())?;
-            if !pace.is_turn_over() || query.next_shard().is_none() {
-                continue;
-            }
-            slot = slot.or_else(|| self.queries.slots.try_acquire().ok());
-            if slot.is_none() {
-                return Ok(Err(Restart::WithSlot));
-            }
-            pace.end_step()
-                .await
-                .map_err(|text| if query.is_building { BUILDING } else { text })?;
-            if query.is_building {
+            if let Some(error) = reason_to_wait(step, pace)? {
+                slot = None;
+                pace.sleep(error).await?;
+                self.check_query_groups(groups)?;
+            } else if pace.is_turn_over() && query.next_shard().is_some() {
+                let error = if query.is_building { BUILDING } else { QUERY_TIMED_OUT };
+                slot = slot.or_else(|| slots.try_acquire().ok());
+                match slot {
+                    Some(_) => pace.end_turn(error).await?,
+                    None => query = start()?,
+                }
                 // A long build must not keep queries on other indexes from getting a slot.
-                drop(slot);
-                slot = Some(pace.acquire(&self.queries.slots).await.map_err(|_| BUILDING)?);
+                if slot.is_none() || query.is_building {
+                    drop(slot);
+                    slot = Some(pace.acquire(slots).await.map_err(|_| error)?);
+                }
             }
         }
-        Ok(Ok(query))
+        Ok(query)
     }
 
     /// Checks that the node may answer for these groups now.
-    fn check_query_groups(&self, groups: Option<&GroupSet>) -> Result<(), Undone> {
+    fn check_query_groups(&self, groups: Option<&GroupSet>) -> Result<(), QueryFailure> {
         let Some(groups) = groups else { return Ok(()) };
-        let view = self.views.leased().ok_or(Undone::Refused)?;
+        let view = self.views.leased().ok_or(QueryFailure::Retry(Undone::Refused))?;
         let is_closed = |group| !self.is_open(&view, group, clock::monotonic_nanos());
         if !groups.is_subset(view.primary_of()) {
-            Err(Undone::Elsewhere)
+            Err(QueryFailure::Retry(Undone::Elsewhere))
         } else if view.has_sync(groups) && groups.iter().any(is_closed) {
-            Err(Undone::NoReplicas)
+            Err(QueryFailure::Retry(Undone::NoReplicas))
         } else {
             Ok(())
         }

@@ -2,7 +2,10 @@
 
 use super::QUERY_TIMED_OUT;
 use crate::clock;
-use crate::limits::queries::{QUERY_MS_DEFAULT, QUERY_MS_MAX, QUERY_RETRY_MS, QUERY_TURN_NANOS};
+use crate::limits::queries::{
+    QUERY_GRACE_MS, QUERY_MS_DEFAULT, QUERY_MS_MAX, QUERY_QUEUE_PERCENT, QUERY_RETRY_MS,
+    QUERY_TURN_NANOS, RESULTS_PART_BYTES,
+};
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
@@ -27,17 +30,36 @@ impl Pace {
         clock::monotonic_nanos().saturating_sub(self.began) / 1_000_000
     }
 
+    pub(super) fn is_half_over(&self) -> bool {
+        self.elapsed_ms() >= self.timeout_ms / 2
+    }
+
     pub(super) fn is_turn_over(&self) -> bool {
         clock::monotonic_nanos().saturating_sub(self.turn_began) >= QUERY_TURN_NANOS
     }
 
     /// Lets the thread's other work run if the turn is over.
     pub(crate) async fn end_step(&mut self) -> Result<(), &'static str> {
-        if !self.is_turn_over() {
-            return Ok(());
-        }
+        if self.is_turn_over() { self.end_turn(QUERY_TIMED_OUT).await } else { Ok(()) }
+    }
+
+    /// Lets the thread's other work run, and fails with `error` if the time is up afterwards.
+    pub(super) async fn end_turn(&mut self, error: &'static str) -> Result<(), &'static str> {
         Pace::yield_turn().await;
-        self.begin_turn(QUERY_TIMED_OUT)
+        self.begin_turn(error)
+    }
+
+    /// Appends encoded results to a buffer, in turns if they are long.
+    pub(crate) async fn append(out: &mut Vec<u8>, parts: &[impl AsRef<[u8]>]) {
+        out.reserve(parts.iter().map(|part| part.as_ref().len()).sum());
+        for part in parts {
+            for piece in part.as_ref().chunks(RESULTS_PART_BYTES) {
+                out.extend_from_slice(piece);
+                if piece.len() == RESULTS_PART_BYTES {
+                    Pace::yield_turn().await;
+                }
+            }
+        }
     }
 
     /// Returns to the event loop once. Unlike Tokio's `yield_now`, this also works for the tasks of
@@ -55,12 +77,28 @@ impl Pace {
     }
 
     /// Pauses before another attempt, and fails with `error` if no time is left for one.
-    pub(super) async fn sleep(&mut self, error: &'static str) -> Result<(), &'static str> {
+    pub(crate) async fn sleep(&mut self, error: &'static str) -> Result<(), &'static str> {
         tokio::time::sleep(Duration::from_millis(QUERY_RETRY_MS)).await;
         self.begin_turn(error)
     }
 
-    /// Waits for a permit until the timeout.
+    /// Waits for other nodes until shortly after the timeout.
+    pub(crate) async fn wait_for<T>(
+        &mut self,
+        replies: impl Future<Output = T>,
+    ) -> Result<T, &'static str> {
+        let replies =
+            tokio::time::timeout(self.until(self.timeout_ms + QUERY_GRACE_MS), replies).await;
+        self.turn_began = clock::monotonic_nanos();
+        replies.map_err(|_| QUERY_TIMED_OUT)
+    }
+
+    /// The time that is left until the query has lasted this long.
+    fn until(&self, elapsed_ms: u64) -> Duration {
+        Duration::from_millis(elapsed_ms.saturating_sub(self.elapsed_ms()))
+    }
+
+    /// Waits for a permit while there is enough time left to use it.
     pub(super) async fn acquire<'a>(
         &mut self,
         slots: &'a Semaphore,
@@ -68,7 +106,7 @@ impl Pace {
         if let Ok(permit) = slots.try_acquire() {
             return Ok(permit);
         }
-        let left = Duration::from_millis(self.timeout_ms.saturating_sub(self.elapsed_ms()));
+        let left = self.until(self.timeout_ms * QUERY_QUEUE_PERCENT / 100);
         let permit = tokio::time::timeout(left, slots.acquire()).await;
         self.begin_turn(QUERY_TIMED_OUT)?;
         permit.ok().and_then(Result::ok).ok_or(QUERY_TIMED_OUT)

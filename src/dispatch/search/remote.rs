@@ -7,7 +7,7 @@
 //!
 //! The fingerprint ensures that all nodes use the same definition of the index.
 
-use super::{CHANGING, NodeResults, Pace, QueryFailure};
+use super::{CHANGING, Charged, NodeResults, Pace, QueryFailure, results_freed};
 use crate::clock;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{SearchOp, SessionOp};
@@ -18,9 +18,9 @@ use crate::dispatch::{
     first_name,
 };
 use crate::limits::queries::QUERY_DEFINITION_MS_MAX;
-use crate::resp::{Forwarding, Scope, Version, number, outcomes, split_command, write_command};
+use crate::resp::{Forwarding, Scope, Version, number, outcomes, split_command};
 use cluster::message::Undone;
-use search::{Definition, Operation, Partial, Request};
+use search::{Definition, Operation, Partial, PartialDecoder, Request};
 use std::sync::Arc;
 
 const NAME: &[u8] = b"FT.PART";
@@ -37,21 +37,36 @@ pub(crate) fn query_part(spec: &Spec, definition: &Definition, args: &[&[u8]]) -
     request
 }
 
-/// The command that such a request was made for.
-pub(crate) fn client_command(part: &Forwarding) -> Vec<u8> {
-    let mut command = Vec::new();
-    let words = split_command(&part.requests).unwrap_or_default();
-    write_command(words.into_iter().skip(2), &mut command);
-    command
-}
-
 /// Whether a forwarded command on all keys is such a request.
 pub(crate) fn is_query_part(command: &[u8]) -> bool {
     first_name(command) == NAME
 }
 
-/// Takes one node's reply from the front of `replies`.
-pub(crate) fn decode_part(replies: &mut &[u8]) -> Result<NodeResults, String> {
+/// Decodes the replies of all nodes. Their rows take the place of the replies in the charge.
+pub(crate) async fn decode_parts(
+    node: &NodeContext,
+    mut replies: &[u8],
+    pace: &mut Pace,
+) -> Result<Charged<NodeResults>, String> {
+    let (mut results, encoded_bytes) = (Charged::new(node, NodeResults::default()), replies.len());
+    let bytes = |it: &NodeResults| encoded_bytes.max(it.partials.iter().map(Partial::bytes).sum());
+    while results.partials.is_empty() || !replies.is_empty() {
+        let (part, counts_accesses) = take_part(&mut replies)?;
+        let (mut decoder, partial) = PartialDecoder::begin(part).map_err(|it| it.to_string())?;
+        let (at, mut has_more) = (results.partials.len(), true);
+        results.partials.push(partial);
+        results.counts_accesses |= counts_accesses;
+        while has_more {
+            has_more = decoder.step(&mut results.partials[at]).map_err(|it| it.to_string())?;
+            results.measure(node, bytes)?;
+            pace.end_step().await?;
+        }
+    }
+    Ok(results)
+}
+
+/// Takes one node's results from the front of `replies`, and whether that node counts accesses.
+fn take_part<'a>(replies: &mut &'a [u8]) -> Result<(&'a [u8], bool), String> {
     let all = *replies;
     let error = || outcomes(all).next().flatten().unwrap_or(INVALID);
     let (len, from) = number(all, 0, b'$').ok_or_else(error)?;
@@ -60,8 +75,26 @@ pub(crate) fn decode_part(replies: &mut &[u8]) -> Result<NodeResults, String> {
         return Err(INVALID.into());
     };
     *replies = rest;
-    let partial = Partial::decode(results).map_err(|error| error.to_string())?;
-    Ok(NodeResults { partial, counts_accesses: *counts == 1 })
+    Ok((results, *counts == 1))
+}
+
+/// The reply with this node's results.
+async fn encode_part(
+    mut results: Charged<NodeResults>,
+    pace: &mut Pace,
+) -> Result<Vec<u8>, &'static str> {
+    let (mut part, mut reply) = (Vec::new(), Vec::new());
+    for partial in &mut results.partials {
+        partial.begin_encoding(&mut part);
+        while partial.encode_step(&mut part) {
+            pace.end_step().await?;
+        }
+    }
+    let head = format!("${}\r\n", part.len() + 1);
+    let tail = [u8::from(results.counts_accesses), b'\r', b'\n'];
+    Pace::append(&mut reply, &[head.as_bytes(), &part[..], &tail[..]]).await;
+    results.charge().set(0);
+    Ok(reply)
 }
 
 impl RemoteRequest<'_> {
@@ -70,18 +103,19 @@ impl RemoteRequest<'_> {
     /// # Errors
     /// When the node cannot answer for the request's groups now.
     pub(crate) async fn execute_query(&self, node: &NodeContext) -> Result<RemoteReplies, Undone> {
-        let (replies, condition) = match self.query(node).await {
-            Ok((results, condition)) => {
-                (encoded(Version::Resp2, |it| it.bulk(&results)), condition)
-            }
+        let outcome = self.query(node).await;
+        if outcome.is_err() {
+            results_freed().await;
+        }
+        let (replies, condition) = match outcome {
+            Ok(done) => done,
             Err(QueryFailure::Retry(reason)) => return Err(reason),
             Err(QueryFailure::Reply(text)) => (
-                encoded(Version::Resp2, |out| out.error(&text)),
+                encoded(Version::Resp2, |out| out.error(&text)).into(),
                 ReplyCondition::new(clock::monotonic_nanos()),
             ),
         };
         // The client's node times the whole query.
-        let replies = replies.into();
         Ok(RemoteReplies { replies, condition, wakeup: None, nanos: 0, is_slow: false })
     }
 
@@ -109,13 +143,10 @@ impl RemoteRequest<'_> {
         let request = Request::parse(operation, definition, args).map_err(|it| it.to_string())?;
         let mut request_charge = node.buffers.charge();
         node.charge_results(&mut request_charge, request.bytes())?;
-        let (mut pace, mut charge) = (Pace::new(request.timeout_ms()), node.buffers.charge());
+        let mut pace = Pace::new(request.timeout_ms());
         let query = (self.caller, &Arc::new(request));
-        let (results, condition) =
-            node.run_query(query, self.groups, &mut pace, &mut charge).await?;
-        let mut reply = results.partial.encode();
-        reply.push(results.counts_accesses.into());
-        Ok((reply, condition))
+        let (results, condition) = node.run_query(query, self.groups, &mut pace).await?;
+        Ok((encode_part(results, &mut pace).await?, condition))
     }
 
     /// Applies this node's state and its version of the user's rules.

@@ -103,7 +103,7 @@ impl Cursor {
 
     /// Keeps the remaining rows. Returns the ID for the client, which is 0 if there are none.
     pub(super) fn keep(self, found: Found) -> u64 {
-        if found.results.is_exhausted() {
+        if found.is_exhausted() {
             return 0;
         }
         let Cursor { all, id, state } = self;

@@ -8,11 +8,13 @@ mod reply;
 use super::Server;
 use crate::acl::Context;
 use crate::catalog::Edit;
+use crate::clock;
 use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::SearchOp;
-use crate::dispatch::Answer;
-use crate::limits::queries::TOUCHES_PENDING_MAX;
+use crate::dispatch::{Answer, results_freed};
+use crate::limits::queries::{QUERY_TURN_NANOS, TOUCHES_PENDING_MAX};
+use crate::resp::write_command;
 use crate::worker::{Call, Denied, Pause, Session, Sessions};
 use cursors::{Cursors, Owner};
 use futures_util::future::{BoxFuture, ready};
@@ -67,8 +69,8 @@ impl Server {
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
         // The command may follow a flush in the same pipeline.
-        if let Some(removal) = self.shared.pending_index_removal() {
-            session.repeat_after(removal);
+        if let Some(removal) = self.shared.pending_index_removal(session.database) {
+            session.repeat_after(removal.map(drop));
             return Some(Pause::Answer);
         }
         let args = Vec::from_iter(call.args.from(1).iter());
@@ -91,7 +93,7 @@ impl SearchCall<'_> {
             (SearchOp::Search, _) => return self.query(Operation::Search, args),
             (SearchOp::Aggregate, _) => return self.query(Operation::Aggregate, args),
             (SearchOp::Info, _) => return self.query(Operation::Info, args),
-            (SearchOp::Cursor, _) => return Ok(ready(self.cursor(args)).boxed()),
+            (SearchOp::Cursor, _) => return self.cursor(args),
             (SearchOp::Create, _) => {
                 let definition = Definition::parse(args).map_err(|error| error.to_string())?;
                 self.authorize(&definition, false)?;
@@ -126,8 +128,30 @@ impl SearchCall<'_> {
     }
 
     fn query(&self, operation: Operation, args: &[&[u8]]) -> Result<Outcome, String> {
-        let (name, args) = args.split_first().ok_or(errors::SYNTAX)?;
-        Ok(ClientQuery::new(self, operation, self.index(name)?, args)?.reply().boxed())
+        let (name, rest) = args.split_first().ok_or(errors::SYNTAX)?;
+        let began = clock::monotonic_nanos();
+        let mut outcome =
+            ClientQuery::new(self, operation, self.index(name)?, rest)?.reply().boxed();
+        Ok(match outcome.as_mut().now_or_never() {
+            Some(reply) => ready(reply).boxed(),
+            None => self.log_if_slow(outcome, args, began),
+        })
+    }
+
+    /// Times a query that outlasts its batch, for the slow log.
+    fn log_if_slow(&self, outcome: Outcome, args: &[&[u8]], began: u64) -> Outcome {
+        let (shared, client) = (self.server.shared.clone(), self.session.caller().id);
+        let (mut command, mut charge) = (Vec::new(), shared.buffers.charge());
+        write_command([&[self.call.spec.name.as_bytes()], args].concat().into_iter(), &mut command);
+        charge.set(command.len());
+        Box::pin(async move {
+            let (reply, _charge) = (outcome.await, charge);
+            let nanos = clock::monotonic_nanos().saturating_sub(began);
+            if nanos > QUERY_TURN_NANOS {
+                shared.note_slow_request(client, None, &command, nanos);
+            }
+            reply
+        })
     }
 
     /// The names of the indexes whose keys the user may read.
@@ -141,7 +165,7 @@ impl SearchCall<'_> {
         Reply::Names(indexes)
     }
 
-    fn cursor(&self, args: &[&[u8]]) -> Result<Reply, String> {
+    fn cursor(&self, args: &[&[u8]]) -> Result<Outcome, String> {
         let [action, name, id, options @ ..] = args else { return Err(errors::SYNTAX.into()) };
         let is_read = action.eq_ignore_ascii_case(b"read");
         let count = match options {
@@ -156,7 +180,10 @@ impl SearchCall<'_> {
         let id = number::unsigned(id).ok_or("ERR Bad cursor ID")?;
         let cursors = &self.server.search.cursors;
         let (found, cursor) = cursors.take(id, owner, count)?;
-        Ok(if is_read { Reply::Rows(Box::new(Rows::new(found, Some(cursor)))) } else { Reply::Ok })
+        Ok(match is_read {
+            true => ready(Ok(Reply::Rows(Box::new(Rows::new(found, Some(cursor)))))).boxed(),
+            false => results_freed().map(|()| Ok(Reply::Ok)).boxed(),
+        })
     }
 
     /// The index with this name or alias, if the user may read all keys that it could contain.

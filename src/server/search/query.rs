@@ -5,17 +5,19 @@ use super::reply::{Found, Reply, Rows};
 use super::{SearchCall, SearchState};
 use crate::catalog::Edit;
 use crate::clock;
+use crate::command::reply::errors::NOT_SERVED;
 use crate::command::spec::{self, CommandId};
 use crate::dispatch::{
-    BufferCharge, Caller, NodeResults, Pace, QueryFailure, client_command, decode_part, query_part,
+    BUILD_PAUSED, BufferCharge, Caller, Charged, NodeResults, Pace, QueryFailure, decode_parts,
+    query_part, results_freed,
 };
-use crate::limits::queries::{DELETE_DOCUMENTS_MS_MAX, QUERY_TURN_NANOS};
+use crate::limits::queries::DELETE_DOCUMENTS_MS_MAX;
 use crate::resp::{Forwarding, outcomes};
 use crate::server::own_requests::{OwnRequests, forward};
 use crate::worker::Shared;
 use cluster::group_set::GroupSet;
 use futures_util::FutureExt;
-use search::{Definition, KEYS_PER_NODE_MAX, Merge, Operation, Request};
+use search::{Definition, KEYS_PER_NODE_MAX, Merge, Operation, Request, Results};
 use std::sync::Arc;
 
 const TOUCH: CommandId = spec::id_of("touch");
@@ -31,8 +33,8 @@ pub(super) struct ClientQuery {
     state: SearchState,
     caller: Caller,
     request: Arc<Request>,
-    /// The request for other nodes.
-    part: Forwarding,
+    /// The request for other nodes; `None` without a cluster.
+    part: Option<Forwarding>,
     /// Counts the query's text, parsed and encoded, while it waits.
     _charge: BufferCharge,
 }
@@ -47,9 +49,10 @@ impl ClientQuery {
     ) -> Result<ClientQuery, String> {
         let (shared, state) = (server.shared.clone(), server.search.clone());
         let request = Request::parse(operation, definition, args).map_err(|it| it.to_string())?;
-        let part = query_part(call.spec, request.definition(), args);
+        let part = shared.views.is_on().then(|| query_part(call.spec, request.definition(), args));
+        let part_bytes = part.as_ref().map_or(0, |part| part.requests.len());
         let mut _charge = shared.buffers.charge();
-        shared.charge_results(&mut _charge, request.bytes() + part.requests.len())?;
+        shared.charge_results(&mut _charge, request.bytes() + part_bytes)?;
         let (caller, request) = (session.caller(), Arc::new(request));
         Ok(ClientQuery { shared, state, caller, request, part, _charge })
     }
@@ -58,12 +61,14 @@ impl ClientQuery {
     pub(super) async fn reply(self) -> Result<Reply, String> {
         let owner = Owner::new(&self.caller, self.request.definition());
         let cursor = self.request.cursor().map(|options| self.state.cursors.open(owner, options));
-        let (cursor, began) = (cursor.transpose()?, clock::monotonic_nanos());
+        let cursor = cursor.transpose()?;
         let outcome = self.run().await;
-        self.note_duration(clock::monotonic_nanos().saturating_sub(began));
+        if outcome.is_err() {
+            results_freed().await;
+        }
         let (found, counts_accesses) = outcome?;
         if counts_accesses && !self.caller.no_touch {
-            self.touch(found.results.keys());
+            self.touch(found.keys());
         }
         Ok(Reply::Rows(Box::new(Rows::new(found, cursor))))
     }
@@ -71,13 +76,20 @@ impl ClientQuery {
     /// Runs FT.DROPINDEX DD. The index is dropped last, so that a failed command can be repeated.
     pub(super) async fn drop_with_documents(self) -> Result<Reply, String> {
         let deadline_ms = clock::boot_millis() + DELETE_DOCUMENTS_MS_MAX;
+        let mut since_progress = Pace::new(None);
         loop {
-            let keys = self.run().await?.0.results.keys();
+            let (found, _) = self.run().await?;
+            let (keys, is_index_complete) = (found.keys(), found.is_index_complete());
+            drop(found);
+            results_freed().await;
             if !keys.is_empty() {
                 let reply = self.own_requests("FT.DROPINDEX").on_keys(UNLINK, &keys).await?;
                 outcomes(&reply).next().flatten().map_or(Ok(()), Err)?;
+                since_progress = Pace::new(None);
+            } else if !is_index_complete {
+                since_progress.sleep(BUILD_PAUSED).await?;
             }
-            if keys.len() < KEYS_PER_NODE_MAX {
+            if is_index_complete && keys.len() < KEYS_PER_NODE_MAX {
                 break;
             }
             if clock::boot_millis() > deadline_ms {
@@ -93,34 +105,29 @@ impl ClientQuery {
     /// Returns the results, and whether any node counts accesses.
     async fn run(&self) -> Result<(Found, bool), String> {
         let mut pace = Pace::new(self.request.timeout_ms());
-        let (mut charge, bytes_max) =
-            (self.shared.buffers.charge(), self.shared.results_bytes_max());
-        let parts = match self.run_here(&mut pace, &mut charge).await? {
-            Some(whole) => vec![whole],
-            None => self.run_everywhere(&mut pace, &mut charge).await?,
+        let (node, bytes_max) = (&self.shared.node, self.shared.results_bytes_max());
+        let parts = match self.run_here(&mut pace).await? {
+            Some(whole) => whole,
+            None => self.run_everywhere(&mut pace).await?,
         };
-        let counts_accesses = parts.iter().any(|part| part.counts_accesses);
-        let partials = parts.into_iter().map(|part| part.partial).collect();
-        let mut merge = Merge::new(self.request.clone(), partials, bytes_max);
+        let counts_accesses = parts.counts_accesses;
+        let mut merge = parts.map(|it| Merge::new(self.request.clone(), it.partials, bytes_max));
         loop {
             if let Some(results) = merge.step().map_err(|error| error.to_string())? {
-                self.shared.charge_results(&mut charge, results.bytes())?;
-                return Ok((Found { results, charge }, counts_accesses));
+                let mut found = merge.map(|_| results);
+                found.measure(node, Results::bytes)?;
+                return Ok((found, counts_accesses));
             }
-            self.shared.charge_results(&mut charge, merge.bytes())?;
+            merge.measure(node, Merge::bytes)?;
             pace.end_step().await?;
         }
     }
 
     /// Runs the whole query on this node; `None` unless it leads the whole database.
-    async fn run_here(
-        &self,
-        pace: &mut Pace,
-        charge: &mut BufferCharge,
-    ) -> Result<Option<NodeResults>, String> {
+    async fn run_here(&self, pace: &mut Pace) -> Result<Option<Charged<NodeResults>>, String> {
         let node = &self.shared.node;
         let groups = node.views.is_on().then(|| GroupSet::of(self.caller.database));
-        match node.run_query((self.caller, &self.request), groups.as_ref(), pace, charge).await {
+        match node.run_query((self.caller, &self.request), groups.as_ref(), pace).await {
             Ok((results, condition)) => match condition.wait(node).await {
                 false if groups.is_none() => Err(NOT_DURABLE.into()),
                 is_valid => Ok(is_valid.then_some(results)),
@@ -131,21 +138,10 @@ impl ClientQuery {
     }
 
     /// Has each group covered exactly once, by its primary.
-    async fn run_everywhere(
-        &self,
-        pace: &mut Pace,
-        charge: &mut BufferCharge,
-    ) -> Result<Vec<NodeResults>, String> {
-        charge.set(0);
-        let replies = forward(&self.shared, self.caller, self.part.clone()).await?;
-        self.shared.charge_results(charge, replies.len())?;
-        let mut rest = &replies[..];
-        let mut parts = vec![decode_part(&mut rest)?];
-        while !rest.is_empty() {
-            pace.end_step().await?;
-            parts.push(decode_part(&mut rest)?);
-        }
-        Ok(parts)
+    async fn run_everywhere(&self, pace: &mut Pace) -> Result<Charged<NodeResults>, String> {
+        let part = self.part.clone().ok_or(NOT_SERVED)?;
+        let replies = pace.wait_for(forward(&self.shared, self.caller, part)).await??;
+        decode_parts(&self.shared.node, &replies, pace).await
     }
 
     /// Counts the returned documents as accesses. The client does not wait for other nodes.
@@ -165,12 +161,5 @@ impl ClientQuery {
 
     fn own_requests(&self, command: &'static str) -> OwnRequests {
         OwnRequests::new(self.shared.clone(), self.caller, command)
-    }
-
-    /// Adds a slow query to the slow log. Its batch has ended after the first turn.
-    fn note_duration(&self, nanos: u64) {
-        if nanos > self.shared.status.settings().slow_nanos.max(QUERY_TURN_NANOS) {
-            self.shared.note_slow_request(self.caller.id, None, &client_command(&self.part), nanos);
-        }
     }
 }

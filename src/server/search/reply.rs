@@ -4,7 +4,7 @@
 use super::Outcome;
 use super::cursors::Cursor;
 use crate::command::reply::ReplyWriter;
-use crate::dispatch::{Answer, BufferCharge, Pace};
+use crate::dispatch::{Answer, Charged, Pace};
 use crate::limits::queries::RESULTS_PART_BYTES;
 use crate::resp::Version;
 use crate::worker::{Pause, Session};
@@ -20,10 +20,7 @@ pub(super) enum Reply {
 }
 
 /// The results of a query, which count among the client buffers.
-pub(super) struct Found {
-    pub(super) results: Results,
-    pub(super) charge: BufferCharge,
-}
+pub(super) type Found = Charged<Results>;
 
 /// A reply with results.
 pub(super) struct Rows {
@@ -39,7 +36,7 @@ pub(super) fn send(
     out: &mut Answer<'_>,
 ) -> Option<Pause> {
     match outcome.as_mut().now_or_never() {
-        Some(Ok(Reply::Rows(rows))) if rows.found.results.bytes() > RESULTS_PART_BYTES => {
+        Some(Ok(Reply::Rows(rows))) if rows.found.bytes() > RESULTS_PART_BYTES => {
             outcome = ready(Ok(Reply::Rows(rows))).boxed();
         }
         Some(mut reply) => {
@@ -81,7 +78,7 @@ impl Rows {
     }
 
     fn write_part(mut self: Box<Rows>, out: &mut Answer<'_>) -> Option<Box<Rows>> {
-        let Found { results, charge } = &mut self.found;
+        let results = &mut self.found;
         let end = out.output().len() + RESULTS_PART_BYTES;
         if !std::mem::replace(&mut self.has_begun, true) {
             if self.cursor.is_some() {
@@ -94,7 +91,8 @@ impl Rows {
         while has_more && out.output().len() < end {
             has_more = results.write_next(&mut Encoder(out));
         }
-        charge.set(results.bytes());
+        let bytes = results.bytes();
+        results.charge().set(bytes);
         if has_more {
             return Some(self);
         }

@@ -4,21 +4,22 @@ use super::{Engine, Shard};
 use crate::command::Time;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
-use search::{Definition, Execution, Partial, Request};
+use search::{Definition, Execution, Operation, Partial, Request};
 use std::sync::Arc;
 
 /// A query on this node. The caller locks one shard for each step.
-pub struct Query<'a> {
-    /// Whether steps first finish building the index. Only FT.INFO can do without that.
+pub struct Query {
+    /// Whether steps first finish building the index. Only FT.INFO may stop waiting for that.
     pub needs_whole_index: bool,
     /// Whether the last step was spent on building the index.
     pub is_building: bool,
     /// Whether any shard counts accesses for eviction.
     pub counts_accesses: bool,
     pub(super) execution: Execution,
+    pub(super) operation: Operation,
     pub(super) fingerprint: u64,
     /// The groups that it covers and that the node must lead; `None` without a cluster.
-    pub(super) groups: Option<&'a GroupSet>,
+    pub(super) groups: Option<GroupSet>,
     first_shard: usize,
     /// What it found at its first step on each shard.
     visits: Vec<Option<Visit>>,
@@ -62,12 +63,12 @@ impl Engine {
 
     /// Begins a query on this handle's database, which may hold up to `bytes_max` of results.
     #[doc(hidden)]
-    pub fn query<'a>(
+    pub fn query(
         &self,
         request: &Arc<Request>,
-        groups: Option<&'a GroupSet>,
+        groups: Option<&GroupSet>,
         bytes_max: usize,
-    ) -> Query<'a> {
+    ) -> Query {
         let shards = self.own_shards();
         Query {
             needs_whole_index: true,
@@ -75,14 +76,15 @@ impl Engine {
             counts_accesses: false,
             execution: Execution::new(request.clone(), shards.len(), bytes_max),
             fingerprint: request.definition().fingerprint(),
-            groups,
+            operation: request.operation(),
+            groups: groups.cloned(),
             first_shard: shards.start,
             visits: vec![None; shards.len()],
         }
     }
 }
 
-impl Query<'_> {
+impl Query {
     /// The shard of the next step; `None` if the query has finished.
     pub fn next_shard(&self) -> Option<usize> {
         self.execution.next_shard().map(|shard| self.first_shard + shard)

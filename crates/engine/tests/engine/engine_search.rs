@@ -36,7 +36,7 @@ fn request(index: &str, query: &str, options: &str) -> Arc<Request> {
     Arc::new(Request::parse(Operation::Search, definition(index), &args).expect("a request"))
 }
 
-fn complete(engine: &Engine, query: &mut Query<'_>, now: Time) -> Result<(), QueryStop> {
+fn complete(engine: &Engine, query: &mut Query, now: Time) -> Result<(), QueryStop> {
     while let Some(shard) = query.next_shard() {
         query.step(&mut engine.lock(shard), now)?;
     }

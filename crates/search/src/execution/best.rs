@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::limits::DRAIN_ROWS_MAX;
 use crate::index::record::Record;
 use crate::partial::Row;
+use crate::rows::Rows;
 use crate::value::Value;
 
 /// The position of a document in the results. The smallest rank is the best.
@@ -90,8 +91,7 @@ impl Best {
     }
 
     /// Moves a bounded number of rows, best first, and returns whether more are left.
-    pub(super) fn drain(&mut self, out: &mut Vec<Row>) -> bool {
-        out.reserve_exact(self.rows.len());
+    pub(super) fn drain(&mut self, out: &mut Rows) -> bool {
         for (rank, row) in std::iter::from_fn(|| self.rows.pop_first()).take(DRAIN_ROWS_MAX) {
             self.keys.pop_first();
             self.bytes -= rank.bytes();

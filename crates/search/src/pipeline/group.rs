@@ -1,11 +1,13 @@
 //! GROUPBY and its reducers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Resolve, Work};
-use crate::arguments::{Arguments, bad, keyword, unsupported};
+use crate::arguments::{Arguments, bad, keyword, magnitude, unsupported};
 use crate::error::{Error, check_limit};
-use crate::limits::PARTS_MAX;
+use crate::limits::{PARTS_MAX, SAMPLE_MAX};
 use crate::partial::Row;
 use crate::value::Value;
 
@@ -19,6 +21,16 @@ pub(crate) enum Reducer {
     Statistic(usize, fn(&Numbers) -> f64),
     CountDistinct(usize),
     ToList(usize),
+    /// The smallest number that this fraction of the numbers does not exceed.
+    Quantile {
+        column: usize,
+        fraction: f64,
+    },
+    /// The choice is pseudorandom, so the same rows give the same sample.
+    Sample {
+        column: usize,
+        size: usize,
+    },
     /// With `by`, the first row is chosen by that column and whether it is descending.
     FirstValue {
         column: usize,
@@ -43,6 +55,15 @@ impl Reducer {
             "STDDEV" => Reducer::Statistic(column(args)?, Numbers::deviation),
             "COUNT_DISTINCT" | "COUNT_DISTINCTISH" => Reducer::CountDistinct(column(args)?),
             "TOLIST" => Reducer::ToList(column(args)?),
+            "QUANTILE" => match (column(args)?, magnitude(args.value(name)?, name)?) {
+                (column, fraction) if fraction <= 1.0 => Reducer::Quantile { column, fraction },
+                _ => return Err(bad(name, "expected a number from 0 to 1")),
+            },
+            "RANDOM_SAMPLE" => {
+                let (column, size) = (column(args)?, args.count(name)?);
+                check_limit("the size of a sample", size, SAMPLE_MAX)?;
+                Reducer::Sample { column, size }
+            }
             "FIRST_VALUE" => Reducer::FirstValue {
                 column: column(args)?,
                 by: if args.accept("BY") {
@@ -57,20 +78,26 @@ impl Reducer {
     }
 
     fn add(self, state: &mut State, row: &Row, work: &mut Work) -> Result<(), Error> {
+        let mut values = |column: usize| {
+            let value = row.column(column);
+            work.count(value).map(|()| value.elements().iter().filter(|it| !it.is_null()))
+        };
         match self {
             Reducer::Count => state.numbers.count += 1.0,
             Reducer::Statistic(column, _) => {
-                work.count(row.column(column))?;
-                let numbers = row.column(column).elements().iter().filter_map(Value::number);
-                numbers.for_each(|number| state.numbers.add(number));
+                values(column)?.filter_map(Value::number).for_each(|it| state.numbers.add(it));
             }
             Reducer::CountDistinct(column) | Reducer::ToList(column) => {
-                work.count(row.column(column))?;
-                for value in row.column(column).elements() {
-                    if !value.is_null() && state.distinct.insert(value.clone()) {
-                        state.bytes += TREE_SLACK * size_of::<Value>() + value.bytes();
-                    }
+                values(column)?.for_each(|value| state.tally(value.clone()));
+            }
+            Reducer::Quantile { column, .. } => {
+                for number in values(column)?.filter_map(Value::number) {
+                    state.numbers.count += 1.0;
+                    state.tally(Value::Number(number));
                 }
+            }
+            Reducer::Sample { column, size } => {
+                values(column)?.for_each(|value| state.sample(value, size, &row.key));
             }
             Reducer::FirstValue { column, by } => {
                 let rank = by.map_or(&Value::Null, |(by, _)| row.column(by));
@@ -93,10 +120,10 @@ impl Reducer {
 
     fn finish(self, state: State) -> Value {
         match self {
-            Reducer::Count => Value::Number(state.numbers.count),
+            Reducer::Count | Reducer::CountDistinct(_) => Value::Number(state.numbers.count),
             Reducer::Statistic(_, statistic) => Value::Number(statistic(&state.numbers)),
-            Reducer::CountDistinct(_) => Value::Number(state.distinct.len() as f64),
-            Reducer::ToList(_) => Value::List(state.distinct.into_iter().collect()),
+            Reducer::ToList(_) | Reducer::Sample { .. } => Value::List(state.list),
+            Reducer::Quantile { .. } => state.list.into_iter().next().unwrap_or(Value::Null),
             Reducer::FirstValue { .. } => match state.first.map(|first| *first) {
                 Some([_, value]) => value.or_null(),
                 None => Value::Null,
@@ -141,11 +168,37 @@ impl Numbers {
 #[derive(Clone, Debug, Default)]
 struct State {
     numbers: Numbers,
-    distinct: BTreeSet<Value>,
+    /// How often each value has occurred.
+    distinct: BTreeMap<Value, usize>,
+    /// A sample, or the values that were chosen from `distinct`.
+    list: Vec<Value>,
     /// The rank and the value of the first row.
     first: Option<Box<[Value; 2]>>,
-    /// The size of the allocations of both.
+    /// The size of the allocations of these values.
     bytes: usize,
+}
+
+impl State {
+    fn tally(&mut self, value: Value) {
+        *self.distinct.entry(value).or_insert_with_key(|value| {
+            self.bytes += TREE_SLACK * size_of::<(Value, usize)>() + value.bytes();
+            0
+        }) += 1;
+    }
+
+    /// Reservoir sampling, with hashes of the keys as its random numbers.
+    fn sample(&mut self, value: &Value, size: usize, key: &[u8]) {
+        self.numbers.count += 1.0;
+        let seen = self.numbers.count as u64;
+        let place = (xxh3_64_with_seed(key, seen) % seen) as usize;
+        if self.list.len() < size {
+            self.bytes += size_of::<Value>() + value.bytes();
+            self.list.push(value.clone());
+        } else if let Some(old) = self.list.get_mut(place) {
+            self.bytes = self.bytes + value.bytes() - old.bytes();
+            old.clone_from(value);
+        }
+    }
 }
 
 /// The groups so far, in the order of their values.
@@ -197,6 +250,30 @@ impl Groups {
         Ok(())
     }
 
+    /// Reduces the smallest distinct value of the first group, and returns the work in bytes.
+    pub(super) fn release_value(&mut self, reducers: &[Reducer]) -> Option<usize> {
+        let mut states = reducers.iter().zip(self.groups.values_mut().next()?);
+        let (reducer, state) = states.find(|(_, state)| !state.distinct.is_empty())?;
+        let (value, times) = state.distinct.pop_first()?;
+        let work = size_of::<Value>() + value.bytes() + reducers.len();
+        match reducer {
+            Reducer::ToList(_) => {
+                state.list.reserve_exact(1 + state.distinct.len());
+                state.list.push(value);
+            }
+            Reducer::Quantile { fraction, .. } => {
+                let Numbers { sum: passed, count, .. } = &mut state.numbers;
+                *passed += times as f64;
+                if state.list.is_empty() && *passed / *count >= *fraction {
+                    state.list.push(value);
+                }
+            }
+            _ => state.numbers.count += 1.0,
+        }
+        Some(work)
+    }
+
+    /// Removes the first group, once [`Groups::release_value`] finds no more values in it.
     pub(super) fn pop(&mut self, reducers: &[Reducer]) -> Option<Row> {
         let (mut columns, states) = self.groups.pop_first()?;
         self.bytes -= group_bytes(&columns, &states);

@@ -6,7 +6,6 @@ mod functions;
 mod group;
 mod sort;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 pub(crate) use expression::Expression;
@@ -16,8 +15,9 @@ pub(crate) use sort::SortKey;
 use sort::Sorter;
 
 use crate::error::{Error, check_limit};
-use crate::limits::{MERGE_STEP_BYTES, ROWS_MAX};
+use crate::limits::{ROWS_MAX, STEP_BYTES};
 use crate::partial::{Partial, Row, Statistics};
+use crate::rows::Rows;
 use crate::value::Value;
 use crate::{Request, Results};
 
@@ -59,36 +59,6 @@ impl Stage {
     }
 }
 
-/// A queue of rows that knows its size.
-#[derive(Debug, Default)]
-pub(crate) struct Rows {
-    rows: VecDeque<Row>,
-    bytes: usize,
-}
-
-impl Rows {
-    fn push(&mut self, row: Row) {
-        self.bytes += row.bytes();
-        self.rows.push_back(row);
-    }
-
-    pub(crate) fn pop(&mut self) -> Option<Row> {
-        self.rows.pop_front().inspect(|row| self.bytes -= row.bytes())
-    }
-
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Row> {
-        self.rows.iter()
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.rows.len()
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes + (self.rows.capacity() - self.rows.len()) * size_of::<Row>()
-    }
-}
-
 /// Combines the results of all nodes on the client's node.
 #[derive(Debug)]
 pub struct Merge {
@@ -114,7 +84,7 @@ impl Merge {
         for partial in partials {
             total = total.saturating_add(partial.total);
             statistics.merge(partial.statistics);
-            inputs.push(Rows { bytes: partial.bytes(), rows: partial.rows.into() });
+            inputs.push(partial.rows);
         }
         Merge {
             total: request.knn.map_or(total, |knn| total.min(knn.k as u64)),
@@ -144,7 +114,7 @@ impl Merge {
         let request = Arc::clone(&self.request);
         let stages = &request.output.stages;
         let mut work = 0;
-        while work < MERGE_STEP_BYTES {
+        while work < STEP_BYTES {
             let free = self.bytes_max.checked_sub(self.bytes()).ok_or(Error::OutOfMemory)?;
             check_limit("the number of rows", self.output.len(), ROWS_MAX)?;
             let stage =
@@ -189,7 +159,12 @@ impl Merge {
                 }
             }
             Stage::Group { by, reducers } => self.groups.add(&row, by, reducers, &mut work)?,
-            Stage::Sort { keys, .. } => self.sorter.push(row, keys),
+            Stage::Sort { keys, .. } => {
+                if self.position == 0 {
+                    self.sorter.reserve(1 + self.inputs.iter().map(Rows::len).sum::<usize>());
+                }
+                self.sorter.push(row, keys);
+            }
             Stage::Limit { offset, count } => {
                 if self.position >= *offset && self.output.len() < *count {
                     self.output.push(row);
@@ -199,10 +174,15 @@ impl Merge {
         Ok(work.bytes)
     }
 
-    /// Outputs or frees one row that a stage has held back, and returns its size.
+    /// Outputs or frees one row or value that a stage has held back, and returns its size.
     fn release(&mut self, stage: &Stage) -> Option<usize> {
         let row = match stage {
-            Stage::Group { reducers, .. } => self.groups.pop(reducers)?,
+            Stage::Group { reducers, .. } => {
+                if let bytes @ Some(_) = self.groups.release_value(reducers) {
+                    return bytes;
+                }
+                self.groups.pop(reducers)?
+            }
             Stage::Sort { keep, .. } if self.output.len() < *keep => self.sorter.pop()?,
             _ => return self.sorter.discard(),
         };

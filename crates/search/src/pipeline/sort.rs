@@ -37,6 +37,11 @@ impl Sorter {
         self.row_bytes + (self.heap.capacity() + self.surplus.capacity()) * size_of::<Entry>()
     }
 
+    /// Makes space for all rows, since growing later would copy the whole heap in one step.
+    pub(super) fn reserve(&mut self, rows: usize) {
+        self.heap.reserve_exact(rows);
+    }
+
     pub(super) fn push(&mut self, row: Row, keys: &Arc<[(SortKey, bool)]>) {
         self.row_bytes += row.bytes();
         let position = self.heap.len();

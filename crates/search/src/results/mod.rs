@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::limits::ACCESSES_MAX;
 use crate::partial::{Row, Statistics};
-use crate::pipeline::Rows;
+use crate::rows::Rows;
 use crate::value::Value;
 use crate::{Operation, Request};
 
@@ -61,6 +61,12 @@ impl Results {
             _ => 0,
         };
         self.rows.iter().take(count).map(|row| row.key.clone()).collect()
+    }
+
+    /// Whether all nodes had finished building the index. Only [`Operation::Info`] and
+    /// [`Operation::Keys`] have results before that.
+    pub fn is_index_complete(&self) -> bool {
+        self.statistics.backlog == 0.0
     }
 
     /// Whether all rows have been written.

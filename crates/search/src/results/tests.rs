@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use crate::{Content, Definition, Error, Merge, Operation, Partial, Request, Results, Writer};
+use crate::{
+    Content, Definition, Error, Merge, Operation, Partial, PartialDecoder, Request, Results, Writer,
+};
 
 const SCHEMA: &str = "i ON JSON SCHEMA $.g AS g TAG $.n AS n NUMERIC \
     $.v AS v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2";
@@ -50,14 +52,30 @@ fn words(text: &str) -> Vec<&[u8]> {
     text.split(' ').map(str::as_bytes).collect()
 }
 
+fn encode(mut partial: Partial) -> Vec<u8> {
+    let mut out = Vec::new();
+    partial.begin_encoding(&mut out);
+    while partial.encode_step(&mut out) {}
+    out
+}
+
+fn decode(bytes: &[u8]) -> Result<Partial, Error> {
+    let (mut decoder, mut partial) = PartialDecoder::begin(bytes)?;
+    while decoder.step(&mut partial)? {}
+    Ok(partial)
+}
+
 fn partials(operation: Operation, args: &str) -> Result<(Arc<Request>, Vec<Partial>), Error> {
     let request =
         Request::parse(operation, Definition::parse(&words(SCHEMA))?.into(), &words(args))?;
     let partials = DOCUMENTS.map(|(key, score, text)| {
         let row =
             request.row(key.as_bytes(), score, &[Some(score)], Content::Json(text.as_bytes()));
-        let rows = [row.unwrap()].into_iter().take(request.keep).collect();
-        Partial::decode(&Partial { total: 1, rows, ..Partial::default() }.encode()).unwrap()
+        let mut partial = Partial { total: 1, ..Partial::default() };
+        if request.keep > 0 {
+            partial.rows.push(row.unwrap());
+        }
+        decode(&encode(partial)).unwrap()
     });
     Ok((request.into(), partials.into()))
 }
@@ -132,7 +150,11 @@ fn aggregation_runs_its_steps_in_order() {
         ),
         ("* FILTER 0 GROUPBY 0 REDUCE COUNT 0", "*1 :0"),
         ("* GROUPBY 0 FILTER @n", "ERR Property `n` is not a result of GROUPBY"),
-        ("* GROUPBY 0 REDUCE QUANTILE 2 @n 1", "ERR REDUCE QUANTILE is not supported"),
+        ("* GROUPBY 0 REDUCE HLL 1 @n", "ERR REDUCE HLL is not supported"),
+        (
+            "* GROUPBY 0 REDUCE RANDOM_SAMPLE 2 @n 1001",
+            "ERR the size of a sample exceeds the limit of 1000",
+        ),
         ("* FILTER year(@n)", "ERR the function year is not supported"),
         ("* FILTER @g+1", "ERR a value in a calculation is not a number"),
         (
@@ -151,6 +173,12 @@ fn reducers_and_expressions_compute_values() {
         ("REDUCE AVG 1 @n", "4.66666666667"),
         ("REDUCE STDDEV 1 @n", "4.61880215352"),
         ("REDUCE COUNT_DISTINCT 1 @g", "2"),
+        ("REDUCE QUANTILE 2 @n 0", "2"),
+        ("REDUCE QUANTILE 2 @n 0.6", "2"),
+        ("REDUCE QUANTILE 2 @n 0.7", "10"),
+        ("REDUCE QUANTILE 2 @n 1", "10"),
+        ("REDUCE RANDOM_SAMPLE 2 @__key 9", "*4 a b c d"),
+        ("REDUCE RANDOM_SAMPLE 2 @__key 0", "*0"),
         ("REDUCE TOLIST 1 @n", "*2 2 10"),
         ("REDUCE FIRST_VALUE 4 @__key BY @n DESC", "d"),
         ("APPLY 1+2*3==7&&!0", "1"),
@@ -214,10 +242,25 @@ fn merge_yields_and_stays_within_its_memory() {
 }
 
 #[test]
+fn large_partial_is_encoded_and_decoded_in_steps() {
+    let mut whole = partials(Operation::Search, "*").unwrap().1.remove(0);
+    let row = whole.rows.pop().unwrap();
+    (0..10_000).for_each(|_| whole.rows.push(row.clone()));
+    let (mut sent, mut bytes) = (whole.clone(), Vec::new());
+    sent.begin_encoding(&mut bytes);
+    let capacity = bytes.capacity();
+    assert!((0..10_000).take_while(|_| sent.encode_step(&mut bytes)).count() > 10);
+    assert_eq!((sent.bytes(), bytes.capacity()), (0, capacity));
+    let (mut decoder, mut received) = PartialDecoder::begin(&bytes).unwrap();
+    assert!((0..10_000).take_while(|_| decoder.step(&mut received).unwrap()).count() > 10);
+    assert_eq!(received, whole);
+}
+
+#[test]
 fn truncated_partial_is_refused() {
-    let bytes = partials(Operation::Search, "* SORTBY n").unwrap().1[0].encode();
+    let bytes = encode(partials(Operation::Search, "* SORTBY n").unwrap().1.remove(0));
     for len in 0..bytes.len() {
-        assert_eq!(Partial::decode(&bytes[..len]), Err(Error::Damaged));
+        assert_eq!(decode(&bytes[..len]), Err(Error::Damaged));
     }
 }
 

@@ -31,18 +31,24 @@ impl Build {
 impl Store {
     /// Performs a step of the first build that can continue, and returns whether there was one.
     pub(in crate::engine::store) fn build_indexes_step(&mut self, now: Time) -> bool {
-        (0..self.search.entries.len())
-            .any(|at| self.search.entries[at].build.is_some() && self.build_step(at, now).is_ok())
+        (0..self.search.entries.len()).any(|at| {
+            self.search.entries[at].build.is_some() && self.build_step(at, 0, now).is_ok()
+        })
     }
 
-    /// Continues to build the index at this position.
+    /// Continues to build the index at this position. Below `allowance` bytes, it may overdraw.
     ///
     /// # Errors
     /// [`Full`] when the node has no memory for the next document and cannot evict.
-    pub(super) fn build_step(&mut self, at: usize, now: Time) -> Result<(), Full> {
+    pub(super) fn build_step(
+        &mut self,
+        at: usize,
+        allowance: usize,
+        now: Time,
+    ) -> Result<(), Full> {
         let Some(mut build) = self.search.entries[at].build.take() else { return Ok(()) };
         self.settle_later(now);
-        let is_complete = self.advance(at, &mut build);
+        let is_complete = self.advance(at, allowance, &mut build);
         if is_complete != Ok(true) {
             self.search.entries[at].build = Some(build);
         }
@@ -50,11 +56,11 @@ impl Store {
     }
 
     /// Returns whether the build is complete.
-    fn advance(&mut self, at: usize, build: &mut Build) -> Result<bool, Full> {
+    fn advance(&mut self, at: usize, allowance: usize, build: &mut Build) -> Result<bool, Full> {
         let mut work = 0;
         while work < INDEX_BUILD_BYTES_MAX {
             if let Some(name) = build.listed.last() {
-                work += self.index_listed(at, name)? + INDEX_DOCUMENT_WORK_BYTES;
+                work += self.index_listed(at, allowance, name)? + INDEX_DOCUMENT_WORK_BYTES;
                 build.listed.pop();
             } else if build.next.0 < self.groups.len() {
                 work += (1 + self.list_next_keys(at, build)) * INDEX_NAME_WORK_BYTES;
@@ -79,14 +85,14 @@ impl Store {
     }
 
     /// Indexes a key if it still exists, and returns its size.
-    fn index_listed(&mut self, at: usize, name: &[u8]) -> Result<usize, Full> {
+    fn index_listed(&mut self, at: usize, allowance: usize, name: &[u8]) -> Result<usize, Full> {
         let (key, entry) = (self.key(name), &self.search.entries[at]);
         let Some(bytes) = self.item_bytes(&key, Time(0)) else { return Ok(0) };
         let (serial, growth) = (entry.serial, entry.index.estimate(name.len(), bytes as usize));
         // Eviction has to keep up, so the build also pauses while the node owes too much.
         let growth = growth as u64;
         let fits = self.acquire(growth) || self.is_within_overdraft(0) && self.is_repayable(growth);
-        if !fits {
+        if !fits && self.search.entries[at].index.bytes() >= allowance {
             return Err(Full);
         }
         self.index_key(&key, Time(0), |entry| entry.serial == serial);

@@ -3,9 +3,10 @@
 use super::content::with_content;
 use crate::command::Time;
 use crate::engine::{Full, Query, QueryStop, Store};
+use crate::limits::INDEX_DROP_BYTES_MAX;
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
-use search::Content;
+use search::{Content, Operation};
 
 /// The items of a locked shard, as a query sees them.
 struct Documents<'a> {
@@ -35,16 +36,22 @@ impl Store {
     /// Performs a step of a query, or of the work that has to precede it.
     pub(in crate::engine) fn query_step(
         &mut self,
-        query: &mut Query<'_>,
+        query: &mut Query,
         now: Time,
     ) -> Result<(), QueryStop> {
         let mut fingerprints =
             self.search.entries.iter().map(|it| it.index.definition().fingerprint());
         let at = fingerprints.position(|it| it == query.fingerprint).ok_or(QueryStop::NoIndex)?;
-        let clears = query.groups.map_or(Ok(0), |groups| self.clears_of_led(groups))?;
+        let clears = query.groups.as_ref().map_or(Ok(0), |groups| self.clears_of_led(groups))?;
         if self.search.entries[at].build.is_some() && query.needs_whole_index {
             query.is_building = true;
-            return self.build_step(at, now).map_err(|Full| QueryStop::BuildPaused);
+            let allowance =
+                if query.operation == Operation::Keys { INDEX_DROP_BYTES_MAX } else { 0 };
+            match (self.build_step(at, allowance, now), query.operation) {
+                // These report how far the build has come, together with their results.
+                (Err(Full), Operation::Info | Operation::Keys) => {}
+                (outcome, _) => return outcome.map_err(|Full| QueryStop::BuildPaused),
+            }
         }
         query.is_building = false;
         if self.fields.has_due(now) {
@@ -58,7 +65,7 @@ impl Store {
         let progress = entry.build.as_ref().map_or(1.0, |it| it.progress(self.groups.len()));
         query.note_visit((entry.serial, clears), progress)?;
         query.counts_accesses |= self.tracking;
-        let documents = Documents { store: self, groups: query.groups, now };
+        let documents = Documents { store: self, groups: query.groups.as_ref(), now };
         query.execution.step(&entry.index, &documents).map_err(QueryStop::Failed)
     }
 

@@ -1,0 +1,87 @@
+//! Counts the rows of a query among the client buffers until they are freed.
+//!
+//! A query that runs to its end frees its rows step by step. One that fails or is abandoned cannot
+//! take further turns, so the thread `results` frees them if they are many.
+
+use crate::dispatch::{BufferCharge, NodeContext};
+use crate::limits::queries::{RESULTS_DISCARDED_MAX, RESULTS_PART_BYTES};
+use std::ops::{Deref, DerefMut};
+use std::sync::OnceLock;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread;
+use tokio::sync::oneshot;
+
+const PRESENT: &str = "only `map` and `drop` take the value";
+
+static DISCARDED: OnceLock<SyncSender<Box<dyn Send>>> = OnceLock::new();
+
+/// A value with rows, and the charge for their memory.
+pub(crate) struct Charged<T: Send + 'static>(Option<(T, BufferCharge)>);
+
+impl<T: Send + 'static> Charged<T> {
+    /// Begins with an empty charge.
+    pub(crate) fn new(node: &NodeContext, value: T) -> Charged<T> {
+        Charged(Some((value, node.buffers.charge())))
+    }
+
+    pub(crate) fn charge(&mut self) -> &mut BufferCharge {
+        &mut self.0.as_mut().expect(PRESENT).1
+    }
+
+    /// Updates the charge, and fails if it has grown too large.
+    pub(crate) fn measure(
+        &mut self,
+        node: &NodeContext,
+        bytes: impl FnOnce(&T) -> usize,
+    ) -> Result<(), String> {
+        let (value, charge) = self.0.as_mut().expect(PRESENT);
+        node.charge_results(charge, bytes(value))
+    }
+
+    /// Passes the rows and their charge to the next phase of the query.
+    pub(crate) fn map<U: Send + 'static>(mut self, next: impl FnOnce(T) -> U) -> Charged<U> {
+        Charged(self.0.take().map(|(value, charge)| (next(value), charge)))
+    }
+}
+
+impl<T: Send + 'static> Deref for Charged<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0.as_ref().expect(PRESENT).0
+    }
+}
+
+impl<T: Send + 'static> DerefMut for Charged<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        &mut self.0.as_mut().expect(PRESENT).0
+    }
+}
+
+impl<T: Send + 'static> Drop for Charged<T> {
+    fn drop(&mut self) {
+        if let Some(large) = self.0.take_if(|(_, charge)| charge.bytes() > RESULTS_PART_BYTES) {
+            // If the queue is full or its thread could not start, the rows are freed here.
+            drop(DISCARDED.get_or_init(start_thread).try_send(Box::new(large)));
+        }
+    }
+}
+
+fn start_thread() -> SyncSender<Box<dyn Send>> {
+    let (queue, discarded) = sync_channel(RESULTS_DISCARDED_MAX);
+    let free = move || discarded.into_iter().for_each(drop);
+    if let Err(error) = thread::Builder::new().name("results".into()).spawn(free) {
+        tracing::warn!(%error, "cannot start the thread that frees the results of queries");
+    }
+    queue
+}
+
+/// Waits until the rows that were dropped so far are freed, so that the client's next query is not
+/// refused because of its previous one.
+pub(crate) async fn results_freed() {
+    if let Some(queue) = DISCARDED.get() {
+        let (marker, dropped) = oneshot::channel::<()>();
+        drop(queue.try_send(Box::new(marker)));
+        let _ = dropped.await;
+    }
+}
