@@ -80,8 +80,8 @@ fn documents_are_dropped_while_their_index_waits_for_memory() {
     let node = Node::start(&["memory.policy=noeviction", "server.workers=1"]);
     let mut client = node.connect();
     write(&mut client, 0..12_000, 1);
-    client.number(&["SETRANGE", "ballast", "20000000", "x"]);
-    ok(&mut client, "CONFIG SET maxmemory 16mb");
+    client.number(&["SETRANGE", "ballast", "40000000", "x"]);
+    ok(&mut client, "CONFIG SET maxmemory 32mb");
     ok(&mut client, CREATE);
     fails(&mut client, "FT.SEARCH docs * TIMEOUT 50", "LOADING");
     ok(&mut client, "FT.DROPINDEX docs DD");
