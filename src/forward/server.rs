@@ -158,7 +158,7 @@ impl ForwardServer {
             match executed {
                 Ok(done) if forward.groups.is_some() && is_query_part(forward.request) => {
                     condition.merge(done.condition);
-                    Box::pin(put_results(done.replies, &mut out)).await;
+                    Box::pin(put_results(self.node(), done.replies, &mut out)).await;
                 }
                 Ok(done) => {
                     let slow_nanos = (done.is_slow && from.is_some()).then_some(done.nanos);
@@ -374,12 +374,12 @@ fn put_replies(mut replies: Vec<u8>, slow_nanos: Option<u64>, out: &mut Vec<u8>)
 }
 
 /// Appends the reply to the part of a query, in turns.
-async fn put_results(results: Vec<u8>, out: &mut Vec<u8>) {
+async fn put_results(node: &NodeContext, results: Vec<u8>, out: &mut Vec<u8>) {
     let at = out.len();
     // Reports that are attached later must not move the buffer.
     out.reserve(results.len() + results.len().min(2 * FEED_ATTACHED_READS_BYTES_MAX));
     put(&Message::Forwarded(Forwarded::Reply(&[])), out);
-    Pace::append(out, &[results]).await;
+    Pace::append(node, out, &[results]).await;
     set_length(&mut out[at..]);
 }
 

@@ -34,7 +34,10 @@ impl Exchange {
                 let parts = self.everywhere(spec, command, GroupSet::of(command.caller.database));
                 let (parts, mut all) =
                     (parts.await.unwrap_or_else(|error| vec![error]), Vec::new());
-                Pace::append(&mut all, &parts).await;
+                if let [only] = &parts[..] {
+                    return only.clone();
+                }
+                Pace::append(self.server.node(), &mut all, &parts).await;
                 return all.into();
             }
             "dbsize" => sum,
@@ -78,8 +81,10 @@ impl Exchange {
         command: &Request,
         mut left: GroupSet,
     ) -> Result<Vec<Bytes>, Bytes> {
-        // Repeating a flush could erase writes that were acknowledged after the first one.
-        let is_sync_write = spec.is_write() && self.look().is_some_and(|view| view.has_sync(&left));
+        // Repeating a flush could erase writes that were acknowledged after the first one. One that
+        // cannot drop its search indexes would be repeated until the deadline.
+        let is_sync = || self.look().is_some_and(|view| view.has_sync(&left));
+        let runs_once = spec.is_write() && (is_sync() || !self.server.node().catalog.is_empty());
         let mut replies = Vec::new();
         let patience = RetryDeadline::new(command.caller.id);
         loop {
@@ -88,7 +93,7 @@ impl Exchange {
             let outcomes = self.round(&units).await;
             let mut why = NOT_SERVED.into();
             for (unit, outcome) in units.iter().zip(outcomes) {
-                match outcome.or_else(|it| it.or_error(!is_sync_write)) {
+                match outcome.or_else(|it| it.or_error(!runs_once)) {
                     Ok(reply) if reply.first() == Some(&b'-') => return Err(reply),
                     Ok(reply) => {
                         replies.push(reply);
@@ -101,7 +106,7 @@ impl Exchange {
                 return Ok(replies);
             }
             if !self.pause(&patience).await {
-                return Err(error(if is_sync_write && !replies.is_empty() {
+                return Err(error(if runs_once && !replies.is_empty() {
                     PARTLY_DONE
                 } else {
                     &why

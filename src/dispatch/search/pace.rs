@@ -2,6 +2,7 @@
 
 use super::QUERY_TIMED_OUT;
 use crate::clock;
+use crate::dispatch::NodeContext;
 use crate::limits::queries::{
     QUERY_GRACE_MS, QUERY_MS_DEFAULT, QUERY_MS_MAX, QUERY_QUEUE_PERCENT, QUERY_RETRY_MS,
     QUERY_TURN_NANOS, RESULTS_PART_BYTES,
@@ -49,15 +50,18 @@ impl Pace {
         self.begin_turn(error)
     }
 
-    /// Appends encoded results to a buffer, in turns if they are long.
-    pub(crate) async fn append(out: &mut Vec<u8>, parts: &[impl AsRef<[u8]>]) {
-        out.reserve(parts.iter().map(|part| part.as_ref().len()).sum());
+    /// Appends encoded results to a buffer, in turns if they are long. Both copies count among the
+    /// node's buffers meanwhile.
+    pub(crate) async fn append(node: &NodeContext, out: &mut Vec<u8>, parts: &[impl AsRef<[u8]>]) {
+        let bytes = parts.iter().map(|part| part.as_ref().len()).sum();
+        let (mut pace, mut charge) = (Pace::new(Some(QUERY_MS_MAX)), node.buffers.charge());
+        charge.set(2 * bytes);
+        out.reserve(bytes);
         for part in parts {
             for piece in part.as_ref().chunks(RESULTS_PART_BYTES) {
                 out.extend_from_slice(piece);
-                if piece.len() == RESULTS_PART_BYTES {
-                    Pace::yield_turn().await;
-                }
+                // The caller's own clock decides whether the query has timed out.
+                let _ = pace.end_step().await;
             }
         }
     }

@@ -80,6 +80,7 @@ fn take_part<'a>(replies: &mut &'a [u8]) -> Result<(&'a [u8], bool), String> {
 
 /// The reply with this node's results.
 async fn encode_part(
+    node: &NodeContext,
     mut results: Charged<NodeResults>,
     pace: &mut Pace,
 ) -> Result<Vec<u8>, &'static str> {
@@ -92,8 +93,8 @@ async fn encode_part(
     }
     let head = format!("${}\r\n", part.len() + 1);
     let tail = [u8::from(results.counts_accesses), b'\r', b'\n'];
-    Pace::append(&mut reply, &[head.as_bytes(), &part[..], &tail[..]]).await;
     results.charge().set(0);
+    Pace::append(node, &mut reply, &[head.as_bytes(), &part[..], &tail[..]]).await;
     Ok(reply)
 }
 
@@ -146,7 +147,7 @@ impl RemoteRequest<'_> {
         let mut pace = Pace::new(request.timeout_ms());
         let query = (self.caller, &Arc::new(request));
         let (results, condition) = node.run_query(query, self.groups, &mut pace).await?;
-        Ok((encode_part(results, &mut pace).await?, condition))
+        Ok((encode_part(node, results, &mut pace).await?, condition))
     }
 
     /// Applies this node's state and its version of the user's rules.

@@ -12,7 +12,7 @@ use crate::clock;
 use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::SearchOp;
-use crate::dispatch::{Answer, results_freed};
+use crate::dispatch::{Answer, Pace, results_freed};
 use crate::limits::queries::{QUERY_TURN_NANOS, TOUCHES_PENDING_MAX};
 use crate::resp::write_command;
 use crate::worker::{Call, Denied, Pause, Session, Sessions};
@@ -145,6 +145,8 @@ impl SearchCall<'_> {
         write_command([&[self.call.spec.name.as_bytes()], args].concat().into_iter(), &mut command);
         charge.set(command.len());
         Box::pin(async move {
+            // The batch polls this future too, and the query has had its turn.
+            Pace::yield_turn().await;
             let (reply, _charge) = (outcome.await, charge);
             let nanos = clock::monotonic_nanos().saturating_sub(began);
             if nanos > QUERY_TURN_NANOS {

@@ -193,6 +193,7 @@ impl State {
         let place = (xxh3_64_with_seed(key, seen) % seen) as usize;
         if self.list.len() < size {
             self.bytes += size_of::<Value>() + value.bytes();
+            self.list.reserve_exact(1);
             self.list.push(value.clone());
         } else if let Some(old) = self.list.get_mut(place) {
             self.bytes = self.bytes + value.bytes() - old.bytes();
