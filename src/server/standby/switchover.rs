@@ -28,7 +28,7 @@ impl Pair {
         let (reports, own) = (self.settled_reports().await, self.side()?);
         let (counts, began) = (reports.facts().groups, clock::boot_millis());
         let summary = self.summary(&*self.view()?, &reports);
-        let keeps_less = theirs.is_some_and(|theirs| may_keep_less(&summary, &theirs));
+        let keeps_less = theirs.is_none_or(|theirs| may_keep_less(&summary, &theirs));
         let would_evict = keeps_less && reports.is_over_limit();
         let mut groups =
             Groups { waiting: counts.not_following(), partial: counts.partial, would_evict };
