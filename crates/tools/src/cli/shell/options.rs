@@ -31,7 +31,7 @@ pub(in crate::cli) struct ShellOptions {
     /// Like --address, but only for IP:PORT, localhost:PORT, a URL or a socket. Never a password.
     #[arg(short = 'a', value_name = "IP:PORT", allow_hyphen_values = true)]
     short_address: Option<String>,
-    /// Host of the server [default: 127.0.0.1].
+    /// Host of the server [default: 127.0.0.1]. After sourcing admin.env, the default is its host.
     #[arg(long, short = 'h')]
     host: Option<String>,
     /// Port of the server [default: 7001].

@@ -85,6 +85,10 @@ impl Prompt {
             let (times, request) = request.split_count();
             for _ in 0..times {
                 session.run(&request).map_err(|failure| failure.to_string())?;
+                // Ctrl-C disconnects, also if the reply has arrived already.
+                if !session.is_connected() {
+                    break;
+                }
             }
         }
         Ok(())

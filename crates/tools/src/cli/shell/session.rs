@@ -90,6 +90,10 @@ impl Session {
         self.state.prompt()
     }
 
+    pub(super) fn is_connected(&self) -> bool {
+        self.client.is_some()
+    }
+
     /// Runs a command to its end and prints the reply.
     pub(super) fn run(&mut self, request: &Request) -> Result<(), Failure> {
         self.catch_up()?;
