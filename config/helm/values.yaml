@@ -65,7 +65,8 @@ auth:
 tls:
   enabled: false
   # The lifetime of the generated certificate, which every `helm upgrade` then renews. Apple's
-  # verifier needs 820 or less. With 0 it lasts ten years and is never renewed.
+  # verifier needs 820 or less. With 0 a new one lasts ten years, and none is ever renewed. To go
+  # back from a shorter lifetime, set 3650.
   days: 0
   # A Secret with tls.crt, tls.key and ca.crt, as cert-manager writes. Default: a generated one.
   # The certificate needs the names NAME.NAMESPACE.svc.cluster.local for the Service and

@@ -152,7 +152,7 @@ class Production(Case):
 
     def rotate_credentials(self) -> None:
         hosts = self.hosts
-        cluster_ca, start, finish, passwords = blocks("docs/security/security.md")
+        _, cluster_ca, start, finish, passwords = blocks("docs/security/security.md")
         hosts.run("cp -r cluster old\n" + cluster_ca)
         for step in (start, finish):
             hosts.run(step)

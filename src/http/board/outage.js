@@ -63,7 +63,7 @@ function steps({ id, host, down }) {
   }
   const risk = DATA_AT_RISK.map(finding).find(Boolean);
   return [restart,
-    [h('p', {}, 'If the node is gone for good, replace it from where you ran ', h('code', {}, 'cluster init'), '. Add ',
+    [h('p', {}, 'If the node is gone for good, replace it from where you ran ', h('code', {}, 'cluster init'), ' (not on Kubernetes). Add ',
       h('code', { class: 'address' }, '--host NAME'), ' for another host.'), commands(clusterCommand('replace ' + id))],
     [h('p', {}, 'Or remove it without a successor. The command refuses if that would lose data',
       risk && ['; in that case, see the ', book(risk), ' for unavailable groups'], '.'), commands(clusterCommand('forget ' + id))]];
