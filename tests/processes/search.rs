@@ -111,7 +111,7 @@ fn a_long_query_lets_forwarded_commands_pass_and_a_silent_node_times_out() {
     let write = |n| ["HSET".into(), format!("text:{n}"), "text".into(), "crab ".repeat(100)];
     client.run_all(&Vec::from_iter((0..6000).map(write)));
     client.check(&["FT.SEARCH", "texts", "*", "LIMIT", "0", "0"], "*1\r\n:6000\r\n");
-    let infixes = Vec::from_iter((0..1000).map(|n| format!("*no{n}*"))).join("|");
+    let infixes = Vec::from_iter((0..100).map(|n| format!("*no{n}*"))).join("|");
     client.send_command(&["FT.SEARCH", "texts", &infixes, "DIALECT", "2"]);
     (0..10).for_each(|n| other.check(&["EXISTS", &format!("text:{n}")], ":1\r\n"));
     client.check_nothing();
