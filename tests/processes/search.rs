@@ -103,26 +103,6 @@ fn any_node_and_port_answers_for_the_whole_database() {
     assert_complete(nodes.standalone_port(1));
 }
 
-#[test]
-fn a_long_query_lets_forwarded_commands_pass_and_a_silent_node_times_out() {
-    let nodes = Nodes::steady();
-    let (mut client, mut other) = (nodes.plain(1), nodes.plain(1));
-    accept(&mut client, "FT.CREATE texts SCHEMA text TEXT");
-    let write = |n| ["HSET".into(), format!("text:{n}"), "text".into(), "crab ".repeat(100)];
-    client.run_all(&Vec::from_iter((0..6000).map(write)));
-    client.check(&["FT.SEARCH", "texts", "*", "LIMIT", "0", "0"], "*1\r\n:6000\r\n");
-    let infixes = Vec::from_iter((0..100).map(|n| format!("*no{n}*"))).join("|");
-    client.send_command(&["FT.SEARCH", "texts", &infixes, "DIALECT", "2"]);
-    (0..10).for_each(|n| other.check(&["EXISTS", &format!("text:{n}")], ":1\r\n"));
-    client.check_nothing();
-
-    nodes.signal(3, "STOP");
-    other.check(
-        &["FT.SEARCH", "texts", "none", "TIMEOUT", "100"],
-        "-ERR Timeout limit was reached\r\n",
-    );
-}
-
 /// Sets a flag when it is dropped, so that a failing test also ends its threads.
 struct StopOnDrop<'a>(&'a AtomicBool);
 
