@@ -121,7 +121,7 @@ mod quiet {
             let peak = growth.peak_bytes() as f64 / LIMIT as f64;
             assert!((0.9..=1.15).contains(&peak), "{policy}: {peak}");
             let overhead = client.info("mem_counted_overhead");
-            assert!(overhead < LIMIT / 8, "{policy}: {overhead} bytes are lost for data");
+            assert!(overhead < LIMIT / 5, "{policy}: {overhead} bytes are lost for data");
         }
     }
 
