@@ -68,14 +68,20 @@ tls:
   # verifier needs 820 or less. With 0 a new one lasts ten years, and none is ever renewed. To go
   # back from a shorter lifetime, set 3650.
   days: 0
+  # The step in replacing the generated CA: start, switch or finish; see docs/operate/kubernetes.md.
+  rotation: ""
   # A Secret with tls.crt, tls.key and ca.crt, as cert-manager writes. Default: a generated one.
   # The certificate needs the names NAME.NAMESPACE.svc.cluster.local for the Service and
   # *.NAME-nodes.NAMESPACE.svc.cluster.local for the pods, where NAME is that of the StatefulSet.
   # With replicaReads.local it also needs NAME-local.NAMESPACE.svc.cluster.local.
   existingSecret: ""
 
-# The authority of the certificates between nodes. It identifies the cluster and must not change.
+# The authority of the certificates between nodes. It identifies the cluster, so replace it only as
+# docs/operate/kubernetes.md describes.
 ca:
+  # Whether a pod renews its certificate at each start, and trusts the Secret's ca.crt instead of
+  # the copy on its volume. A rotation needs this. It cannot be turned off again.
+  renew: false
   # A Secret with ca.crt and ca.key from `crabcache cluster ca init`. Default: a generated one.
   existingSecret: ""
 

@@ -17,6 +17,7 @@ from kubelet import Kubelet, Network
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 from support import (
+    BINARY,
     PATIENCE,
     ROOT,
     STEADY,
@@ -74,6 +75,16 @@ class Release(Case):
         words = documented("docs/operate/kubernetes.md", "helm upgrade", containing)[1:]
         return self.helm(*(CHART if word == "config/helm" else word for word in words if word != without), *options)
 
+    def items(self, kind):
+        return {item["metadata"]["name"]: item for item in PLANE.api("GET", f"{self.base}/{kind}")["items"]}
+
+    def assert_refused(self, values, message):
+        """Helm stores a revision before it applies anything, even if that then fails."""
+        before = self.items("secrets").keys()
+        done = PLANE.helm(self.name, "upgrade", "crabcache", CHART, "--reuse-values", "--set", values)
+        self.assertIn(message, done.stderr)
+        self.assertEqual(self.items("secrets").keys(), before)
+
     def stateful_set(self):
         return PLANE.api("GET", self.path)
 
@@ -86,9 +97,6 @@ class Objects(Release):
 
     DISKLESS = "--set=persistence.enabled=false,persistence.walPolicy=none"
     PROD = ("-f", CHART / "values-prod.yaml")
-
-    def items(self, kind):
-        return {item["metadata"]["name"]: item for item in PLANE.api("GET", f"{self.base}/{kind}")["items"]}
 
     def scheduled(self, count):
         def pods():
@@ -120,13 +128,6 @@ class Objects(Release):
             setting = maps[name]["data"]["crabcache.toml"].split('max_memory = "')[1].split('"')[0]
             limits.append((pod["spec"]["containers"][0]["resources"]["limits"]["memory"], setting))
         return limits
-
-    def assert_refused(self, values, message):
-        """Helm stores a revision before it applies anything, even if that then fails."""
-        before = self.items("secrets").keys()
-        done = PLANE.helm(self.name, "upgrade", "crabcache", CHART, "--reuse-values", "--set", values)
-        self.assertIn(message, done.stderr)
-        self.assertEqual(self.items("secrets").keys(), before)
 
     def test_pods_spread_over_hosts_without_zones(self):
         # By free resources alone, the large host would get all pods.
@@ -266,8 +267,9 @@ class Installed(Release):
     """The three values files, on hosts without zones, with their pods as containers."""
 
     @contextlib.contextmanager
-    def release(self, name, *values):
+    def release(self, name, *values, profile=None):
         require_that(os.geteuid() == 0, "root, for the volumes")
+        self.profile = profile or name
         self.prepare(name)
         self.add_volumes("12Gi", range(1, 6))
         PLANE.add_volume(name, "crabcache-backups", "20Gi")
@@ -293,7 +295,7 @@ class Installed(Release):
                 raise
 
     def upgrade(self, *values):
-        self.install("-f", CHART / f"values-{self.name}.yaml", "--set", ",".join((*self.values, *values)),
+        self.install("-f", CHART / f"values-{self.profile}.yaml", "--set", ",".join((*self.values, *values)),
                      "--wait", f"--timeout={PATIENCE}s")
         self.settle()
 
@@ -425,6 +427,42 @@ class Installed(Release):
             self.check_scheduled_backup()
             budget = "/apis/policy/v1/namespaces/prod/poddisruptionbudgets/crabcache"
             until("the budget", lambda: PLANE.api("GET", budget)["status"]["disruptionsAllowed"] == 1)
+
+    def test_credentials_are_rotated_under_load(self) -> None:
+        """The three procedures share their restarts, which also bring pods the changed Secrets."""
+        def stage(number: int, values: str, *options: str) -> None:
+            self.follow(f"crabcache-ca-{number}", "--set", values, *options, "--no-hooks", f"--timeout={PATIENCE}s")
+            for pod in self.kubelet.ready():
+                self.connect(7201, pod).ping()
+            self.login["ssl_ca_data"] = self.kubelet.data("secrets", "crabcache-tls")["ca.crt"]
+
+        require("kubectl")
+        section = (ROOT / "docs/operate/kubernetes.md").read_text().split("## Rotating credentials")[1]
+        authorities, _, tokens = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)[:3]
+        with self.release("rotated", profile="prod"), self.load():
+            old, password = dict(self.login), self.kubelet.data("secrets", "crabcache-auth")["user-app"]
+            run("bash", "-ec", 'kubectl() { command kubectl -n rotated "$@"; }\n' + authorities + tokens, cwd=self.dir,
+                env={"KUBECONFIG": PLANE.config, "KUBECACHEDIR": self.dir, "PATH": f"{BINARY.parent}:{os.environ['PATH']}"})
+            self.connect(7001).execute_command("ACL", "SETUSER", "app", ">new")
+            source = "extraEnv[0].valueFrom.secretKeyRef"
+            stage(1, f"tls.rotation=start,extraEnv[0].name=CRABCACHE_SERVER__TOKENS,{source}.name=passwords,{source}.key=token")
+            self.assert_refused("tls.rotation=finish", "tls.rotation=switch first")
+            self.assert_refused("ca.renew=false", "must stay on")
+            self.connect(7201, username="app", password=password).ping()
+            self.connect(7001).execute_command("ACL", "SETUSER", "app", f"<{password}")
+            token = self.login["password"] = self.kubelet.data("secrets", "passwords")["token"].split(",")[1]
+            PLANE.api("PATCH", f"{self.base}/secrets/crabcache-auth", {"stringData": {"token": token, "user-app": "new"}})
+            stage(2, "tls.rotation=switch")
+            stage(3, "tls.rotation=finish,tls.days=820", "--set-json=extraEnv=[]")
+            self.assertNotIn("SERVER__TOKENS", str(self.stateful_set()["spec"]))
+            self.assertNotIn(old["ssl_ca_data"], self.login["ssl_ca_data"])
+            for pod in self.kubelet.ready():
+                run("openssl", "verify", "-CAfile", "new/ca.crt", f"data-{pod.name}/identity/node.crt", cwd=self.dir)
+                self.connect(7201, pod, username="app", password="new").ping()
+                for login in ({"password": old["password"]}, {"username": "app", "password": password}):
+                    self.assertRaises(redis.AuthenticationError, self.connect(7201, pod, **login).ping)
+                with self.assertRaisesRegex(redis.ConnectionError, "CERTIFICATE_VERIFY_FAILED"):
+                    self.connect(7201, pod, ssl_ca_data=old["ssl_ca_data"]).ping()
 
 
 class Paired(Release):

@@ -41,6 +41,8 @@ class Templates(Case):
             "backup.upload.name=a": "needs an image",
             "tls.days=820": "needs tls.enabled",
             "tls.enabled=true,tls.days=3651": "/tls/days",
+            "tls.rotation=start": "needs tls.enabled",
+            "tls.enabled=true,tls.rotation=switch": "tls.rotation=start first",
             "memory=4GB": "/memory",
             "memory=8Gi": "three times",
             "persistence.enabled=false": "walPolicy must be none",

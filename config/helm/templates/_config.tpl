@@ -24,6 +24,9 @@
     "replication_factor" $v.replicationFactor "gone_after" $v.goneAfter
     "leave_wait" (printf "%ds" (int $v.leaveWaitSeconds))
     "ca" "/data/identity/ca.crt" "cert" "/data/identity/node.crt" "key" "/data/identity/node.key") -}}
+{{- if $v.ca.renew -}}
+  {{- $_ := set $config.cluster "ca" "/trust/ca.crt" -}}
+{{- end -}}
 {{- if $v.requireZone -}}
   {{- $_ := set $config.cluster "require_zone" true -}}
 {{- end -}}

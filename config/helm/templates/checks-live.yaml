@@ -6,6 +6,9 @@
 {{- $help := `see "Growing memory and disks" in docs/operate/kubernetes.md` -}}
 
 {{- if $set -}}
+  {{- range $set.spec.template.spec.initContainers }}{{ if and (eq .name "renew") (not $v.ca.renew) -}}
+    {{- fail "ca.renew must stay on, because the pods' volumes may hold a CA that was replaced" -}}
+  {{- end }}{{ end -}}
   {{- $claim := ($set.spec.volumeClaimTemplates | default (list dict) | first).spec -}}
   {{- if ne (empty $claim) (not $v.persistence.enabled) -}}
     {{- fail "persistence.enabled cannot be changed: install a second release, and copy the data with `crabcache migrate`" -}}

@@ -84,3 +84,6 @@
     {{- fail "clusterSettings: with replication_factor 1, an update or a scale-down takes keys offline; use at least 2" -}}
   {{- end -}}
 {{- end -}}
+{{- if and .Values.tls.rotation (or (not .Values.tls.enabled) .Values.tls.existingSecret) -}}
+  {{- fail "tls.rotation needs tls.enabled, and does not apply to tls.existingSecret" -}}
+{{- end -}}

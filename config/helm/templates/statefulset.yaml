@@ -64,15 +64,17 @@ spec:
             - name: NODE_ID
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
         {{- end }}
-        - name: certificate
-          {{- include "crabcache.container" . | nindent 10 }}
-          args: [cluster, ca, issue, --missing, --dir, /ca, --node, $(NODE_ID), --out, /data/identity]
+        {{- range $flag := ternary (list "missing") (list "missing" "renew") (not $v.ca.renew) }}
+        - name: {{ ternary "certificate" "renew" (eq $flag "missing") }}
+          {{- include "crabcache.container" $ | nindent 10 }}
+          args: [cluster, ca, issue, --{{ $flag }}, --dir, /ca, --node, $(NODE_ID), --out, /data/identity]
           env:
             - name: NODE_ID
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
           volumeMounts:
             - {name: ca, mountPath: /ca, readOnly: true}
             - {name: data, mountPath: /data}
+        {{- end }}
       containers:
         - name: crabcache
           {{- include "crabcache.container" . | nindent 10 }}
@@ -137,6 +139,9 @@ spec:
           volumeMounts:
             - {name: config, mountPath: /config, readOnly: true}
             - {name: data, mountPath: /data}
+            {{- if $v.ca.renew }}
+            - {name: crabcache-trust, mountPath: /trust, readOnly: true}
+            {{- end }}
             {{- if $v.tls.enabled }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
@@ -150,6 +155,13 @@ spec:
       volumes:
         - name: config
           configMap: {name: {{ include "crabcache.configMap" . }}}
+        {{- if $v.ca.renew }}
+        - name: crabcache-trust
+          secret:
+            secretName: {{ include "crabcache.secret" (list . "ca") | quote }}
+            defaultMode: 288
+            items: [{key: ca.crt, path: ca.crt}]
+        {{- end }}
         {{- with ($v.caBundle).configMap }}
         - name: ca-bundle
           configMap:
