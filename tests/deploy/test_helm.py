@@ -508,7 +508,8 @@ class Paired(Release):
     def test_releases_follow_each_other_and_swap_roles(self):
         require("kubectl")
         require_that(os.geteuid() == 0, "root, for the volumes")
-        self.kubelets, self.last_output = {}, ""
+        self.kubelets: dict[str, Kubelet] = {}
+        self.last_output = ""
         network = self.enterContext(contextlib.closing(Network("paired")))
         try:
             self.start("east", "west", 3, network)
