@@ -58,6 +58,13 @@ pub(super) struct World {
     pub(super) copies: u64,
 }
 
+impl Link {
+    /// Whether the standby still applies what arrives. It does not after a failover or a promotion.
+    fn is_current(&self, epoch: Epoch, side: &Side) -> bool {
+        self.epoch == epoch && self.side.pairing == side.pairing
+    }
+}
+
 impl Cluster {
     fn new(history: u64, origin: u64, backlog_bytes: u64) -> Cluster {
         let history = HistoryId::from_random(history);
@@ -260,6 +267,7 @@ impl World {
             own.links[group] = Some(Link { epoch, side, subscription, in_flight });
         }
         let Some(link) = &mut own.links[group] else { return Ok(()) };
+        let is_current = link.is_current(data.position.epoch, &side);
         let (seen, served) = (source.seen_by(group), &source.groups[group]);
         link.subscription.take_if(|_| seen.check_source_of(&link.side).is_err());
         let Some(subscription) = &mut link.subscription else { return Ok(()) };
@@ -288,7 +296,7 @@ impl World {
             Next::Send(step) => send(step, payload.bytes),
             Next::Copy => {
                 let kept = &own.groups[group].primary.data;
-                if is_first && link.epoch == kept.position.epoch {
+                if is_first && is_current {
                     self.checks.check_replaced(kept, (&link.side, &seen), &head)?;
                 }
                 send(Step::CopyBegin, Vec::new());
@@ -312,9 +320,9 @@ impl World {
     /// A standby's primary applies the next step that has arrived.
     fn receive(&mut self, cluster: usize, group: usize) -> Result<(), Violation> {
         let own = &mut self.clusters[cluster];
-        let (pairing, data) = (own.seen_by(group).pairing, own.groups[group].primary.data);
+        let (side, data) = (own.seen_by(group), own.groups[group].primary.data);
         let Some(link) = &mut own.links[group] else { return Ok(()) };
-        let is_current = link.epoch == data.position.epoch && pairing == link.side.pairing;
+        let is_current = link.is_current(data.position.epoch, &side);
         let Some((step, payload, origin)) = link.in_flight.pop_front().filter(|_| is_current)
         else {
             own.links[group].take_if(|link| !is_current || link.subscription.is_none());
@@ -322,7 +330,7 @@ impl World {
         };
         let origin = if step == Step::Diverged { data.origin } else { origin };
         self.checks.check_kept(&data, origin)?;
-        let upstream = data.upstream.after(&pairing, step, data.next_position());
+        let upstream = data.upstream.after(&side.pairing, step, data.next_position());
         let upstream = upstream.ok_or("a step does not follow the one before")?;
         own.groups[group].primary.data.origin = origin;
         let mut payload = if step == Step::CopyBegin { encode(&[Effect::Flush]) } else { payload };
