@@ -69,7 +69,7 @@ unsafe fn discard_and_free(block: *mut u8, layout: Layout) {
     let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
     let skipped = block.align_offset(page_bytes);
     let bytes = layout.size().saturating_sub(skipped) / page_bytes * page_bytes;
-    // SAFETY: the range is inside the block, which nobody else can use before it is freed.
+    // SAFETY: the range is inside the block, which the caller owns until it is freed.
     unsafe { libc::madvise(block.wrapping_add(skipped).cast(), bytes, libc::MADV_DONTNEED) };
     // SAFETY: the caller has the same obligations.
     unsafe { MiMalloc.dealloc(block, layout) }
