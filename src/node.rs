@@ -14,6 +14,7 @@ mod files;
 mod final_snapshot;
 pub mod forward;
 mod functions;
+mod group_memory;
 mod handovers;
 mod history;
 mod huge_replicas;

@@ -69,6 +69,9 @@ const _: () = assert!(LAG_HEARD_MS_MAX >= 2 * LAG_REPEATS as u64 * LAG_TELL_MS);
 
 /// Other nodes respect this node's memory once less than this part of its limit is free.
 pub const ROOM_SHORT_PART: u64 = 8;
+/// Nodes count as equal if their memory per group differs by at most this part. Rounding, moving
+/// groups and overhead cause small differences even between nodes with the same limit.
+pub(crate) const ROOM_TOLERANCE_PART: u64 = 16;
 /// A node that is asked whether it applies a topology checks at this interval, in milliseconds, …
 pub const HANDOVER_LOOK_MS: u64 = 2;
 /// … for at most this long. Clients of groups that were handed over to it wait meanwhile, and are

@@ -7,6 +7,7 @@
 //! ```
 
 use super::call_thread::CallThread;
+use super::group_memory::{ceiling, told};
 use super::handovers;
 use super::shares::{self, Shares};
 use super::vote::{self, Vote};
@@ -17,7 +18,7 @@ use crate::limits::scale::LAG_SLOWDOWN;
 use crate::limits::{
     ANNOUNCED_NODES_MAX, FAREWELL_MS_MAX, HANDOVER_DECIDED_MS_MAX, HANDOVER_LOOK_MS,
     HANDOVER_MS_MAX, LAG_HEARD_MS_MAX, LAG_REPEATS, LAG_TELL_MS, LEASE_LOOK_MS, LEAVE_CUT_OFF_MS,
-    ROOM_SHORT_PART, VOTE_MS_MAX, WAIT_ASK_MS_MAX, WAIT_REASK_MS, WAIT_STEP_MS,
+    VOTE_MS_MAX, WAIT_ASK_MS_MAX, WAIT_REASK_MS, WAIT_STEP_MS,
 };
 use crate::peer::{Answer, Endpoint};
 use crate::replication::{Followers, Leave, Replicator};
@@ -212,16 +213,6 @@ impl Copies for Known {
     }
 }
 
-/// The memory per group that a node reports to others as a limit. While much is free, this is no
-/// restriction, since one group may be larger than all others. As memory fills up, it gradually
-/// approaches the true value, so that primaries evict no more than others lack.
-fn told(room: u64, max: u64, used: u64) -> u64 {
-    let part = max / ROOM_SHORT_PART;
-    let over = used.saturating_sub(max - part);
-    let told = (u128::from(room) * u128::from(part)).checked_div(u128::from(over));
-    told.map_or(u64::MAX, |told| u64::try_from(told).unwrap_or(u64::MAX).max(room))
-}
-
 impl Known {
     pub(super) fn new(
         (control, may_lose_vote): (Arc<Control>, bool),
@@ -357,16 +348,12 @@ impl Known {
         let Some(view) = self.shared.views.get() else { return };
         shares::apply(&self.shared.engine, &view, &self.heard.recent(|told| told.shares));
         let (own, rooms) = (self.room(), self.heard.recent(|told| Some(told.room)));
-        let (mut most, mut led, mut lacks) = (0_u64, 0_u64, false);
-        for group in view.primary_of().iter().filter(|group| !group.is_pinned()) {
+        let led = view.primary_of().iter().filter(|group| !group.is_pinned());
+        let reports = led.map(|group| {
             let others = view.topology().holders(group).nodes().filter_map(|n| rooms.get(&n));
-            let room = others.copied().min().unwrap_or(own).min(own);
-            lacks |= room < own;
-            most = most.saturating_add(room);
-            led += 1;
-        }
-        // If all nodes have as much memory, this node's own limit is enough.
-        self.shared.engine.set_ceiling(lacks.then(|| most / led.max(1)));
+            others.copied().min().unwrap_or(own)
+        });
+        self.shared.engine.set_ceiling(ceiling(own, reports));
     }
 
     /// Reports the lag of this node's replicas and its memory to its partners and the leader.
@@ -520,23 +507,12 @@ fn nanos(time: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{LastReport, told};
+    use super::LastReport;
 
     #[test]
     fn what_has_not_changed_is_repeated_now_and_then() {
         let mut last = LastReport::default();
         let due: Vec<bool> = [b"a", b"a", b"a", b"a", b"b", b"b"].map(|b| last.is_due(b, 1)).into();
         assert_eq!(due, [true, false, false, true, true, false]);
-    }
-
-    #[test]
-    fn what_is_told_comes_down_to_the_room_without_a_step() {
-        assert_eq!(told(100, 8000, 0), u64::MAX);
-        assert_eq!(told(100, 8000, 7000), u64::MAX);
-        assert_eq!(told(100, 8000, 7001), 100_000);
-        assert_eq!(told(100, 8000, 7500), 200);
-        assert_eq!(told(100, 8000, 8000), 100);
-        assert_eq!(told(100, 8000, 9000), 100, "no less than its share");
-        assert_eq!(told(u64::MAX, u64::MAX, u64::MAX), u64::MAX);
     }
 }

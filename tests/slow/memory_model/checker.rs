@@ -251,7 +251,8 @@ impl Checker {
         assert!(
             is_justified,
             "{error:?} at {port:?} for {working_bytes} bytes that fit: {unit:?}\n\
-             node, demand, evictable bytes: {sizes:?}"
+             node, demand, evictable bytes: {sizes:?}\n{:?}",
+            self.usage
         );
     }
 

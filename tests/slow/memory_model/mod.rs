@@ -22,10 +22,12 @@ mod unit;
 mod workload;
 
 use checker::{Checker, Outcome};
+use crabcache::clock::boot_millis;
+use crabcache::limits::LAG_HEARD_MS_MAX;
 use servers::{Port, Servers};
 use testkit::replies::Reply;
 use testkit::{Rng, eventually, seed, variable};
-use unit::Unit;
+use unit::{Form, Unit};
 use workload::Workload;
 
 const LIMIT: u64 = 32 << 20;
@@ -68,6 +70,12 @@ struct Run {
 }
 
 impl Run {
+    fn new(count: u16) -> Run {
+        println!("CRABCACHE_SEED={}", seed());
+        let checker = Checker::new(Servers::start(count));
+        Run { checker, workload: Workload::new(seed()), random: Rng::with_seed(!seed()), count }
+    }
+
     fn shuffled<T>(&mut self, mut items: Vec<T>) -> Vec<T> {
         for last in 1..items.len() {
             items.swap(last, self.random.usize(..=last));
@@ -99,6 +107,23 @@ impl Run {
             pressure(&self.checker) > before
         });
         assert!(is_full, "no node reaches its limit");
+    }
+
+    /// New keys for a slot with this primary and this replica.
+    fn filler_for(&mut self, holders: [u16; 2]) -> Unit {
+        let mut units = std::iter::repeat_with(|| self.workload.filler()).take(FILLERS_MAX);
+        let unit = units.find(|unit| self.checker.servers.holders(unit.keys()[0]) == holders);
+        unit.expect("a slot on these nodes")
+    }
+
+    /// Adds keys with this primary and this replica until the replica's node uses `bytes`.
+    fn fill_replica(&mut self, [primary, replica]: [u16; 2], bytes: u64) {
+        let is_reached = (0..FILLERS_MAX).any(|_| {
+            let unit = self.filler_for([primary, replica]);
+            self.checker.run(&unit, Port::Direct(primary));
+            self.checker.servers.usage()[&replica].bytes >= bytes
+        });
+        assert!(is_reached, "node {replica} never uses {bytes} bytes");
     }
 
     fn inject(&mut self, fault: Fault) {
@@ -187,10 +212,7 @@ impl Run {
 
 /// Runs each policy on `count` nodes, with one of `faults` in turn.
 fn check(count: u16, faults: &[Fault]) {
-    println!("CRABCACHE_SEED={}", seed());
-    let checker = Checker::new(Servers::start(count));
-    let (workload, random) = (Workload::new(seed()), Rng::with_seed(!seed()));
-    let mut run = Run { checker, workload, random, count };
+    let mut run = Run::new(count);
     let policies = run.shuffled(POLICIES.to_vec());
     let faults = run.shuffled(faults.iter().copied().cycle().take(policies.len()).collect());
     let rounds = variable("CRABCACHE_ROUNDS").map_or(1, |text| text.parse().expect("a number"));
@@ -218,4 +240,24 @@ fn one_full_node_matches_the_model() {
 #[test]
 fn a_full_cluster_matches_the_model() {
     check(3, &[Fault::Restart, Fault::Move, Fault::Failover, Fault::Crash]);
+}
+
+/// The groups do not divide evenly between three nodes, so one has slightly more memory per group.
+#[test]
+fn a_full_node_does_not_limit_a_primary_with_the_same_memory() {
+    let mut run = Run::new(3);
+    let mut nodes = [1, 2, 3];
+    nodes.sort_by_key(|node| run.checker.servers.stored_slots(*node));
+    let [primary, other, full] = nodes;
+    run.checker.set_policy("noeviction");
+    run.fill_replica([primary, full], LIMIT / 4 * 3);
+    run.fill_replica([other, full], LIMIT);
+    // Unlike a command, a transaction needs free memory even to overwrite values in place.
+    let unit = Unit { form: Form::Transaction, ..run.filler_for([primary, other]) };
+    let reported_ms = boot_millis() + LAG_HEARD_MS_MAX;
+    eventually("time for the full node to report its memory", || {
+        run.checker.run(&unit, Port::Forwarding(other));
+        boot_millis() > reported_ms
+    });
+    assert_eq!(run.checker.counts.refused, 0);
 }

@@ -89,6 +89,11 @@ impl Servers {
         self.holders.iter().map(|holders| holders[0])
     }
 
+    /// The number of slots that a node stores, as their primary or as a replica.
+    pub(super) fn stored_slots(&self, node: u16) -> usize {
+        self.holders.iter().filter(|holders| holders.contains(&node)).count()
+    }
+
     pub(super) fn refresh_slots(&mut self) {
         let port = Port::Direct(self.connected()[0]);
         let base = usize::from(self.nodes.port(0));
