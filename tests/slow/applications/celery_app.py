@@ -8,6 +8,7 @@ from pathlib import Path
 import support
 from celery import Celery, chain, chord
 from kombu.exceptions import OperationalError
+from kombu.transport.redis import Channel
 from redis import RedisError
 
 if support.SENTINEL_PORTS:
@@ -80,6 +81,26 @@ def redeliver_soon():
     }
 
 
+def avoid_crash_on_reconnect():
+    """Works around a crash of Celery 5.7.0, which also happens with Redis.
+
+    A channel stays open if its pending BRPOP fails while it closes. Celery closes it again after
+    discarding the transport, and exits if there are jobs to requeue. This closes it in time.
+    """
+    close = Channel.close
+
+    def close_despite_brpop(channel):
+        was_polling = channel._in_poll
+        try:
+            close(channel)
+        except channel.connection_errors:
+            if not was_polling:
+                raise
+            close(channel)
+
+    Channel.close = close_despite_brpop
+
+
 if __name__ == "__main__":
     match sys.argv[1:]:
         case ["check"]:
@@ -94,6 +115,7 @@ if __name__ == "__main__":
         case ["produce"]:
             produce()
         case ["work"]:
+            avoid_crash_on_reconnect()
             if support.PORT:
                 redeliver_soon()
             app.worker_main(WORKER)
