@@ -9,7 +9,7 @@ use std::process::Command;
 use testkit::acl::{as_user, ask, call, ok};
 use testkit::nodes::{Nodes, check_answered};
 use testkit::ports::free_port;
-use testkit::{Client, Node, eventually, require_program};
+use testkit::{Client, Node, compile_library, eventually, require_program};
 
 const MARKUP_KEY: &str = "app:<img src=x onerror=alert()>:1";
 const MARKUP_CLIENT: &str = "<img>billing";
@@ -30,8 +30,12 @@ const PAGES: [(&str, &str); 10] = [
 
 /// A browser that reaches only loopback and keeps its profile in `directory`.
 pub(crate) fn chromium(directory: &Path) -> Command {
-    let mut command = Command::new("chromium");
+    let library = directory.join("no_netlink.so");
+    compile_library(include_str!("browser/no_netlink.c"), &library);
+    let mut command = Command::new("env");
     command.args([
+        &format!("LD_PRELOAD={}", library.display()),
+        "chromium",
         "--headless",
         "--no-sandbox",
         "--no-proxy-server",

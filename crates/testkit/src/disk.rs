@@ -1,8 +1,8 @@
 //! Makes the disk of a running node slow or hang, with a preloaded library.
 
-use std::fs::{self, File};
+use crate::compile_library;
+use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::process::Command;
 
 /// The disk of one node. It works normally at first.
 pub struct Disk {
@@ -14,10 +14,7 @@ impl Disk {
     /// Compiles the library.
     pub fn prepare() -> Disk {
         let dir = tempfile::tempdir().expect("a directory");
-        fs::write(dir.path().join("disk.c"), include_str!("disk.c")).expect("a file");
-        let mut compiler = Command::new("cc");
-        compiler.current_dir(&dir).args(["-shared", "-fPIC", "-o", "disk.so", "disk.c"]);
-        assert!(compiler.status().expect("a C compiler").success());
+        compile_library(include_str!("disk.c"), &dir.path().join("disk.so"));
         let disk = Disk { delays: File::create(dir.path().join("delays")).expect("a file"), dir };
         disk.heal();
         disk

@@ -53,7 +53,9 @@ pub use follow::Follow;
 pub use length::{number, scaled, seed, shortened};
 pub use node::Node;
 pub use prerequisites::{python, require, require_program, require_some, variable};
-pub use process::{Running, binary, crabcache, raise_descriptor_limit, with_timeout};
+pub use process::{
+    Running, binary, compile_library, crabcache, raise_descriptor_limit, with_timeout,
+};
 pub use redis_server::Redis;
 pub use slots::Slots;
 pub use wait::{PATIENCE, eventually, within_patience};

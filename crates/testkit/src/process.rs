@@ -1,7 +1,7 @@
 //! Finds the `crabcache` binary, and runs programs for the length of a test.
 
 use crate::variable;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 /// The `crabcache` binary that was built with this test, also if cargo did not start the test.
@@ -22,6 +22,15 @@ pub fn crabcache(words: &[&str]) -> Command {
     // On a busy machine, a demo's nodes can need longer to join than a user would wait.
     command.env("CRABCACHE_TEST_DEMO_START_MS_MAX", "300000").envs([QUERY_TIMEOUT]);
     command
+}
+
+/// Compiles C source code to a shared library for `LD_PRELOAD`.
+pub fn compile_library(source: &str, library: &Path) {
+    let file = library.with_extension("c");
+    std::fs::write(&file, source).expect("a file");
+    let status =
+        Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([library, &file]).status();
+    assert!(status.expect("a C compiler").success());
 }
 
 /// Runs a test with another value for a timeout that the product reads through `clock::timeout_ms`.

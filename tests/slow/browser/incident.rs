@@ -4,7 +4,7 @@ use super::page::Page;
 use serde_json::Value;
 use testkit::dashboard::Browser;
 use testkit::nodes::Nodes;
-use testkit::{crabcache, eventually, require_program};
+use testkit::{Client, crabcache, eventually, require_program};
 
 const CLIENTS: &str = "[data-chart=clients]";
 const PHONE_WIDTH: u32 = 375;
@@ -65,11 +65,28 @@ fn check_axes(page: &mut Page) {
         between.contains(&middle("circle", ""))
     });
     eventually("the readout's time to match the tick under the pointer", || {
-        let tick = labels(page, "time-axis").swap_remove(1);
+        let Some(tick) = labels(page, "time-axis").into_iter().nth(1) else { return false };
         let [left, top, right, _] = page.edges(&format!("{CLIENTS} .time-axis text"), &tick);
         page.point_at(left.midpoint(right) + 8.0, top - 50.0);
         page.texts(".readout time").concat().contains(&format!("{tick}:"))
     });
+}
+
+/// The map disappears soon after the last command, so commands are sent during every check.
+fn check_heatmap(page: &mut Page, client: &mut Client) {
+    page.go("traffic");
+    let mut expect = |selector: &str, holds: fn(Vec<String>) -> bool| {
+        eventually(selector, || {
+            client.run_all(&[["GET", "foo"]; 500]);
+            holds(page.texts(selector))
+        });
+    };
+    // The key is in slot 12182, which belongs to group 761.
+    expect(".heatmap td", |cells| cells.starts_with(&["761".into(), "12176-12191".into()]));
+    expect(".heatmap td a", |links| links.concat().contains("(127.0.0.1)"));
+    expect(".heatmap p a", |links| links.concat().contains("node 3 (127.0.0.1)"));
+    expect(".heatmap .legend", |legend| legend.concat().contains("ops/s:0≤ "));
+    expect(".squares i", |squares| squares.len() == 1024);
 }
 
 #[test]
@@ -83,22 +100,12 @@ fn charts_have_axes_a_readout_and_a_line_for_each_node() {
     page.resize(1280);
     page.click("nav a", "Metrics");
     check_axes(page);
-    assert_eq!(page.texts(&format!("{CLIENTS} .lines path")).len(), 3);
+    eventually("three lines", || page.texts(&format!("{CLIENTS} .lines path")).len() == 3);
     page.resize(PHONE_WIDTH);
     check_readout(page);
     page.click(".choices button", "node 2");
     eventually("two lines", || page.texts(&format!("{CLIENTS} .lines path")).len() == 2);
-
-    page.go("traffic");
-    // The key is in slot 12182, which belongs to group 761.
-    eventually("the busiest group", || {
-        clients[0].run_all(&[["GET", "foo"]; 500]);
-        page.texts(".heatmap td").starts_with(&["761".into(), "12176-12191".into()])
-    });
-    page.expect(".heatmap td a", "(127.0.0.1)");
-    page.expect(".heatmap p a", "node 3 (127.0.0.1)");
-    page.expect(".heatmap .legend", "ops/s:0≤ ");
-    assert_eq!(page.texts(".squares i").len(), 1024);
+    check_heatmap(page, &mut clients[0]);
 }
 
 /// Checks the other pages that mention node 3 while it is down.
@@ -148,8 +155,10 @@ fn a_dead_nodes_page_has_its_time_its_host_and_a_command_that_works() {
     page.expect("dd", &format!("127.0.0.1:{}", nodes.port(3)));
     page.expect("h2", "Until its last report");
     let command = format!("crabcache cluster forget 3 --address 127.0.0.1:{}", nodes.port(1));
-    eventually("the command", || page.texts("pre").contains(&command));
-    assert_eq!(page.texts("pre")[1], command.replace("forget", "replace"));
+    eventually("the commands", || {
+        let shown = page.texts("pre");
+        shown.contains(&command) && shown.get(1) == Some(&command.replace("forget", "replace"))
+    });
     assert_fits_the_window(page);
     let words: Vec<&str> = command.split(' ').skip(1).collect();
     eventually("the removal", || {
