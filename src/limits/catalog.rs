@@ -8,3 +8,5 @@ pub const INDEX_ATTEMPTS_MAX: usize = 64;
 pub const INDEX_RETRY_MS: u64 = 1000;
 /// Longest wait until all nodes have a change, before the client that made it gets its reply.
 pub const INDEX_SPREAD_MS_MAX: u64 = 2000;
+/// Longest further wait until the client's own node has the change, which takes several disk syncs.
+pub const INDEX_CONFIRM_MS_MAX: u64 = 30_000;

@@ -5,7 +5,9 @@
 use super::{spawn, store};
 use crate::catalog::{Edit, PendingEdit};
 use crate::control::{Control, ControlError};
-use crate::limits::catalog::{INDEX_ATTEMPTS_MAX, INDEX_RETRY_MS, INDEX_SPREAD_MS_MAX};
+use crate::limits::catalog::{
+    INDEX_ATTEMPTS_MAX, INDEX_CONFIRM_MS_MAX, INDEX_RETRY_MS, INDEX_SPREAD_MS_MAX,
+};
 use crate::node::history::DataHistory;
 use crate::node::spread::Spread;
 use crate::peer::{Answer, Endpoint};
@@ -144,16 +146,16 @@ impl ReplicatedIndexes {
     /// Waits until a version is in force here and on the other nodes that respond.
     async fn confirm(&self, endpoint: &Endpoint, version: u64) -> Result<(), String> {
         SPREAD.wait(&self.shared, endpoint, version).await;
-        match self.wait_for(version).await {
+        match self.wait_for(version, Duration::from_millis(INDEX_CONFIRM_MS_MAX)).await {
             true => Ok(()),
             false => Err("ERR the cluster has made the change, but this node lags behind".into()),
         }
     }
 
     /// Returns whether this version or a later one has come into force within a limited time.
-    async fn wait_for(&self, version: u64) -> bool {
+    async fn wait_for(&self, version: u64, longest: Duration) -> bool {
         let mut in_force = self.in_force.subscribe();
-        timeout(RETRY, in_force.wait_for(|own| *own >= version)).await.is_ok()
+        timeout(longest, in_force.wait_for(|own| *own >= version)).await.is_ok()
     }
 
     /// Commits a change. Returns the version that has it, or `None` if there is nothing to change.
@@ -177,7 +179,7 @@ impl ReplicatedIndexes {
                 Ok(outcome) => return Err(try_again(format!("{outcome:?}"))),
                 Err(error) => return Err(try_again(error)),
             }
-            self.wait_for(next.version).await;
+            self.wait_for(next.version, RETRY).await;
         }
         Err(try_again("other nodes are changing them concurrently"))
     }
