@@ -85,6 +85,7 @@ report() {
     printf '%-16s %6d\n\n' total "$SECONDS"
     failure_messages
     grep -hE '^(test .* \.\.\. FAILED|(FAIL|ERROR): (test|setUp|tearDown))' "$logs"/*.log || true
+    failure_messages | grep -A 1 --no-group-separator ' panicked at ' || true
     awk '/^test result: / { passed += $4; failed += $6 }
         END { if (passed + failed) printf "Rust: %d passed, %d failed\n", passed, failed }' "$logs"/*.log
 }
