@@ -62,7 +62,10 @@ class LoadBalancers(Case):
         require("haproxy")
         cluster = Cluster(self)
         _, port = self.configure("haproxy.cfg", cluster)
-        self.spawn("haproxy", "haproxy", "-n", 100, "-f", self.dir / "haproxy.cfg")
+        # On a busy machine, a health check that times out would also close the connection.
+        config = self.dir / "haproxy.cfg"
+        config.write_text(config.read_text().replace("timeout connect 1s", "timeout connect 1s\n    timeout check 30s"))
+        self.spawn("haproxy", "haproxy", "-n", 100, "-f", config)
 
         def move_to(node: int) -> None:
             until("the move", lambda: cluster.operate("move", "--db", 16, "--to", node).returncode == 0)

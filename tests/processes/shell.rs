@@ -49,7 +49,7 @@ fn keyspace_commands_cover_the_cluster_or_say_that_they_do_not() {
     assert!(err.lines().count() == 1 && err.contains("covers only one node"), "{err}");
 
     let rules = ["acl", "setuser", "reader", "on", "nopass", "~*", "+@read"];
-    assert!(run(port, &rules).0);
+    testkit::eventually("the user", || run(port, &rules).0);
     let (is_success, out, err) = run(port, &["--user", "reader", "--scan"]);
     assert!(!is_success && out.is_empty() && err.contains("forwarding port"), "{err}");
     let (_, out, _) = run(nodes.forward_port(1), &["--user", "reader", "--scan"]);

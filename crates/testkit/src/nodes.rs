@@ -1,6 +1,7 @@
 //! A few nodes as processes that are one real cluster, for tests that kill, damage and restart
 //! them. Every node keeps its data in a folder of its own.
 
+use crate::process::QUERY_TIMEOUT;
 use crate::{Client, Running, Slots, binary, crabcache, eventually, ports, resp};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -247,6 +248,7 @@ impl Nodes {
         let log = File::options().create(true).append(true).open(self.log(number)).expect("a file");
         let mut command = Command::new(program);
         command.arg("server").env_clear().envs(self.timeouts.iter().copied()).stdin(Stdio::null());
+        command.envs([QUERY_TIMEOUT]);
         command.envs(self.environments.get(&number).into_iter().flatten().cloned());
         sets.iter().for_each(|set| {
             command.args(["--set", set]);
