@@ -74,8 +74,8 @@ pub const ROOM_SHORT_PART: u64 = 8;
 pub(crate) const ROOM_TOLERANCE_PART: u64 = 16;
 /// A node that is asked whether it applies a topology checks at this interval, in milliseconds, …
 pub const HANDOVER_LOOK_MS: u64 = 2;
-/// … for at most this long. Clients of groups that were handed over to it wait meanwhile, and are
-/// then redirected in any case. Shorter than the wait of a command for a primary.
+/// … for at most this long. Clients of groups that were handed over to it are redirected after this
+/// time in any case, or after the cluster's lease if that is longer.
 pub const HANDOVER_MS_MAX: u64 = 1000;
 
 const _: () = assert!(HANDOVER_MS_MAX < super::FORWARD_WAIT_MS_MAX);

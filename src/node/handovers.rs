@@ -65,10 +65,16 @@ impl Handovers {
     }
 }
 
-/// Waits for a limited time until a node applies a topology. Returns both arguments.
-pub(super) async fn ask(endpoint: Endpoint, node: NodeId, version: u64) -> (NodeId, u64) {
+/// Waits until a node applies a topology, and returns the node and the version. A node may stall
+/// for a lease without being replaced, so the wait can last that long.
+pub(super) async fn ask(
+    endpoint: Endpoint,
+    node: NodeId,
+    version: u64,
+    lease_ms: u64,
+) -> (NodeId, u64) {
     let body = Bytes::copy_from_slice(&version.to_le_bytes());
-    let until = clock::boot_millis() + HANDOVER_MS_MAX;
+    let until = clock::boot_millis() + lease_ms.max(HANDOVER_MS_MAX);
     loop {
         let left = Duration::from_millis(until.saturating_sub(clock::boot_millis()));
         match endpoint.call(node, CallKind::View.number(), body.clone(), left).await {

@@ -36,6 +36,7 @@ mod search;
 mod server_sent_events;
 mod shared_settings;
 mod shell;
+mod stalled_follower;
 mod standalone;
 mod standalone_clients;
 mod standalone_reports;

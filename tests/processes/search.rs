@@ -4,8 +4,6 @@
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
-use std::time::Duration;
-use testkit::disk::Disk;
 use testkit::import::Run;
 use testkit::nodes::{Nodes, check_answered};
 use testkit::replies::Reply;
@@ -103,27 +101,6 @@ fn any_node_and_port_answers_for_the_whole_database() {
     accept(&mut nodes.plain(2), "FLUSHDB");
     assert_eq!(index_count(&nodes, 3), 0);
     assert_complete(nodes.standalone_port(1));
-}
-
-#[test]
-fn a_committed_change_succeeds_although_the_disk_of_the_clients_node_stalls() {
-    let mut nodes = Nodes::prepare(3, &[], (0, ""));
-    let disks = [1, 2, 3].map(|number| {
-        let disk = Disk::prepare();
-        nodes.set_environment(number, disk.environment());
-        nodes.start_one(number);
-        disk
-    });
-    nodes.until_well();
-    let leads = |number: u16| nodes.status(number).is_some_and(|it| it["leader"] == number);
-    let follower = if leads(1) { 2 } else { 1 };
-    let (disk, mut client) = (&disks[usize::from(follower) - 1], nodes.client(follower));
-    disk.hang();
-    let creation = thread::spawn(move || accept(&mut client, CREATE));
-    thread::park_timeout(Duration::from_secs(3));
-    disk.heal();
-    creation.join().expect("no panic");
-    assert_eq!(index_count(&nodes, follower), 1);
 }
 
 /// Sets a flag when it is dropped, so that a failing test also ends its threads.

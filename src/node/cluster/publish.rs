@@ -81,8 +81,10 @@ impl Glue {
                     let published = self.control.published();
                     published.must_end.iter().for_each(|reason| self.end(reason));
                     let version = published.topology.version();
+                    let lease_ms = u64::from(published.state.settings.lease_ms);
                     for node in self.follow(&published) {
-                        asked.spawn(handovers::ask(self.copies.endpoint.clone(), node, version));
+                        let endpoint = self.copies.endpoint.clone();
+                        asked.spawn(handovers::ask(endpoint, node, version, lease_ms));
                     }
                     self.extend_lease(lease);
                 }
