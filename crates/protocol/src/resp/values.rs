@@ -78,7 +78,25 @@ pub fn replay(bytes: &[u8], out: &mut dyn ReplyWriter) -> Option<()> {
 }
 
 /// The type byte of a value, its number if it has one, and where the next line begins.
+#[inline]
 fn head(bytes: &[u8], at: usize) -> Option<(u8, Option<i64>, usize)> {
+    let (kind, text) = bytes.get(at..)?.split_first()?;
+    let mut number = 0;
+    // Most lines are a short length, which needs neither a search nor a check for overflow.
+    for (digits, byte) in text.iter().enumerate().take(10) {
+        match byte {
+            b'0'..=b'9' => number = number * 10 + i64::from(byte - b'0'),
+            b'\r' if digits > 0 && text.get(digits + 1) == Some(&b'\n') => {
+                return Some((*kind, Some(number), at + digits + 3));
+            }
+            _ => break,
+        }
+    }
+    any_head(bytes, at)
+}
+
+/// Like [`head`], for a line of any form.
+fn any_head(bytes: &[u8], at: usize) -> Option<(u8, Option<i64>, usize)> {
     let rest = bytes.get(at..)?;
     let line = &rest[..memchr(b'\n', rest)?];
     let (kind, text) = line.strip_suffix(b"\r")?.split_first()?;
