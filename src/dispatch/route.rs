@@ -242,6 +242,9 @@ impl Dispatch<'_> {
         let mut many = false;
         for (key, slot) in keys {
             many |= slot != first;
+            if many && elsewhere.is_some() {
+                break;
+            }
             // A replica may be up to date for only some keys of a slot.
             if elsewhere.is_none() && (slot != first || self.caller.readonly) {
                 elsewhere = self.route_use(usage.with_key(key), slot);

@@ -8,8 +8,9 @@ use super::queue::{NodeQueue, Ticket, undone, unsent};
 use super::request::Attempt;
 use super::server::ForwardServer;
 use super::space::Names;
+use super::split::Split;
 use super::waiters::WaitClient;
-use super::{NO_ANSWER, NotDone, Outcome, Request, error};
+use super::{LEASE_LOST, NO_ANSWER, NotDone, Outcome, Request, error};
 use crate::clock;
 use crate::command::error_codes::QUEUE_FULL;
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
@@ -128,7 +129,7 @@ impl Exchange {
             }
             None => {}
         }
-        let commands = course.whole()?;
+        let (split, commands) = (course.split.take(), course.whole()?);
         Some(Ok(match commands.commands[..] {
             [Routed { scope: Scope::Everywhere, spec, .. }] => {
                 let answer = self.on_all_keys(spec, commands).await;
@@ -136,7 +137,7 @@ impl Exchange {
                 answer
             }
             [Routed { scope: Scope::Keys, spec, .. }] => {
-                let answer = self.on_keys(spec, commands).await;
+                let answer = self.on_keys(spec, commands, split).await;
                 course.end();
                 answer
             }
@@ -259,9 +260,7 @@ impl Exchange {
         }
         if !condition.wait(self.server.node()).await {
             for sent in executed {
-                *sent = Sent::Over(Err(NotDone::unknown(
-                    "this node has lost its lease or its replicas",
-                )));
+                *sent = Sent::Over(Err(NotDone::unknown(LEASE_LOST)));
             }
         }
     }
@@ -351,6 +350,8 @@ pub struct Course {
     long: Option<Long>,
     /// The first round, if it was sent with all commands before the course began.
     pub(super) first: Option<SentRequest>,
+    /// The same for a command that was sent in parts.
+    pub(super) split: Option<Split>,
 }
 
 /// A command whose reply comes in parts.
@@ -377,7 +378,7 @@ impl Course {
     pub(super) fn of(commands: Request) -> Course {
         let open = (0..commands.commands.len()).collect();
         let long = Long::of(&commands);
-        Course { commands, states: Vec::new(), open, told: 0, long, first: None }
+        Course { commands, states: Vec::new(), open, told: 0, long, first: None, split: None }
     }
 
     /// The only command, if its reply comes in parts.

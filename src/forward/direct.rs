@@ -1,10 +1,16 @@
-//! The first attempt of commands that all belong to one other node, which needs no future.
+//! The first attempt of forwarded commands, which needs no future: of commands that all belong to
+//! one other node, or of one command on keys of several nodes.
 
 use super::client::Long;
 use super::request::Attempt;
-use super::{Course, Exchange};
-use crate::dispatch::{Caller, DirectReplies, RemoteRequest, RequestTag, is_query_part};
-use crate::limits::{FORWARD_BATCH_REPLY_BYTES_MAX, FORWARD_FRAME_BYTES_MAX};
+use super::split::{Part, PartState, Split};
+use super::{Course, Exchange, loopback_caller};
+use crate::dispatch::{
+    Caller, DirectReplies, RemoteRequest, ReplyState, RequestTag, is_query_part,
+};
+use crate::limits::{
+    FORWARD_BATCH_REPLY_BYTES_MAX, FORWARD_FRAME_BYTES_MAX, FORWARD_REPLY_BYTES_MAX,
+};
 use crate::resp::{Forwarding, Routed, Scope};
 use cluster::node::NodeId;
 use std::task::Waker;
@@ -53,6 +59,60 @@ impl Exchange {
         drop(self.channels.as_ref().map(|channels| channels.resume(tag)));
     }
 
+    /// Sends each other node its part of a command on many keys, and executes this node's part.
+    /// Returns `None` and does nothing if the command needs a [`Course`].
+    pub fn send_split(
+        &self,
+        client: Caller,
+        commands: &Forwarding,
+        waker: &Waker,
+    ) -> Option<Split> {
+        if commands.requests.len() > FORWARD_FRAME_BYTES_MAX || Long::of(commands).is_some() {
+            return None;
+        }
+        let (channels, view) = (self.channels.as_ref()?, self.server.node().views.load()?);
+        let (view, caller) = (view.as_deref()?, loopback_caller(client, commands.version));
+        let mut split = Split::by_node(commands, caller.database, Some(view))?;
+        let (mut own, mut has_sent) = (None, false);
+        for part in &mut split.parts {
+            let PartState::Unsent(node) = part.state else { continue };
+            if node == view.me() {
+                own = Some(part);
+            } else if let Ok(attempt) = Attempt::new(&self.server, part.remote_request(caller))
+                && let Some(tag) = self.send_on_channel(node, &attempt, waker.clone())
+            {
+                (part.state, has_sent) = (PartState::Sent(channels.resume(tag)), true);
+            }
+        }
+        if !has_sent {
+            return None;
+        }
+        if let Some(part) = own {
+            self.execute_own_part(part, caller, client.id);
+        }
+        if split.needs_course() {
+            waker.wake_by_ref();
+        }
+        Some(split)
+    }
+
+    /// A part that cannot be executed now stays unsent.
+    fn execute_own_part(&self, part: &mut Part, caller: Caller, client: u64) {
+        let (server, node) = (&self.server, self.server.node());
+        node.check_log();
+        let Ok(mut done) = server.execute_on_this_thread(part.remote_request(caller)) else {
+            return;
+        };
+        if done.is_slow {
+            server.access.note_slow(client, None, &part.request, done.nanos);
+        }
+        let is_ready = done.wakeup.is_none()
+            && !done.condition.is_throttled(node)
+            && done.condition.poll(node) == ReplyState::Ready;
+        part.state =
+            if is_ready { PartState::Replied(done.replies.into()) } else { PartState::Held(done) };
+    }
+
     /// Requests that are long, or take long, use calls, which delay no other request. A search
     /// query runs in short turns, so it does not count as taking long.
     pub(super) fn send_on_channel(
@@ -70,5 +130,47 @@ impl Exchange {
     /// The size of replies after which a client's further commands wait until it has read them.
     pub(super) fn reply_space(&self) -> usize {
         self.server.node().buffers_left().for_answers().min(FORWARD_BATCH_REPLY_BYTES_MAX)
+    }
+}
+
+impl Part {
+    fn remote_request(&self, caller: Caller) -> RemoteRequest<'_> {
+        let (commands, reply_bytes_max) = (&self.request[..], FORWARD_REPLY_BYTES_MAX);
+        RemoteRequest { caller, commands, groups: None, is_transaction: false, reply_bytes_max }
+    }
+}
+
+impl Split {
+    /// Takes the reply to a command of [`Exchange::send_split`].
+    pub fn receive(&mut self) -> DirectReplies {
+        let mut is_pending = false;
+        for part in &mut self.parts {
+            let PartState::Sent(sent) = &part.state else { continue };
+            match sent.take_reply() {
+                DirectReplies::Pending => is_pending = true,
+                DirectReplies::Ready(reply) => part.state = PartState::Replied(reply),
+                DirectReplies::Unusual => return DirectReplies::Unusual,
+            }
+        }
+        match (self.needs_course(), is_pending) {
+            (true, _) => DirectReplies::Unusual,
+            (false, true) => DirectReplies::Pending,
+            (false, false) => DirectReplies::Ready(self.combine()),
+        }
+    }
+
+    /// Makes the parts the first attempt of a course.
+    pub fn resume(self, course: &mut Course) {
+        course.split = Some(self);
+    }
+
+    /// Whether a part has failed or waits for more than its reply, or the replies are long.
+    fn needs_course(&self) -> bool {
+        let bytes = self.parts.iter().map(|part| match &part.state {
+            PartState::Sent(_) => Some(0),
+            PartState::Replied(reply) => (!reply.starts_with(b"-")).then_some(reply.len()),
+            PartState::Undone | PartState::Unsent(_) | PartState::Held(_) => None,
+        });
+        bytes.sum::<Option<usize>>().is_none_or(|bytes| bytes > FORWARD_FRAME_BYTES_MAX)
     }
 }

@@ -1,4 +1,4 @@
-//! Commands on keys of several groups: splits them, and combines the replies in order. Each part is
+//! Completes the commands on keys of several groups that have to wait or be retried. Each part is
 //! atomic, the whole command is not. An MGET of many keys is executed in steps, as fast as the
 //! client reads, so that no node holds all values at once.
 //!
@@ -6,209 +6,110 @@
 //! the groups of a part may have moved to different nodes.
 
 use super::client::{Course, Exchange, NONSENSE, RetryDeadline, Unit, values};
-use super::{PARTLY_DONE, Request, error};
+use super::queue::Ticket;
+use super::split::{Part, PartState, Split, word};
+use super::{LEASE_LOST, NotDone, Outcome, PARTLY_DONE, Request, error};
 use crate::command::spec::Spec;
-use crate::dispatch::ClusterView;
+use crate::dispatch::{RemoteReplies, WakeupBudget};
 use crate::limits::{
-    FORWARD_CALL_BYTES_MAX, FORWARD_REPLY_BYTES_MAX, FORWARD_VALUES_BYTES, FORWARD_VALUES_KEYS_MAX,
+    FORWARD_REPLY_BYTES_MAX, FORWARD_VALUES_BYTES, FORWARD_VALUES_KEYS_MAX,
     FORWARD_VALUES_KEYS_MIN, FORWARD_VALUES_KEYS_TOGETHER,
 };
-use crate::resp::{Forwarding, Scope, number, split_command, value_end, write_command};
+use crate::resp::{Forwarding, Scope, number};
 use bytes::Bytes;
-use cluster::features::DIRECT_FORWARDING_PROTOCOL;
-use cluster::slot::Group;
-use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::sync::Arc;
-
-/// How the replies of the parts are combined.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Together {
-    /// A list of values in the order of the keys.
-    List,
-    /// A sum.
-    Sum,
-    /// OK.
-    Ok,
-}
-
-/// A command on several keys.
-struct KeysCommand<'a> {
-    spec: &'static Spec,
-    /// Its keys, with their values if it has any.
-    words: &'a [&'a [u8]],
-    /// The path of JSON.MGET, which follows the keys in every part.
-    path: &'a [&'a [u8]],
-    /// The number of words for each key.
-    step: usize,
-    /// The group of each key.
-    groups: Vec<Group>,
-}
-
-impl KeysCommand<'_> {
-    /// The same command on only the keys at these positions.
-    fn part(&self, places: &[usize]) -> Vec<&[u8]> {
-        let mut part = Vec::with_capacity(1 + places.len() * self.step);
-        part.push(self.spec.name.as_bytes());
-        for place in places {
-            part.extend_from_slice(&self.words[place * self.step..][..self.step]);
-        }
-        part.extend_from_slice(self.path);
-        part
-    }
-}
-
-/// The result of a command's first attempt.
-#[derive(Default)]
-struct Progress {
-    /// For each part that has a reply, the positions of its keys in the command.
-    places: Vec<Vec<usize>>,
-    replies: Vec<Bytes>,
-    /// The positions of the other keys.
-    left: Vec<usize>,
-    /// The error of a part that can be tried again, in case there is no time for that.
-    failure: Option<String>,
-}
+use futures_util::future::join_all;
+use std::collections::{HashMap, VecDeque};
 
 impl Exchange {
-    /// Executes MGET, JSON.MGET, MSET, DEL, UNLINK, EXISTS or TOUCH.
-    pub(super) async fn on_keys(&self, spec: &'static Spec, whole: &Request) -> Bytes {
-        let words = split_command(&whole.requests).unwrap_or_default();
-        let (together, step) = match spec.name {
-            "mget" | "json.mget" => (Together::List, 1),
-            "mset" => (Together::Ok, 2),
-            _ => (Together::Sum, 1),
-        };
-        let Some(words) = words.get(1..) else { return error(NONSENSE) };
-        let (words, path) = words.split_at(words.len() - usize::from(spec.name == "json.mget"));
-        let groups = words.iter().step_by(step).map(|key| whole.caller.database.group_of(key));
-        let command = KeysCommand { spec, words, path, step, groups: groups.collect() };
+    /// Executes a command in parts. `begun` is the result of [`Exchange::send_split`], if any.
+    pub(super) async fn on_keys(
+        &self,
+        spec: &'static Spec,
+        whole: &Request,
+        begun: Option<Split>,
+    ) -> Bytes {
+        let database = whole.caller.database;
+        let split = begun.or_else(|| Split::by_node(whole, database, self.look().as_deref()));
+        let Some(mut split) = split else { return error(NONSENSE) };
         let patience = RetryDeadline::new(whole.caller.id);
-        let Progress { mut places, mut replies, left, failure } =
-            self.by_node(&command, whole).await;
-        if let Some(text) = failure.filter(|_| replies.is_empty())
+        let failure = self.finish_parts(&mut split, whole, !spec.is_write()).await;
+        if let Some(text) = failure.filter(|_| split.replies().next().is_none())
             && !self.pause(&patience).await
         {
             return error(&text);
         }
-        if !left.is_empty() {
-            let mut by_group = whole.blank();
-            for (group, part) in parts(left.into_iter(), |place| command.groups[place]) {
-                by_group.add(spec, Scope::Group(group), command.part(&part).into_iter());
-                places.push(part);
+        let (mut by_group, first) = (whole.blank(), split.parts.len());
+        split.regroup(&whole.requests, &mut by_group);
+        if !by_group.commands.is_empty() {
+            let replies = self.on_groups(&mut Course::of(by_group), usize::MAX).await;
+            for (part, reply) in split.parts[first..].iter_mut().zip(values(&replies)) {
+                part.state = PartState::Replied(reply);
             }
-            replies.extend(values(&self.on_groups(&mut Course::of(by_group), usize::MAX).await));
         }
         let is_refused =
             |reply: &Bytes| reply.starts_with(b"-") && !reply.starts_with(b"-UNCERTAIN");
         if spec.is_write()
-            && replies.iter().any(is_refused)
-            && !replies.iter().all(is_refused)
-            && self.look().is_some_and(|view| view.synchronous().contains(whole.caller.database))
+            && split.replies().any(is_refused)
+            && !split.replies().all(is_refused)
+            && self.look().is_some_and(|view| view.synchronous().contains(database))
         {
             return error(PARTLY_DONE);
         }
-        put_together(together, command.groups.len(), &places, &replies)
+        split.combine()
     }
 
-    /// Sends each node its part of a command, once. Leaves out long parts and nodes that are down.
-    async fn by_node(&self, command: &KeysCommand<'_>, whole: &Request) -> Progress {
-        // Older nodes put no limit on the reply to an MGET.
-        let is_bounded = |view: &Arc<ClusterView>| {
-            command.spec.name != "mget" || view.protocol() >= DIRECT_FORWARDING_PROTOCOL
-        };
-        let view = self.look().filter(is_bounded);
-        let owner = |place: usize| view.as_ref()?.topology().owner(command.groups[place]);
-        let (mut sent, mut units, mut progress) = (Vec::new(), Vec::new(), Progress::default());
-        for (node, places) in parts(0..command.groups.len(), owner) {
-            let words = command.part(&places);
-            if !view.as_ref().zip(node).is_some_and(|(view, node)| view.is_up(node))
-                || places.len() > FORWARD_VALUES_KEYS_TOGETHER
-                || words.iter().map(|word| word.len()).sum::<usize>() > FORWARD_CALL_BYTES_MAX
-            {
-                progress.left.extend(places);
-                continue;
-            }
-            let mut request = Vec::new();
-            write_command(words.into_iter(), &mut request);
-            units.push(Unit {
-                groups: places.iter().map(|place| command.groups[*place]).collect(),
+    /// Completes the first attempt. Returns the error of a part that can be tried again, in case
+    /// there is no time for that.
+    async fn finish_parts(
+        &self,
+        split: &mut Split,
+        whole: &Request,
+        is_read: bool,
+    ) -> Option<String> {
+        let (mut attempts, mut failure) = (Vec::new(), None);
+        for index in 0..split.parts.len() {
+            let Part { request, state } = std::mem::take(&mut split.parts[index]);
+            let unit = Unit {
+                groups: split.groups_in(index),
                 on_all_keys: false,
                 request: request.into(),
                 caller: whole.loopback_caller(),
                 client: whole.caller.id,
                 is_transaction: false,
                 reply_bytes_max: FORWARD_REPLY_BYTES_MAX,
-            });
-            sent.push(places);
+            };
+            attempts.push(self.finish_part(unit, state));
         }
-        drop(view);
-        let is_read = !command.spec.is_write();
-        for (places, outcome) in sent.into_iter().zip(self.round(&units).await) {
+        let outcomes = join_all(attempts).await;
+        for (part, outcome) in split.parts.iter_mut().zip(outcomes) {
+            let Some(outcome) = outcome else { continue };
             match outcome.or_else(|not_done| not_done.or_error(is_read)) {
                 // A read may exceed a limit on replies that its groups would each keep.
-                Ok(reply) if is_read && reply.starts_with(b"-") => progress.left.extend(places),
-                Ok(reply) => {
-                    progress.places.push(places);
-                    progress.replies.push(reply);
-                }
-                Err(text) => {
-                    progress.left.extend(places);
-                    progress.failure = Some(text);
-                }
+                Ok(reply) if is_read && reply.starts_with(b"-") => {}
+                Ok(reply) => part.state = PartState::Replied(reply),
+                Err(text) => failure = Some(text),
             }
         }
-        progress
+        failure
     }
-}
 
-/// Divides the positions of keys by their node or group, and keeps their order.
-fn parts<K: Ord>(
-    places: impl Iterator<Item = usize>,
-    part_of: impl Fn(usize) -> K,
-) -> BTreeMap<K, Vec<usize>> {
-    let mut parts: BTreeMap<K, Vec<usize>> = BTreeMap::new();
-    places.for_each(|place| parts.entry(part_of(place)).or_default().push(place));
-    parts
-}
-
-/// Combines the replies of the parts, or returns an error if there is one among them.
-fn put_together(
-    together: Together,
-    keys: usize,
-    places: &[Vec<usize>],
-    replies: &[Bytes],
-) -> Bytes {
-    if let Some(error) = replies.iter().find(|reply| reply.first() == Some(&b'-')) {
-        return error.clone();
-    }
-    let whole = match together {
-        Together::Ok => Some(Bytes::from_static(b"+OK\r\n")),
-        Together::Sum => sum(replies),
-        Together::List => list(keys, places, replies),
-    };
-    whole.unwrap_or_else(|| error(NONSENSE))
-}
-
-/// The sum of replies that are numbers.
-pub(super) fn sum(replies: &[Bytes]) -> Option<Bytes> {
-    let numbers = replies.iter().map(|reply| Some(number(reply, 0, b':')?.0));
-    let sum: i64 = numbers.sum::<Option<i64>>()?;
-    Some(format!(":{sum}\r\n").into())
-}
-
-fn list(keys: usize, places: &[Vec<usize>], replies: &[Bytes]) -> Option<Bytes> {
-    let mut values = vec![&b""[..]; keys];
-    for (places, reply) in places.iter().zip(replies) {
-        let (_, mut at) = number(reply, 0, b'*')?;
-        for place in places {
-            let end = value_end(reply, at)?;
-            values[*place] = &reply[at..end];
-            at = end;
+    async fn finish_part(&self, unit: Unit<'_>, state: PartState) -> Option<Outcome> {
+        match state {
+            PartState::Undone => None,
+            PartState::Unsent(_) => self.round(&[unit]).await.pop(),
+            PartState::Sent(sent) => {
+                Some(self.receive(&unit, sent.node, Ticket::Channel(sent)).await)
+            }
+            PartState::Held(RemoteReplies { replies, condition, wakeup, .. }) => {
+                if let Some(wakeup) = wakeup {
+                    wakeup.served_within(&mut WakeupBudget::default()).await;
+                }
+                let is_valid = condition.wait(self.server.node()).await;
+                Some(if is_valid { Ok(replies.into()) } else { Err(NotDone::unknown(LEASE_LOST)) })
+            }
+            PartState::Replied(reply) => Some(Ok(reply)),
         }
     }
-    let head = format!("*{keys}\r\n");
-    values.insert(0, head.as_bytes());
-    Some(values.concat().into())
 }
 
 /// The rest of a reply is missing whose beginning the client has received: no error can be
@@ -315,7 +216,7 @@ impl Exchange {
         }
         let is_first = values.left == values.keys;
         let Some(part) = values.next(commands) else { return Some(Err(BrokenOff)) };
-        let answer = self.on_keys(values.spec, &part).await;
+        let answer = self.on_keys(values.spec, &part, None).await;
         let Some((count, from)) = number(&answer, 0, b'*') else {
             values.left = 0;
             return Some(if is_first { Ok(answer) } else { Err(BrokenOff) });
@@ -332,41 +233,12 @@ impl Exchange {
     }
 }
 
-/// The word at `at` of a command that this node has written itself, and where the next one begins.
-fn word(request: &[u8], at: usize) -> Option<(&[u8], usize)> {
-    let (len, from) = number(request, at, b'$')?;
-    let to = from.checked_add(usize::try_from(len).ok()?)?;
-    Some((request.get(from..to)?, to + 2))
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{FORWARD_VALUES_KEYS_MIN, Request, Together, Values, parts, put_together};
+    use super::{FORWARD_VALUES_KEYS_MIN, Request, Values};
     use crate::command::spec;
     use crate::dispatch::{Caller, Origin};
     use crate::resp::{Forwarding, Scope, Version, write_command};
-    use bytes::Bytes;
-
-    #[test]
-    fn answers_come_in_the_order_of_the_keys() {
-        let keys: [&[u8]; 4] = [b"foo", b"bar", b"{foo}2", b"nobody"];
-        let parts = parts(0..4, |place| cluster::slot::Slot::of(keys[place]).group());
-        assert_eq!(parts.len(), 3);
-        let places: Vec<Vec<usize>> = parts.into_values().collect();
-        let answer = |places: &Vec<usize>| {
-            let values: String = places.iter().map(|place| format!(":{place}\r\n")).collect();
-            Bytes::from(format!("*{}\r\n{values}", places.len()))
-        };
-        let replies: Vec<Bytes> = places.iter().map(answer).collect();
-        let whole = put_together(Together::List, 4, &places, &replies);
-        assert_eq!(whole, "*4\r\n:0\r\n:1\r\n:2\r\n:3\r\n");
-        let failed = [&replies[..2], &["-NO\r\n".into()]].concat();
-        assert_eq!(put_together(Together::List, 4, &places, &failed), "-NO\r\n");
-        let counts = [":2\r\n".into(), ":1\r\n".into()];
-        assert_eq!(put_together(Together::Sum, 3, &places[..2], &counts), ":3\r\n");
-        let odd = ["+OK\r\n".into()];
-        assert!(put_together(Together::Sum, 1, &places[..1], &odd).starts_with(b"-ERR "));
-    }
 
     #[test]
     fn keys_go_in_order_and_as_many_as_their_values_allow() {

@@ -12,6 +12,7 @@ mod reports;
 mod request;
 mod server;
 mod space;
+mod split;
 mod waiters;
 
 #[doc(hidden)]
@@ -20,9 +21,10 @@ pub use client::{Course, Exchange};
 pub use keys::BrokenOff;
 pub use reports::Feeds;
 pub use server::{Executed, ForwardServer};
+pub use split::Split;
 
 use crate::dispatch::{Caller, NodeContext, Origin, Reports};
-use crate::resp::Forwarding;
+use crate::resp::{Forwarding, Version};
 use bytes::Bytes;
 use cluster::node::NodeId;
 use futures_util::future::BoxFuture;
@@ -82,6 +84,7 @@ impl NotDone {
 const NO_ANSWER: &str = "CLUSTERDOWN The node that owns the slot is not responding";
 const PARTLY_DONE: &str = "UNCERTAIN The command may have been executed for only some of its keys";
 const UNCERTAIN: &str = "UNCERTAIN The command may or may not have been executed";
+const LEASE_LOST: &str = "this node has lost its lease or its replicas";
 
 /// Encodes an error as a reply.
 fn error(text: &str) -> Bytes {
@@ -137,12 +140,15 @@ impl Request {
 
     /// The caller as the executing node sees it, if it is this node.
     fn loopback_caller(&self) -> Caller {
-        let Caller { user, no_touch, is_replica, database, numbering, .. } = self.caller;
-        let caller = Caller::remote(Origin::Loopback, self.version, false, no_touch);
-        let reports = self.caller.reports;
-        let id = if reports == Reports::NONE { 0 } else { self.caller.id };
-        Caller { id, user, is_replica, reports, database, numbering, ..caller }
+        loopback_caller(self.caller, self.version)
     }
+}
+
+fn loopback_caller(client: Caller, version: Version) -> Caller {
+    let Caller { user, no_touch, is_replica, database, numbering, reports, .. } = client;
+    let caller = Caller::remote(Origin::Loopback, version, false, no_touch);
+    let id = if reports == Reports::NONE { 0 } else { client.id };
+    Caller { id, user, is_replica, reports, database, numbering, ..caller }
 }
 
 impl Deref for Request {

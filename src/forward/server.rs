@@ -273,7 +273,7 @@ impl ForwardServer {
         Ok(self.note_duration(request, done))
     }
 
-    fn execute_on_this_thread(&self, request: RemoteRequest<'_>) -> Executed {
+    pub(super) fn execute_on_this_thread(&self, request: RemoteRequest<'_>) -> Executed {
         let executed = request.execute(self.node(), None, &mut NoSession);
         executed.map(|done| self.note_duration(request, done))
     }

@@ -3,7 +3,7 @@
 //! reply begins with their number. A listener with its own slots covers only these.
 
 use super::client::{Exchange, NONSENSE, RetryDeadline, Unit, harmless};
-use super::keys::sum;
+use super::split::sum;
 use super::{PARTLY_DONE, Request, error};
 use crate::clock;
 use crate::command::reply::ReplyWriter;
@@ -40,7 +40,7 @@ impl Exchange {
                 Pace::append(self.server.node(), &mut all, &parts).await;
                 return all.into();
             }
-            "dbsize" => sum,
+            "dbsize" => |replies: &[Bytes]| sum(replies),
             _ => |_: &[Bytes]| Some(Bytes::from_static(b"+OK\r\n")),
         };
         let Caller { database, numbering, .. } = command.caller;

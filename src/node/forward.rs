@@ -3,10 +3,10 @@
 use crate::dispatch::{
     Caller, DirectReplies, NodeContext, Origin, Registration, RemoteWait, RequestTag,
 };
-use crate::forward::{ClusterAccess, Course, Exchange, Executed, ForwardServer};
+use crate::forward::{ClusterAccess, Course, Exchange, Executed, ForwardServer, Split};
 use crate::peer::Endpoint;
 use crate::resp::Forwarding;
-use crate::worker::{DirectForwarder, Forwarder, Later, Shared};
+use crate::worker::{DirectForwarder, Forwarder, Later, Shared, SplitRequest};
 use cluster::node::NodeId;
 use futures_util::future::BoxFuture;
 use futures_util::stream;
@@ -73,6 +73,35 @@ impl DirectForwarder for Arc<Exchange> {
 
     fn cancel(&self, tag: RequestTag) {
         self.cancel_direct(tag);
+    }
+
+    fn split(
+        &self,
+        caller: Caller,
+        command: &Forwarding,
+        waker: &Waker,
+    ) -> Option<Box<dyn SplitRequest>> {
+        Some(Box::new(SentParts {
+            split: self.send_split(caller, command, waker)?,
+            exchange: self.clone(),
+        }))
+    }
+}
+
+struct SentParts {
+    split: Split,
+    exchange: Arc<Exchange>,
+}
+
+impl SplitRequest for SentParts {
+    fn receive(&mut self) -> DirectReplies {
+        self.split.receive()
+    }
+
+    fn resume(self: Box<Self>, caller: Caller, command: Forwarding) -> Later {
+        let mut course = Course::new(caller, command);
+        self.split.resume(&mut course);
+        replies(&self.exchange, course)
     }
 }
 

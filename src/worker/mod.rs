@@ -49,7 +49,7 @@ pub use scheduler::demand::DemandMeter;
 pub use scheduler::handover::Inboxes;
 pub use scheduler::load::{Elastic, Load};
 pub use scheduler::steering::Steering;
-pub use services::{Copies, DirectForwarder, Forwarder, Later, Messenger, Others};
+pub use services::{Copies, DirectForwarder, Forwarder, Later, Messenger, Others, SplitRequest};
 pub use session::{Call, Denied, LaterRefusal, Replies, Session, Sessions};
 pub use slowlog::{SlowEntry, SlowRoute, Slowlog};
 pub(crate) use stream_clients::StreamClient;

@@ -53,6 +53,23 @@ pub trait DirectForwarder: Send + Sync {
 
     /// Discards the replies.
     fn cancel(&self, tag: RequestTag);
+
+    /// Sends one command on keys of several nodes. `None` if nothing was sent or executed.
+    fn split(
+        &self,
+        caller: Caller,
+        command: &Forwarding,
+        waker: &Waker,
+    ) -> Option<Box<dyn SplitRequest>>;
+}
+
+/// A command whose parts were sent to their nodes. Dropping it discards the replies.
+pub trait SplitRequest {
+    /// Checks for the replies to all parts, and combines them.
+    fn receive(&mut self) -> DirectReplies;
+
+    /// Continues as if [`Forwarder::forward`] had sent the parts.
+    fn resume(self: Box<Self>, caller: Caller, command: Forwarding) -> Later;
 }
 
 /// Knows the subscribers of other nodes.

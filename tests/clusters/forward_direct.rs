@@ -2,10 +2,15 @@
 //! requests, commands, writes and changes of thread that they cause.
 
 use crate::cluster_world::{Value, World, ask, reply};
-use crate::links::{HIGH, Link, linked};
+use crate::links::{HIGH, LOW, Link, PLAIN, Transport, link, linked};
+use bytes::Bytes;
 use cluster::features::OLDEST_PEER_PROTOCOL;
 use cluster::slot::{GROUPS, Slot};
+use crabcache::dispatch::Caller;
 use crabcache::limits::FORWARD_REPLY_BYTES_MAX;
+use crabcache::resp::Forwarding;
+use crabcache::worker::{Forwarder, Later};
+use futures_util::stream;
 use std::sync::Arc;
 use testkit::{Client, eventually};
 
@@ -57,6 +62,70 @@ fn a_command_on_many_keys_is_one_command_for_each_node() {
         assert_eq!(on_keys(&mut client, name, &keys), Value::Integer(count), "{name}");
     }
     assert_eq!(links.iter().map(Link::commands).collect::<Vec<_>>(), [0, 6, 6]);
+}
+
+/// Refuses every request that begins as a future.
+struct NoFutures;
+
+impl Forwarder for NoFutures {
+    fn forward(&self, _: Caller, _: Forwarding) -> Later {
+        Box::pin(stream::iter([Bytes::from("-ERR a future\r\n")]))
+    }
+}
+
+#[test]
+fn a_command_on_many_keys_needs_no_future() {
+    let world = World::start(3, &[PLAIN]);
+    assert!(world.nodes[0].shared.others.forwarder.set(Box::new(NoFutures)).is_ok());
+    let (_links, mut client) = (link(&world, Transport::Lanes), world.nodes[0].connect(1));
+    let keys: Vec<String> = (0..50).chain([7]).map(|i| format!("key{i}")).collect();
+    let pairs: Vec<String> = keys.iter().flat_map(|key| [key.clone(), key.clone()]).collect();
+    for (name, words, expected) in [
+        ("MSET", &pairs, Value::Simple("OK".into())),
+        ("MGET", &keys, bulks(&keys)),
+        ("EXISTS", &keys, Value::Integer(51)),
+        ("DEL", &keys, Value::Integer(50)),
+    ] {
+        let mut outcome = None;
+        eventually("a channel that is ready", || {
+            *outcome.insert(on_keys(&mut client, name, words))
+                != Value::Error("ERR a future".into())
+        });
+        assert_eq!(outcome, Some(expected), "{name}");
+    }
+}
+
+#[test]
+fn no_part_is_executed_twice_when_another_has_to_wait() {
+    let (world, links) = linked(2);
+    let mut client = on_channel(&world, &links);
+    for (late, early) in [(0, 1), (1, 0)] {
+        client.check(&["MSET", LOW, "1", HIGH, "2"], "+OK\r\n");
+        let group = Slot::of([LOW, HIGH][late].as_bytes()).group();
+        world.nodes[late].shared.engine.set_fenced(group, true);
+        client.send_command(&["DEL", LOW, HIGH]);
+        let mut other = world.connect(early);
+        eventually("the other part", || other.number(&["SETNX", [LOW, HIGH][early], "new"]) == 1);
+        world.nodes[late].shared.engine.set_fenced(group, false);
+        client.expect(":2\r\n");
+        client.check(&["EXISTS", LOW, HIGH], ":1\r\n");
+    }
+}
+
+#[test]
+fn the_part_of_a_silent_node_is_repeated_only_if_it_reads() {
+    for (name, expected) in [("EXISTS", ":1"), ("DEL", "-UNCERTAIN")] {
+        let (world, links) = linked(2);
+        let mut client = on_channel(&world, &links);
+        client.check(&["SET", LOW, "1"], "+OK\r\n");
+        links[1].silence();
+        let before = links[1].requests();
+        client.send_command(&[name, LOW, HIGH]);
+        eventually("a request", || links[1].requests() > before);
+        world.publish(&|_| vec![0]);
+        let line = client.line();
+        assert!(line.starts_with(expected), "{name}: {line}");
+    }
 }
 
 #[test]

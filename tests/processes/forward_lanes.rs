@@ -73,6 +73,17 @@ fn a_node_whose_only_worker_is_blocked_still_serves_other_nodes() {
 }
 
 #[test]
+fn a_command_on_many_keys_continues_after_its_own_part_is_synced() {
+    let nodes = start(&["wal.policy=sync"]);
+    let [own, other] = [1, 2].map(|node| keys_of(&nodes, node).next().unwrap());
+    let mut client = nodes.plain(1);
+    for _ in 0..20 {
+        client.send(format!("MSET {own} a {other} b\nMGET {other} {own}\nDEL {own} {other}\n"));
+        client.expect(format!("+OK\r\n*2\r\n{}{}:2\r\n", bulk("b"), bulk("a")));
+    }
+}
+
+#[test]
 fn a_rate_limit_only_slows_a_forwarded_client() {
     let nodes = start(&["guard.wait=200ms"]);
     let (key, mut client) = (keys_of(&nodes, 2).next().unwrap(), nodes.plain(1));

@@ -79,6 +79,19 @@ impl State {
         self.requests[index].take().inspect(|_| self.free.push(index))
     }
 
+    #[inline]
+    fn take_replies(&mut self, index: usize, is_plain: impl Fn(&Bytes) -> bool) -> DirectReplies {
+        match &mut self.requests[index] {
+            Some(Request { outcome: None, is_late: false, .. }) => DirectReplies::Pending,
+            Some(Request { outcome: Some(Ok(replies)), .. })
+                if !replies.starts_with(SLOW_HEADER) && is_plain(replies) =>
+            {
+                DirectReplies::Ready(std::mem::take(replies))
+            }
+            _ => DirectReplies::Unusual,
+        }
+    }
+
     fn unanswered(&mut self, node: NodeId) -> impl Iterator<Item = &mut Request> {
         self.requests.iter_mut().flatten().filter(move |it| it.node == node && it.outcome.is_none())
     }
@@ -143,20 +156,15 @@ impl ChannelClient {
     pub(in crate::forward) fn receive(&self, tag: RequestTag, count: usize) -> DirectReplies {
         let is_plain = |replies: &Bytes| {
             replies.len() <= FORWARD_FRAME_BYTES_MAX
-                && !replies.starts_with(SLOW_HEADER)
                 && outcomes(replies).try_fold(0, |n, error| error.is_none().then_some(n + 1))
                     == Some(count)
         };
         let mut state = self.tables[tag.lane].state.lock();
-        match &mut state.requests[tag.index] {
-            Some(Request { outcome: None, is_late: false, .. }) => DirectReplies::Pending,
-            Some(Request { outcome: Some(Ok(replies)), .. }) if is_plain(replies) => {
-                let replies = std::mem::take(replies);
-                state.remove(tag.index);
-                DirectReplies::Ready(replies)
-            }
-            _ => DirectReplies::Unusual,
+        let replies = state.take_replies(tag.index, is_plain);
+        if let DirectReplies::Ready(_) = replies {
+            state.remove(tag.index);
         }
+        replies
     }
 
     /// Turns a tag into a future. Dropping that cancels the request.
@@ -241,6 +249,13 @@ pub(in crate::forward) struct SentRequest {
     pub(in crate::forward) node: NodeId,
     /// A time of [`clock::boot_millis`].
     pub(in crate::forward) sent_ms: u64,
+}
+
+impl SentRequest {
+    /// Takes the reply to a single command without waiting, and without parsing it.
+    pub(in crate::forward) fn take_reply(&self) -> DirectReplies {
+        self.table.state.lock().take_replies(self.index, |reply| !reply.starts_with(b"-"))
+    }
 }
 
 impl Future for SentRequest {

@@ -1,4 +1,4 @@
-//! Forwards a request for one other node without a future: the connection stays in the worker's
+//! Forwards a request to other nodes without a future: the connection stays in the worker's
 //! table, and gets a turn when the replies have arrived. Anything unusual, such as an error, a
 //! late reply or a blocking command that has found nothing, continues as a wait in `wait`.
 
@@ -6,11 +6,12 @@ use super::Connection;
 use super::send::Sender;
 use super::wait::{Forwarding as Counted, Waiting};
 use crate::dispatch::{DirectReplies, RequestTag};
+use crate::resp::Scope;
 use crate::worker::pipeline::forwarded_wait::is_nothing;
 use crate::worker::pipeline::pause::Pause;
 use crate::worker::pipeline::request::{ForwardRequest, Purpose};
 use crate::worker::pipeline::script_hashes::supply_sources;
-use crate::worker::{Desk, Others, Worker};
+use crate::worker::{Desk, Others, SplitRequest, Worker};
 use bytes::Bytes;
 use futures_util::stream;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -19,14 +20,22 @@ use std::rc::Rc;
 /// A request on its way. Dropping it discards the replies.
 pub(crate) struct Sent {
     /// `None` once the forwarder has taken it back.
-    tag: Option<RequestTag>,
+    ticket: Option<Ticket>,
     worker: Rc<Worker>,
     _counted: (Waiting, Counted),
 }
 
+/// Where the replies to a request arrive.
+enum Ticket {
+    Whole(RequestTag),
+    Split(Box<dyn SplitRequest>),
+}
+
 impl Drop for Sent {
     fn drop(&mut self) {
-        if let Some((tag, forwarder)) = self.tag.zip(self.worker.shared.others.direct.get()) {
+        if let Some(Ticket::Whole(tag)) = self.ticket
+            && let Some(forwarder) = self.worker.shared.others.direct.get()
+        {
             forwarder.cancel(tag);
         }
     }
@@ -38,10 +47,16 @@ impl Connection {
         let Some(mut request) = self.state.direct.take() else { return pause };
         let forwarder = self.worker.shared.others.direct.get();
         // An ordinary wait keeps sending earlier replies.
-        let tag = forwarder.filter(|_| !self.sender.is_behind()).and_then(|forwarder| {
-            forwarder.send(request.caller, &request.commands, request.bell.waker_for(self.index()))
+        let ticket = forwarder.filter(|_| !self.sender.is_behind()).and_then(|forwarder| {
+            let (caller, commands) = (request.caller, &request.commands);
+            let waker = request.bell.waker_for(self.index());
+            match commands.commands.first()?.scope {
+                Scope::Group(_) => forwarder.send(caller, commands, waker).map(Ticket::Whole),
+                Scope::Keys => forwarder.split(caller, commands, &waker).map(Ticket::Split),
+                Scope::Everywhere => None,
+            }
         });
-        if tag.is_none() {
+        if ticket.is_none() {
             return self.wait_as_usual(request);
         }
         let is_blocking = matches!(request.purpose, Purpose::Blocking(_));
@@ -49,7 +64,7 @@ impl Connection {
             self.stop_timer();
         }
         let counted = (Waiting::new(self, !is_blocking), Counted::new(&self.worker));
-        request.sent = Some(Sent { tag, worker: self.worker.clone(), _counted: counted });
+        request.sent = Some(Sent { ticket, worker: self.worker.clone(), _counted: counted });
         self.state.direct = Some(request);
         Pause::Event
     }
@@ -81,12 +96,14 @@ impl Connection {
         let Some(mut request) = self.state.direct.take_if(|request| request.sent.is_some()) else {
             return Continue(false);
         };
-        let tag = request.sent.as_ref().and_then(|sent| sent.tag);
-        let replies = match tag.zip(worker.shared.others.direct.get()) {
-            Some((tag, forwarder)) if !worker.shared.status.flags().may_close_connections() => {
-                forwarder.receive(tag, request.commands.commands.len())
+        let ticket = request.sent.as_mut().and_then(|sent| sent.ticket.as_mut());
+        let ticket = ticket.filter(|_| !worker.shared.status.flags().may_close_connections());
+        let replies = match ticket.zip(worker.shared.others.direct.get()) {
+            Some((Ticket::Whole(tag), forwarder)) => {
+                forwarder.receive(*tag, request.commands.commands.len())
             }
-            _ => DirectReplies::Unusual,
+            Some((Ticket::Split(split), _)) => split.receive(),
+            None => DirectReplies::Unusual,
         };
         match replies {
             DirectReplies::Pending => {
@@ -95,7 +112,7 @@ impl Connection {
             }
             DirectReplies::Unusual => Break(self.wait_as_usual(request)),
             DirectReplies::Ready(replies) => {
-                request.sent.iter_mut().for_each(|sent| sent.tag = None);
+                request.sent.iter_mut().for_each(|sent| sent.ticket = None);
                 worker.shared.note_forwarded_writes(&request.caller, &request.commands);
                 self.use_replies(desk, worker, request, replies)
             }
@@ -142,10 +159,11 @@ impl Connection {
         let Some((forwarder, direct)) = forwarder.get().zip(direct.get()) else {
             return Pause::Gone;
         };
-        let tag = request.sent.take().and_then(|mut sent| sent.tag.take());
+        let ticket = request.sent.take().and_then(|mut sent| sent.ticket.take());
         request.wait_as_usual(&self.worker, &mut self.state.session, |commands| {
-            supply_sources(shared, caller, commands, |commands| match tag {
-                Some(tag) => direct.resume(tag, caller, commands),
+            supply_sources(shared, caller, commands, |commands| match ticket {
+                Some(Ticket::Split(split)) => split.resume(caller, commands),
+                Some(Ticket::Whole(tag)) => direct.resume(tag, caller, commands),
                 None => forwarder.forward(caller, commands),
             })
         })
