@@ -11,6 +11,9 @@ use serde::Serialize;
 pub(super) struct Health {
     status: &'static str,
     ready: bool,
+    /// Why a request for `/ready` has failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
     settled: bool,
     version: &'static str,
     uptime_seconds: u64,
@@ -88,6 +91,7 @@ impl Health {
         Health {
             status: status(healthy, facts),
             ready: healthy && accepting && !facts.loading,
+            reason: None,
             settled: facts.settled,
             version: facts.version,
             uptime_seconds: facts.uptime_seconds(),
@@ -107,9 +111,18 @@ impl Health {
         self.stalled_workers.is_empty()
     }
 
-    /// Whether a load balancer should send clients.
-    pub(super) fn is_ready(&self) -> bool {
-        self.ready
+    /// Why a load balancer should send no clients; `None` if it should.
+    pub(super) fn unready_reason(&self) -> Option<&'static str> {
+        (!self.ready).then_some(match (self.is_healthy(), self.loading) {
+            (false, _) => "a worker is stalled",
+            (true, true) => "this node is loading its data",
+            (true, false) => "this node is starting or stopping, or cannot serve its cluster now",
+        })
+    }
+
+    /// Adds the reason for which a check has failed.
+    pub(super) fn with_reason(self, reason: Option<String>) -> Health {
+        Health { reason, ..self }
     }
 
     /// Whether writes belong in the node's cluster.

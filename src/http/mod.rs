@@ -105,8 +105,8 @@ async fn health(State(pages): State<Pages>) -> Response {
 
 async fn ready(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Response {
     let health = pages.state.health();
-    match ready::meets(&query.unwrap_or_default(), &health) {
-        Ok(meets) => answer(health.is_ready() && meets, &health),
+    match ready::refusal(&query.unwrap_or_default(), &health) {
+        Ok(reason) => answer(reason.is_none(), &health.with_reason(reason)),
         Err(reason) => (StatusCode::BAD_REQUEST, reason).into_response(),
     }
 }

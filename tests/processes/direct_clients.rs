@@ -20,11 +20,19 @@ fn only_the_leased_primary_of_a_database_is_ready_for_it() {
         [16, 3, 4].map(|database| passing(&nodes, database)) == [[1], [2], [1]]
     });
     assert!(nodes.page(1, "/ready?primary=0").starts_with("HTTP/1.1 400"));
+    for (query, reason) in [
+        ("primary=16&primary=3", "this node is not the primary of database 3"),
+        ("primary=16&role=standby", "this cluster is not a standby"),
+    ] {
+        let field = format!(r#""reason":"{reason}""#);
+        eventually(reason, || nodes.page(1, &format!("/ready?{query}")).contains(&field));
+    }
 
     nodes.operate(1, &["config", "set", "heartbeat=250ms", "lease=3s"]);
     (2..=3).for_each(|node| nodes.kill(node));
     eventually("the end of the lease", || {
-        nodes.page(1, "/ready?primary=16").starts_with("HTTP/1.1 503")
+        let page = nodes.page(1, "/ready?primary=16");
+        page.starts_with("HTTP/1.1 503") && page.contains("cannot serve its cluster")
     });
 }
 
