@@ -7,8 +7,9 @@
 use super::shared::{Shared, now};
 use crate::clock;
 use crate::engine::Collect;
-use crate::limits::REPLICATION_RETRY_MS;
 use crate::limits::flows::{BATCH_BYTES, BATCH_DELAY, COLLECT_RETRY, INLINE_BYTES_MAX};
+use crate::limits::lanes::{STANDBY_BELL_MS, STANDBY_MS};
+use crate::limits::{REPLICATION_RETRY_MS, WAL_TICK_MS};
 use crate::peer::Lanes;
 use crabcache_replication::replication::{Host, settle};
 use std::sync::Arc;
@@ -20,6 +21,8 @@ use std::time::Duration;
 const RECORDED: u8 = 1;
 /// A client or a handover waits for acknowledgements.
 const AWAITED: u8 = 2;
+
+const _: () = assert!(WAL_TICK_MS + STANDBY_BELL_MS <= STANDBY_MS);
 
 #[derive(Default)]
 #[repr(align(128))]
@@ -62,8 +65,11 @@ impl Shared {
             self.note_activity(now());
         }
         let Some(lanes) = &self.lanes else { return self.has_work.notify_one() };
-        // The standby thread steps in if the worker's round ends late.
-        lanes.expect_hook();
+        // The standby thread steps in if the worker's round ends late. Its frequent checks are not
+        // needed yet if the log's thread is about to wake for the same record.
+        if reason == AWAITED || !self.source.is_log_asleep() {
+            lanes.expect_hook();
+        }
         if lanes.current().is_none() {
             self.schedule(Duration::ZERO);
         }
@@ -77,11 +83,16 @@ impl Shared {
         let result = job();
         if !was_pending {
             self.send_batch_if_due();
-            if pending.load(SeqCst) != 0 {
-                self.lanes.iter().for_each(Lanes::expect_hook);
-            }
+            self.watch_pending_batch();
         }
         result
+    }
+
+    /// Has the standby thread send the pending batch, if there is one, unless a worker does so first.
+    pub(super) fn watch_pending_batch(&self) {
+        if self.batching.pending.load(SeqCst) != 0 {
+            self.lanes.iter().for_each(Lanes::expect_hook);
+        }
     }
 
     fn schedule(&self, delay: Duration) {

@@ -32,11 +32,18 @@ impl Source {
             let rounds = log.listen();
             rounds.register(&Arc::new(AfterSync(shared.clone())).into());
             log.set_tap(Box::new(move |pieces, held| {
-                shared.upgrade().inspect(|shared| collected(&**shared, pieces.to_vec(), held));
+                let Some(shared) = shared.upgrade() else { return };
+                collected(&*shared, pieces.to_vec(), held);
+                shared.watch_pending_batch();
             }));
             rounds
         });
         Source { log, rounds, spare: Mutex::default(), full_since_ms: AtomicU64::new(0) }
+    }
+
+    /// See [`Log::is_asleep`].
+    pub(super) fn is_log_asleep(&self) -> bool {
+        self.log.as_ref().is_some_and(|log| log.is_asleep())
     }
 
     /// See [`Log::is_stuck`].

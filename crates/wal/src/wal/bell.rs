@@ -132,6 +132,11 @@ impl Bell {
         !has_records
     }
 
+    /// Whether the thread is in [`Bell::sleep`].
+    pub(super) fn is_asleep(&self) -> bool {
+        self.sleeper.lock().is_asleep
+    }
+
     /// Ends a [`Bell::sleep`] after `delay`, because there are new records. Returns false if there
     /// is no sleep, or if an earlier record has done that.
     #[inline]

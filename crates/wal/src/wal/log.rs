@@ -200,6 +200,12 @@ impl Log {
         held
     }
 
+    /// Whether the log's thread is asleep, and so calls the tap within a tick of a new record
+    /// without waiting for the disk first. It may be called while a shard is locked.
+    pub fn is_asleep(&self) -> bool {
+        self.bell.is_asleep()
+    }
+
     /// Makes sure that a round follows within a tick. It may be called while a shard is locked.
     #[inline]
     fn note_records(&self) {

@@ -3,7 +3,7 @@
 
 use super::{Driver, Lanes};
 use crate::clock::{self, Timer};
-use crate::limits::lanes::{STANDBY_HURRIED_CHECKS, STANDBY_MS};
+use crate::limits::lanes::{STANDBY_BELL_MS, STANDBY_HURRIED_CHECKS, STANDBY_MS};
 use std::io;
 use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -49,7 +49,8 @@ impl Standby {
         // Setting the bell again for a second event would postpone it.
         let requested = before >> 2;
         if requested & event != 0 && requested & before == 0 {
-            self.bell.set(Some(Duration::from_millis(STANDBY_MS)));
+            let delay_ms = if event == HURRIED { STANDBY_BELL_MS } else { STANDBY_MS };
+            self.bell.set(Some(Duration::from_millis(delay_ms)));
         }
     }
 
