@@ -59,11 +59,11 @@ pub const DISCARD_POLL_MS: u64 = 2;
 /// milliseconds.
 pub const WRITE_HOLD_MS_MAX: u64 = 1000;
 /// The interval at which a node reports the lag of its replicas to other nodes, …
-pub const LAG_TELL_MS: u64 = 500;
+pub const LAG_TELL_MS: u64 = 512;
 /// … where it repeats only each third time what has not changed, …
 pub const LAG_REPEATS: u32 = 3;
 /// … and how long such a message is valid.
-pub const LAG_HEARD_MS_MAX: u64 = 3000;
+pub const LAG_HEARD_MS_MAX: u64 = 3072;
 
 const _: () = assert!(LAG_HEARD_MS_MAX >= 2 * LAG_REPEATS as u64 * LAG_TELL_MS);
 

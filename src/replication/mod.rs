@@ -246,7 +246,7 @@ impl Replicator {
         let (hands_over, handed_over) = watch::channel(0);
         let (started, begun) = std_mpsc::sync_channel(1);
         let (ends, ended) = oneshot::channel::<()>();
-        let (data, of_thread) = (runtime()?, endpoint.clone());
+        let (data, origin, of_thread) = (runtime()?, clock::ticks::Origin::now(), endpoint.clone());
         let on_delay = std::mem::replace(&mut options.on_delay, Box::new(drop));
         let (engine, followers) = (options.engine.clone(), options.followers.clone());
         let shared = Arc::new_cyclic(|shared| Shared {
@@ -266,6 +266,7 @@ impl Replicator {
         let run = move || {
             // Dropped last: until then the endpoint is driven.
             let _ends = ends;
+            origin.align_ticks();
             let inputs = Inputs { inbox, stopped, leaving, hands_over };
             LocalSet::new().block_on(&data, run(options, of_thread, shared, inputs, &started));
         };
@@ -369,7 +370,7 @@ async fn run(
                 drive.tick();
                 rests = drive.pause() > tick;
                 if rests {
-                    ticks.reset_after(drive.pause());
+                    ticks.reset_at(clock::ticks::within(drive.pause()));
                 }
                 // Cancelling a handover also releases its waiters.
                 let is_done = !(wanted.leaves && drive.call(|driver| driver.has_heirs()));

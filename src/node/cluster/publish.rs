@@ -37,7 +37,10 @@ impl Glue {
         let _nonblocking = NonBlocking::enter();
         clock::give_way();
         match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-            Ok(runtime) => runtime.block_on(self.serve(proposals, stopped)),
+            Ok(runtime) => {
+                clock::ticks::Origin::now().align_ticks();
+                runtime.block_on(self.serve(proposals, stopped));
+            }
             Err(error) => tracing::error!(%error, "cannot start the cluster thread's runtime"),
         }
         self.lease.set(0, 0);
@@ -66,10 +69,12 @@ impl Glue {
                     if self.withdrawal.borrow().is_holding() {
                         ticks.reset();
                     } else {
-                        ticks.reset_after(lease_look(lease.until_ms, clock::boot_millis()));
+                        let pause = lease_look(lease.until_ms, clock::boot_millis());
+                        ticks.reset_at(clock::ticks::within(pause));
                     }
                 }
                 _ = tells.tick() => {
+                    tells.reset_at(clock::ticks::next(limits::LAG_TELL_MS).deadline());
                     self.copies.tell(self.control.leader().filter(|id| *id != self.me));
                     self.report_refusal();
                     self.look_at_copies(&self.control.published());

@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout_at};
 
 /// Why a node is waiting after its damaged store was replaced by an empty one.
 const REPLACED: &str = "this node's control store was damaged, and the node is waiting to rejoin \
@@ -82,7 +82,8 @@ pub(super) async fn keep(core: Arc<Core>) {
             }
             core.register_weight().await;
             // Wait until something changes, but also check now and then.
-            let _ = timeout(Duration::from_millis(CONTROL_LOST_MS), changes.changed()).await;
+            let due = clock::ticks::within(Duration::from_millis(CONTROL_LOST_MS));
+            let _ = timeout_at(due, changes.changed()).await;
             continue;
         }
         let trouble = if published.me.is_some() {

@@ -5,6 +5,7 @@ use super::codec;
 use super::core::{Core, encoded};
 use super::message::{Affiliation, Iam, Kind, Who};
 use super::types::node;
+use crate::clock::ticks;
 use crate::limits::{CENSUS_MS_PER_NODE, CONTROL_LOST_MS, CONTROL_WHO_MS_MAX};
 use bytes::Bytes;
 use cluster::control::ControlState;
@@ -15,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::sleep_until;
 
 /// Publishes a census from time to time while this member has no lease. Never returns.
 pub(super) async fn watch(core: Arc<Core>) {
@@ -23,7 +24,8 @@ pub(super) async fn watch(core: Arc<Core>) {
     loop {
         let lacked_lease = lacks_lease();
         let nodes = core.state().nodes.values().filter(|node| node.is_member()).count() as u64;
-        sleep(Duration::from_millis(CONTROL_LOST_MS.max(nodes * CENSUS_MS_PER_NODE))).await;
+        let pause = Duration::from_millis(CONTROL_LOST_MS.max(nodes * CENSUS_MS_PER_NODE));
+        sleep_until(ticks::within(pause)).await;
         let census = match lacked_lease && lacks_lease() {
             true => core.census(&core.state()).await,
             false => None,

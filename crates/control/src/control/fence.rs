@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::sleep;
+use tokio::time::sleep_until;
 
 /// Why an old member is refused, and what to do.
 pub(super) const FENCED: &str = "the cluster was recovered from a lost majority without this node. \
@@ -50,7 +50,7 @@ pub(super) fn is_marked(options: &ControlOptions) -> bool {
 /// Keeps asking the nodes that seem to be down, as survivors do to an old member. Never returns.
 pub(super) async fn watch(core: Arc<Core>) {
     loop {
-        sleep(Duration::from_millis(CONTROL_LOST_MS)).await;
+        sleep_until(clock::ticks::within(Duration::from_millis(CONTROL_LOST_MS))).await;
         let published = core.shared.get();
         // Other nodes lose their leases when the voters stop.
         let asks = published.voters.contains(&core.me()) || !core.shared.lease_ok();

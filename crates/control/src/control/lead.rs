@@ -42,9 +42,9 @@ pub(super) async fn lead(core: Arc<Core>) {
         let is_leader = published.leader == Some(core.me());
         // Where nothing is to be done, only changes are worth a look, and now and then the time.
         let pause_ms = if is_leader && rest.is_none() { CONTROL_LOOK_MS } else { CONTROL_REST_MS };
-        let pause = Duration::from_millis(pause_ms - CONTROL_LOOK_MS_MIN);
-        let _ = timeout(pause, changes.changed()).await;
-        sleep(Duration::from_millis(CONTROL_LOOK_MS_MIN)).await;
+        if timeout(Duration::from_millis(pause_ms), changes.changed()).await.is_ok() {
+            sleep(Duration::from_millis(CONTROL_LOOK_MS_MIN)).await;
+        }
         changes.mark_unchanged();
         // The voters elect another leader as soon as this one is silent.
         let has_resigned = core.has_resigned();

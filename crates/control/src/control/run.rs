@@ -168,7 +168,8 @@ impl Surviving {
         let place = StoreLocation::of(&self.options.store);
         let number = self.options.node.number();
         let (disk, held, thread) = Disk::open(place, number).map_err(StartError::Disk)?;
-        let runtime = peer::runtime().map_err(|error| system(&error))?;
+        let (runtime, origin) = peer::runtime_with_origin().map_err(|error| system(&error))?;
+        origin.align_ticks();
         let core = runtime.block_on(self.open(&disk, &held))?;
         Ok((runtime, Opened { core, disk, thread }))
     }
