@@ -5,7 +5,7 @@ pub use crabcache_control::limits::scale::*;
 /// At least one batch in this many is measured for the load of groups.
 pub const LOAD_SAMPLE_EVERY: u64 = 64;
 /// A batch that starts this long after its thread's previous one is always measured.
-pub const LOAD_SAMPLE_GAP_NANOS: u64 = 100_000_000;
+pub const LOAD_SAMPLE_GAP_NANOS: u64 = 400_000_000;
 /// The assumed CPU time of receiving a batch and sending its replies.
 pub const LOAD_BATCH_NANOS: u64 = 4000;
 /// A node is nearly full from this part of its memory limit on.

@@ -6,7 +6,7 @@ use super::compaction::CompactionThread;
 use super::resident::Resident;
 use crate::clock;
 use crate::insight::Collector;
-use crate::limits::{OVERHEAD_SAMPLE_MS, REBALANCE_MS};
+use crate::limits::{OVERHEAD_CHANGE_PART, OVERHEAD_SAMPLE_MS, REBALANCE_MS};
 use crate::messages::Sweep;
 use crate::server::Server;
 use crate::vitals::{MemorySample, Overhead};
@@ -85,7 +85,7 @@ struct OverheadMeter {
 }
 
 impl OverheadMeter {
-    /// Takes a sample, and returns whether resident memory has changed since the last one.
+    /// Takes a sample, and returns whether resident memory has changed much since the last one.
     /// `simulation_bytes` is known exactly, so it counts in full, like data.
     fn measure(&mut self, shared: &Shared, simulation_bytes: u64) -> bool {
         let engine = &shared.engine;
@@ -107,7 +107,8 @@ impl OverheadMeter {
             evicts: engine.can_evict_for_overhead(),
         };
         engine.set_overhead_bytes(self.overhead.update(&sample) + simulation_bytes);
-        std::mem::replace(&mut self.last_resident, sample.resident) != sample.resident
+        let before = std::mem::replace(&mut self.last_resident, sample.resident);
+        before.abs_diff(sample.resident) > limit / OVERHEAD_CHANGE_PART
     }
 }
 

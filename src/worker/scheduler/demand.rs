@@ -3,7 +3,7 @@
 
 use super::load::Demand;
 use crate::clock;
-use crate::limits::LOAD_LIGHT_NANOS;
+use crate::limits::{LOAD_LIGHT_BATCHES, LOAD_LIGHT_NANOS, LOAD_LIGHT_SAMPLES};
 use std::fs;
 
 /// Reads the kernel's counters and computes the difference between two calls.
@@ -14,6 +14,8 @@ pub struct DemandMeter {
     batches: u64,
     /// The CPU time of the first worker when it was last read.
     first_ran: u64,
+    /// For how many further calls a few batches count as light load.
+    light_samples: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -30,14 +32,16 @@ struct Counters {
 impl DemandMeter {
     /// Creates a meter for the threads of the workers, in order.
     pub fn new(threads: Vec<libc::pid_t>) -> DemandMeter {
-        DemandMeter { threads, before: None, batches: 0, first_ran: 0 }
+        DemandMeter { threads, before: None, batches: 0, first_ran: 0, light_samples: 0 }
     }
 
     /// Whether the first worker has served nothing since the last call, by its number of batches,
     /// or has used little CPU time. The next look then begins anew.
     pub fn is_at_rest(&mut self, batches: u64) -> bool {
-        let is_at_rest =
-            std::mem::replace(&mut self.batches, batches) == batches || self.is_light();
+        let new = batches.abs_diff(std::mem::replace(&mut self.batches, batches));
+        let few = if self.light_samples > 0 { LOAD_LIGHT_BATCHES } else { 0 };
+        self.light_samples = self.light_samples.saturating_sub(1);
+        let is_at_rest = new <= few || self.is_light();
         if is_at_rest {
             self.before = None;
         }
@@ -47,9 +51,11 @@ impl DemandMeter {
     /// Takes one system call, where a look takes about ten.
     fn is_light(&mut self) -> bool {
         let ran = self.threads.first().and_then(|thread| clock::nanos_of_thread(*thread));
-        ran.is_some_and(|ran| {
+        let is_light = ran.is_some_and(|ran| {
             ran.saturating_sub(std::mem::replace(&mut self.first_ran, ran)) < LOAD_LIGHT_NANOS
-        })
+        });
+        self.light_samples = if is_light { LOAD_LIGHT_SAMPLES } else { 0 };
+        is_light
     }
 
     /// Load of the first `active` workers and the machine since the last call. `None` if the kernel
