@@ -20,6 +20,7 @@ mod full_nodes;
 mod functions;
 mod health;
 mod held_shards;
+mod idle;
 mod insight;
 mod job_queues;
 #[cfg(feature = "scripts")]

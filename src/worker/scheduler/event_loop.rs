@@ -40,13 +40,14 @@ const SIGNAL_TOKEN: Token = Token(usize::MAX - 1);
 /// The runtime accepts clients. This event only makes the loop return to it.
 const LISTENER_TOKEN: Token = Token(usize::MAX - 2);
 
-// The signals of the loop's tasks, and one that only requests a round.
+// The signals of the loop's tasks, one that only requests a round, and one for maintenance.
 const INBOX: u8 = 1;
 const CALLS: u8 = 2;
 const WAITS: u8 = 4;
 const GATE: u8 = 8;
 const ENDING: u8 = 16;
 const ROUND: u8 = 32;
+const UPKEEP: u8 = 64;
 
 /// A future that the loop polls when its signal is raised.
 struct Task {
@@ -132,6 +133,7 @@ impl EventLoop {
             poll: poll.map_err(|error| error.into_parts().1)?,
             events: Events::with_capacity(limits::ROUND_EVENTS_MAX),
             round_waker: signals.waker(ROUND),
+            upkeep: Upkeep::new(worker, signals.waker(UPKEEP)),
             signals,
             tasks,
             woken: Vec::new(),
@@ -139,7 +141,6 @@ impl EventLoop {
             lanes: WatchedLanes::default(),
             last_event_nanos: 0,
             needs_runtime: false,
-            upkeep: Upkeep::new(worker),
             runtime: Handle::current().metrics(),
             permanent_tasks,
             alarm: Box::pin(tokio::time::sleep(Duration::ZERO)),
@@ -321,6 +322,9 @@ impl EventLoop {
     #[inline]
     fn poll_tasks(&mut self) {
         let raised = self.signals.take(!ROUND);
+        if raised & UPKEEP != 0 {
+            self.upkeep.resume();
+        }
         // These may set timers, spawn tasks or yield.
         self.needs_runtime |= raised & (INBOX | WAITS | ENDING) != 0;
         for task in self.tasks.iter_mut().filter(|task| raised & task.signal != 0) {

@@ -3,6 +3,7 @@
 //! cores. A node therefore starts with one worker, and adds another when those are busy and a core
 //! is idle (`docs/internals/decisions/0001-elastic-workers.md`). This module does no I/O.
 
+use super::dormant::DormantWorkers;
 use crate::limits;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
@@ -19,6 +20,7 @@ pub struct Load {
     elastic: bool,
     /// Whether an administrator has fixed the number. Locked while the number changes.
     held: Mutex<bool>,
+    pub(super) dormant: DormantWorkers,
 }
 
 impl Load {
@@ -28,7 +30,14 @@ impl Load {
         let shed = (0..workers).map(|_| AtomicU32::new(0)).collect();
         let stuck = (0..workers).map(|_| AtomicBool::new(false)).collect();
         let active = AtomicUsize::new(if elastic { 1 } else { workers.max(1) });
-        Load { active, shed, stuck, elastic, held: Mutex::new(false) }
+        Load {
+            active,
+            shed,
+            stuck,
+            elastic,
+            held: Mutex::new(false),
+            dormant: DormantWorkers::default(),
+        }
     }
 
     /// Number of serving workers.
@@ -45,6 +54,9 @@ impl Load {
     /// Notes whether a script keeps a worker from serving its connections.
     /// Returns whether that is a change.
     pub(crate) fn set_stuck(&self, worker: usize, is_stuck: bool) -> bool {
+        if is_stuck {
+            self.dormant.wake_all();
+        }
         self.stuck[worker].swap(is_stuck, Ordering::Relaxed) != is_stuck
     }
 

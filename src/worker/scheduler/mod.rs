@@ -3,6 +3,7 @@
 
 pub(crate) mod connections;
 pub(crate) mod demand;
+mod dormant;
 pub(crate) mod event_loop;
 pub(crate) mod handover;
 mod lanes;

@@ -6,6 +6,7 @@ use crate::limits::{self, UPKEEP_MS_MAX, UPKEEP_MS_MIN};
 use crate::worker::connection::outage::LeaseWatch;
 use crate::worker::latency::Source;
 use crate::worker::{Worker, allocator};
+use std::task::Waker;
 use std::time::Duration;
 
 const MS: u64 = 1_000_000;
@@ -33,13 +34,14 @@ pub(super) struct Upkeep {
     was_busy: bool,
     sweep_due: u64,
     lease: LeaseWatch,
+    /// Makes the event loop call [`Upkeep::resume`].
+    waker: Waker,
 }
 
 impl Upkeep {
-    pub(super) fn new(worker: &Worker) -> Upkeep {
-        let shards = worker.shared.engine.all_shards();
+    pub(super) fn new(worker: &Worker, waker: Waker) -> Upkeep {
         Upkeep {
-            home: shards.skip(worker.index).step_by(worker.shared.metrics.worker_count()).collect(),
+            home: home_shards(worker, worker.index).collect(),
             shards: Vec::new(),
             steps: 0,
             has_more: false,
@@ -51,6 +53,7 @@ impl Upkeep {
             was_busy: true,
             sweep_due: 0,
             lease: LeaseWatch::default(),
+            waker,
         }
     }
 
@@ -72,13 +75,19 @@ impl Upkeep {
         self.steps > 0
     }
 
+    /// Ends the long pause of a dormant worker.
+    #[cold]
+    pub(super) fn resume(&mut self) {
+        (self.due, self.pace_ms, self.rest_ms) = (0, UPKEEP_MS_MIN, 0);
+    }
+
     /// Performs the next step.
     #[inline(never)]
     pub(super) fn run(&mut self, worker: &Worker) {
         if !self.is_in_pass() {
             self.begin_pass(worker);
         }
-        self.has_more = step(worker, &self.shards);
+        self.has_more = step(worker, self.shards.iter().copied());
         if self.has_more && self.steps < limits::UPKEEP_ROUNDS_MAX {
             self.steps += 1;
             self.due = clock::monotonic_nanos() + limits::ROUNDS_NANOS_MAX;
@@ -95,6 +104,7 @@ impl Upkeep {
     fn begin_pass(&mut self, worker: &Worker) {
         worker.metrics().beat(clock::monotonic_nanos());
         clock::compare();
+        worker.shared.load.dormant.leave(worker.index);
         self.unused_ms += self.pace_ms;
         let includes_unused = self.unused_ms >= limits::UPKEEP_UNUSED_MS;
         if includes_unused {
@@ -122,8 +132,32 @@ impl Upkeep {
             (false, true) => UPKEEP_MS_MIN,
             (false, false) => next_pace_ms(self.pace_ms, batches),
         };
+        let (load, is_idle) = (&worker.shared.load, self.pace_ms == UPKEEP_MS_MAX);
+        match worker.index {
+            0 if is_idle => load.dormant.check(|other| has_work(worker, other)),
+            0 => load.dormant.wake_all(),
+            index
+                if self.rest_ms >= limits::UPKEEP_REST_MS
+                    && !load.serves(index)
+                    && load.dormant.enter(index, &self.waker) =>
+            {
+                self.pace_ms = limits::SWEEP_MS;
+            }
+            _ => {}
+        }
         self.due = clock::monotonic_nanos() + self.pace_ms * MS;
     }
+}
+
+fn home_shards(worker: &Worker, owner: usize) -> impl Iterator<Item = usize> {
+    worker.shared.engine.all_shards().skip(owner).step_by(worker.shared.metrics.worker_count())
+}
+
+/// Performs a step for a dormant worker, up to the first shard that needs more, and returns whether
+/// that worker has to continue itself.
+fn has_work(worker: &Worker, dormant: usize) -> bool {
+    let mut used = home_shards(worker, dormant).filter(|it| !worker.shared.engine.is_unused(*it));
+    worker.shared.load.serves(dormant) || used.any(|shard| step(worker, [shard]))
 }
 
 /// The pause after a pass that found little to do, by the previous pause and the batches in it.
@@ -136,7 +170,7 @@ fn next_pace_ms(pace_ms: u64, batches: u64) -> u64 {
 }
 
 /// Performs one bounded step on each of these shards, and returns whether there is more to do.
-fn step(worker: &Worker, shards: &[usize]) -> bool {
+fn step(worker: &Worker, shards: impl IntoIterator<Item = usize>) -> bool {
     if worker.shared.status.flags().is_loading() {
         // While data is loading, time follows its log: items past their deadline may receive
         // another one from a later record.
@@ -146,7 +180,7 @@ fn step(worker: &Worker, shards: &[usize]) -> bool {
     for shard in shards {
         // The clients of this worker do not wait for a script that runs on another one.
         let wait = Duration::from_micros(limits::UPKEEP_LOCK_US_MAX);
-        let Some(mut locked) = worker.shared.engine.lock_soon(*shard, wait) else { continue };
+        let Some(mut locked) = worker.shared.engine.lock_soon(shard, wait) else { continue };
         let began = clock::monotonic_nanos();
         more |= locked.store().upkeep(clock::now());
         let nanos = clock::monotonic_nanos().saturating_sub(began);
