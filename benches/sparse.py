@@ -17,7 +17,8 @@ from compare_report import Table
 from compare_servers import OURS, OURS_BASELINE
 
 CASES = {"local GET": "local-get", "forwarded GET": "forwarded-get", "replicated SET": "replicated-set"}
-RATE, SECONDS, SETTLE_SECONDS, ROUNDS = 40, 4, 2, 3
+# Nodes make hundreds of calls every 2 and every 5 seconds. Each sample must include the same number of these bursts.
+RATE, SECONDS, SETTLE_SECONDS, ROUNDS = 40, 10, 2, 3
 
 
 def rest() -> int:
