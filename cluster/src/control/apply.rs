@@ -7,7 +7,7 @@ use super::indexes::IndexesChange;
 use super::pinned_moves::first_target;
 use super::settings::{ExtendedSettings, Settings, SettingsError};
 use super::shared::SharedChange;
-use super::state::{Continuity, ControlState, GroupConfig};
+use super::state::{ControlState, GroupConfig};
 use super::successors::{Tolerance, spread};
 use super::users::UsersChange;
 use super::voters::wanted_voters;
@@ -248,7 +248,7 @@ impl ControlState {
             }
             if config.in_sync.contains(&now) {
                 // Its files may lack any number of writes, since even intact ones can be a copy.
-                config.continuity = Continuity(Some(Epoch(config.epoch.0 + 1)));
+                config.continuity.after_restart = Epoch(config.epoch.0 + 1);
             }
             config.version += 1;
         }

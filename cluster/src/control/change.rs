@@ -183,6 +183,8 @@ impl ControlState {
         }
         if config.in_sync.contains(&to) {
             config.keep_continuity();
+            let Continuity { since, after_restart } = config.continuity;
+            config.continuity.since = since.map(|since| since.max(after_restart));
             let deposed = from.map(|from| from.node);
             let kept = config.in_sync.len() - usize::from(deposed.is_some());
             if let Some(deposed) = deposed.filter(|_| kept >= self.settings.floor(group.database()))
@@ -224,7 +226,7 @@ impl ControlState {
         let wanted = config.target.iter().copied();
         let member = |node: &NodeId| self.nodes.get(node).is_some_and(Node::is_member);
         config.learners = wanted.filter(|node| *node != to.node && member(node)).collect();
-        (config.in_sync, config.continuity) = (vec![to], Continuity(None));
+        (config.in_sync, config.continuity) = (vec![to], Continuity::default());
     }
 
     pub(super) fn check_target(&self, target: &[NodeId]) -> Result<Vec<NodeId>, Rejection> {

@@ -115,7 +115,12 @@ pub struct GroupConfig {
 /// This is derived from the control log but not stored in its snapshots, so it differs between
 /// nodes. It must never influence the outcome of a command, and all its values are equal.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Continuity(pub(super) Option<Epoch>);
+pub struct Continuity {
+    pub(super) since: Option<Epoch>,
+    /// The first epoch after a replica last restarted and stayed in sync. That matters only in a
+    /// failover, since a handover waits until the replica has the primary's last record.
+    pub(super) after_restart: Epoch,
+}
 
 impl PartialEq for Continuity {
     fn eq(&self, _: &Continuity) -> bool {
@@ -237,10 +242,11 @@ impl ControlState {
 }
 
 impl GroupConfig {
-    /// An epoch after which every new primary was an in-sync replica that kept running. Only
-    /// before it can the group have lost more writes than an ordinary failover does.
+    /// An epoch after which every new primary was an in-sync replica that kept running, or got
+    /// the group by a handover. Only before it can the group have lost more writes than an ordinary
+    /// failover does.
     pub fn continuous_since(&self) -> Epoch {
-        self.continuity.0.unwrap_or(self.taken_over.max(self.emptied))
+        self.continuity.since.unwrap_or(self.taken_over.max(self.emptied))
     }
 
     /// Keeps the next failover from changing [`GroupConfig::continuous_since`]. Call this before
@@ -248,7 +254,7 @@ impl GroupConfig {
     /// its replicas have restarted.
     pub(super) fn keep_continuity(&mut self) {
         if self.primary.is_some() {
-            self.continuity = Continuity(Some(self.continuous_since()));
+            self.continuity.since = Some(self.continuous_since());
         }
     }
 

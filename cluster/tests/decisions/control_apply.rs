@@ -5,6 +5,7 @@ use cluster::control::{
     FUNCTIONS_CHANGE_BYTES_MAX, FunctionsChange, GroupChange, GroupConfig, LoginKey, Outcome,
     Rejection, Rules, SHARED_BYTES_MAX, Settings, Source, Token, USERS_BYTES_MAX, UsersChange,
 };
+use cluster::database::Database;
 use cluster::features::{FUNCTIONS_PROTOCOL, SHARED_SETTINGS_PROTOCOL, USERS_PROTOCOL};
 use cluster::node::{ClusterId, Incarnation, Member, NodeId, Phase, Protocols, Registration};
 use cluster::record::Epoch;
@@ -104,6 +105,21 @@ fn only_a_failover_to_a_running_in_sync_replica_is_continuous() {
         let from = state.group(group).primary;
         assert_eq!(change(&mut state, group, Change::Failover { from, to }), Ok(()));
         assert_eq!(state.group(group).continuous_since(), Epoch(expected), "{restarted:?}");
+    }
+}
+
+#[test]
+fn a_restarted_synchronous_replica_is_continuous_only_after_a_handover() {
+    let (by, to) = (member(1, 1), member(2, 2));
+    let failover = Change::Failover { from: Some(by), to };
+    for (takeover, expected) in [(Change::Handover { by, to, clear: true }, 1), (failover, 2)] {
+        let mut state = formed(3);
+        state.settings.extended.sync_databases = [Database::SPREAD].into_iter().collect();
+        let group = kept_by(&state, 1, 2);
+        register(&mut state, 2, Registration::start_after(1, 0), true);
+        assert_eq!(state.group(group).in_sync, [by, to]);
+        assert_eq!(change(&mut state, group, takeover), Ok(()));
+        assert_eq!(state.group(group).continuous_since(), Epoch(expected));
     }
 }
 

@@ -133,6 +133,23 @@ fn a_standby_that_has_missed_a_failover_and_the_backlog_follows_by_itself() {
 }
 
 #[test]
+fn a_standby_that_has_missed_a_rolling_restart_follows_by_itself() {
+    let east = Region::new(3, 3, &["cluster.sync_databases=16", "wal.policy=sync"]);
+    let mut pair = Pair::following(east, single(&[]));
+    write(&pair.regions[EAST], 0);
+    pair.assert_equal(WEST);
+    pair.link.set_up(false);
+    for node in 1..=3 {
+        pair.regions[EAST].nodes.stop(node);
+        pair.start_node(EAST, node, &[]);
+        pair.regions[EAST].nodes.until_well();
+    }
+    write(&pair.regions[EAST], 1);
+    pair.link.set_up(true);
+    pair.assert_equal(WEST);
+}
+
+#[test]
 fn a_promoted_cluster_supersedes_one_that_cannot_log_in_to_it() {
     let mut pair = Pair::following(single(&[]), single(&[]));
     pair.regions[WEST].pki.write("password", "outdated");
