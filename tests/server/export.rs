@@ -1,6 +1,7 @@
 //! `crabcache export`: Redis and Valkey load its files, and it names what they cannot hold.
 
 use crate::backup_files::{mode, run, shell};
+use crate::import::proxy::{Action, proxy};
 use crate::import::restore::gzip;
 use std::fs;
 use std::path::Path;
@@ -92,6 +93,22 @@ fn losses_are_named() {
         let mut client = node.connect();
         client.send(format!("{command}\r\n"));
         assert!(client.line().contains("`crabcache export --rdb FILE`"), "{command}");
+    }
+}
+
+#[test]
+fn first_key_of_a_new_type_may_arrive_during_the_export() {
+    for write in ["XADD key IDMP p 1 * a 1", "JSON.SET key $ [1]", "BF.ADD key a"] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (path, (_node, address, mut server)) = (dir.path().display(), start_node(&[]));
+        let from = proxy(&address, move |command| {
+            if command.starts_with("BACKUP READ") {
+                server.run([write]);
+            }
+            Action::Forward
+        });
+        run(&format!("export --for redis-8.6 --rdb {path}/out -a {from}")).expect(0, &["1 keys"]);
+        run(&format!("import {path}/out --replace -a {address}")).expect(0, &["imported: 1 keys"]);
     }
 }
 

@@ -80,7 +80,7 @@ impl<'a> Source<'a> {
                 return Err(BackupFailure::Behind(reason.into()));
             }
         }
-        if download.writer.has_outdated_header() {
+        if !download.is_temporary && download.writer.has_outdated_header() {
             return Err(BackupFailure::NewFormat);
         }
         Ok((download.writer.finish()?, warning))
@@ -141,6 +141,9 @@ fn check_standby(
 /// A backup that is written at a limited rate.
 pub(in crate::cli) struct Download<'a> {
     pub(super) writer: BackupWriter<'a>,
+    /// Set if only this process reads the backup. The version in the header then does not matter,
+    /// since its purpose is to stop older releases.
+    pub(in crate::cli) is_temporary: bool,
     progress: Progress,
     began_nanos: u64,
     bytes_per_second: u64,
@@ -156,6 +159,7 @@ impl<'a> Download<'a> {
     ) -> Download<'a> {
         Download {
             writer: BackupWriter::new(out, name, appendix),
+            is_temporary: false,
             progress: Progress::new(quiet, "read"),
             began_nanos: clock::monotonic_nanos(),
             bytes_per_second: rate_mib.saturating_mul(1 << 20),
