@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use testkit::demo::free_base;
 use testkit::nodes::{HURRY, STEADY_AT_START};
-use testkit::{PATIENCE, Running, Slots, binary, eventually, variable, within_patience};
+use testkit::{PATIENCE, Redis, Running, Slots, binary, eventually, variable, within_patience};
 
 const APP_PASSWORD: &str = "0f3a9c1d77e24b65";
 
@@ -403,6 +403,33 @@ fn old_password_works_until_its_rotation_is_complete() {
     let hash = site.run("tr -d '\\n' < cluster/admin.password | sha256sum");
     assert!(site.run("cat cluster/node-1/crabcache.toml").contains(&hash[..64]));
     assert!(site.run("cat cluster/node-2/crabcache.toml").contains(&hash[..64]));
+}
+
+#[test]
+fn migrate_sends_the_admins_login_only_to_its_cluster() {
+    let (Some(redis), Some(valkey)) = (Redis::reference(), Redis::valkey()) else { return };
+    let (_slots, site, other) = (Slots::one(), Site::new(), Site::new());
+    let _nodes = [&site, &other].map(|site| site.start_single(""));
+    let source = Redis::start_program(&redis, "");
+    source.connect().run(["SET key value"]);
+    let migrate = format!("crabcache migrate --from {}", source.address);
+    let run = |command: String| site.run(&format!(". cluster/admin.env\n{command}"));
+    for program in [&redis, &valkey] {
+        let target = Redis::start_program(program, "");
+        let plain = format!("CRABCACHE_TLS=false {migrate} --to");
+        let (address, mut client) = (&target.address, target.connect());
+        assert!(run(format!("{plain} {address}")).contains("copied: 1 keys"));
+        client.run(["CONFIG SET requirepass secret", "AUTH secret"]);
+        site.refused(&format!("{plain} {address}"), "not using the login of admin.env");
+        run(format!("{plain} redis://:secret@{address}"));
+        run(format!("CRABCACHE_TOKEN=secret {plain} {address} --user default"));
+        assert_eq!(client.info("acl_access_denied_auth"), 0);
+    }
+    let (address, ca) =
+        (other.operate("printf $CRABCACHE_NODES"), other.path("cluster/tls-ca.crt"));
+    site.refused(&format!("{migrate} --to {address} --cacert {}", ca.display()), "NOAUTH");
+    // An address that is not listed, like that of a load balancer.
+    site.operate(&format!("{migrate} --to 127.0.0.1:${{CRABCACHE_NODES##*:}} --sni localhost"));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::config::Place;
 use crate::config::redis::{Note, Severity, nearest_setting};
 
 /// Variables of the tools and of the Rust client that resemble the name of a setting.
-const OTHER_NAMES: [&str; 5] = ["CERT", "KEY", "NODES", "SERVER_CERT", "USER"];
+const OTHER_NAMES: [&str; 6] = ["CERT", "KEY", "NODES", "NODES_TOKEN", "SERVER_CERT", "USER"];
 const OTHER_PREFIXES: [&str; 3] = ["CLIENT_", "FROM_", "TEST_"];
 
 /// Whether Docker or Kubernetes defines this variable for a linked container or a service whose

@@ -55,13 +55,15 @@ impl Endpoint {
             password = Some(read.text.trim().into());
         }
         let variable = || {
-            let value = std::env::var(names.password_variable).ok()?;
+            let value =
+                std::env::var(names.password_variable).ok().filter(|_| names.reads_login)?;
             Some(crate::config::password_in_variable(&value).into())
         };
         // Like redis-cli, take the only word before the `@` as the password if there is no other.
         let password = password.or_else(variable).or_else(|| user.take());
         let user = options.user.clone().map(String::into_bytes).or(user);
-        let user = user.or_else(|| names.read("USER").map(String::into_bytes));
+        let user = user
+            .or_else(|| names.read("USER").filter(|_| names.reads_login).map(String::into_bytes));
         let address = match is_socket_path(&host) {
             true => host,
             false => format!("{host}:{}", port.unwrap_or(CRABCACHE_PORT)),

@@ -3,6 +3,7 @@
 //! `stream` connect, with or without TLS, also for `bench` and `healthcheck`. `frame` also reads
 //! RESP3, for `crabcache cli`.
 
+mod admin_login;
 mod advice;
 mod endpoint;
 mod fallback;

@@ -56,6 +56,8 @@ pub(in crate::cli) struct OptionNames {
     pub(super) variable: &'static str,
     pub(super) password_flag: &'static str,
     pub(super) password_variable: &'static str,
+    /// Whether the variables for the user and the password apply.
+    pub(super) reads_login: bool,
 }
 
 impl OptionNames {
@@ -68,6 +70,7 @@ impl OptionNames {
         variable: "CRABCACHE_",
         password_flag: "--token-file",
         password_variable: "CRABCACHE_TOKEN",
+        reads_login: true,
     };
 
     /// For the source of a migration.
@@ -79,6 +82,7 @@ impl OptionNames {
         variable: "CRABCACHE_FROM_",
         password_flag: "--from-password-file",
         password_variable: "CRABCACHE_FROM_PASSWORD",
+        reads_login: true,
     };
 
     /// For the HTTP port, where the node's settings decide about TLS.

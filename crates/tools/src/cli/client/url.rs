@@ -8,7 +8,7 @@ const REDIS_PORT: u16 = 6379;
 const INVALID: &str = "expected HOST:PORT or redis[s]://[USER:PASSWORD@]HOST[:PORT][/DB]";
 
 /// The parts of an address. It has no `Debug`, so that the password is never printed.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(in crate::cli) struct Url {
     /// A name or an IP address; IPv6 addresses keep their brackets. Or the path of a Unix socket.
     pub(in crate::cli) host: String,

@@ -75,7 +75,7 @@ pub(super) fn of_address(
     options: &ConnectOptions,
 ) -> Result<Endpoint, MigrateError> {
     let url = Url::parse(&address_or_default(address)).map_err(|reason| usage(flag, reason))?;
-    let endpoint = Endpoint::new(url, options, OptionNames::USUAL).map_err(MigrateError::Usage)?;
+    let endpoint = Endpoint::of_any_server(url, options).map_err(MigrateError::Usage)?;
     Ok(endpoint.or_fallback(address.is_some()))
 }
 

@@ -48,7 +48,8 @@ impl Inventory {
             let _ = writeln!(text, "export CRABCACHE_{name}={}", shell_word(&value));
         }
         let password = shell_path(&User::Admin.file(dir));
-        text + &format!("export CRABCACHE_TOKEN=\"$(cat {password})\"\n")
+        let _ = writeln!(text, "export CRABCACHE_TOKEN=\"$(cat {password})\"");
+        text + "export CRABCACHE_NODES_TOKEN=\"$CRABCACHE_TOKEN\"\n"
     }
 
     /// The environment of the backup unit on this node's host.
