@@ -87,6 +87,16 @@ const PENDING: &str = "*4\r\n:2\r\n$3\r\n1-1\r\n$3\r\n1-3\r\n*1\r\n*2\r\n$2\r\nm
 
 const MANY: &str = "*4\r\n$3\r\none\r\n$3\r\ntwo\r\n$14\r\nthe empty name\r\n$0\r\n\r\n";
 
+/// The flag is in a field of the end marker that these files have too.
+#[test]
+fn no_earlier_backup_has_the_flag_of_an_incomplete_source() {
+    for version in (1..=7).chain(9..=12) {
+        let path = format!("{}/backup.crab", files(version));
+        let facts = crabcache::wal::backup::verify(path.as_ref(), &mut |_| {}).expect("a backup");
+        assert!(!facts.has_incomplete_source, "{version}");
+    }
+}
+
 #[test]
 fn what_version_1_stored_opens_whole() {
     each(1, |client| {

@@ -207,7 +207,7 @@ impl Upstream {
 
 #[cfg(test)]
 mod tests {
-    use super::{Position, Seal, Upstream};
+    use super::{Cursor, Pairing, Position, Seal, Upstream};
     use crate::record::{Epoch, Seq};
 
     #[test]
@@ -223,5 +223,16 @@ mod tests {
         assert!((0..bytes.len()).all(|len| Upstream::decode(&bytes[..len]).is_none()));
         assert_eq!(Upstream::decode(&[8, 0, 0, 0]), None);
         assert_eq!(Upstream::decode(&[0, 0, 0, 0, 0]), None);
+    }
+
+    #[test]
+    fn read_mark_is_stored_as_a_position_under_another_link() {
+        let (link, at) = (!7, Position { epoch: Epoch(2), seq: Seq(3) });
+        let marked =
+            Upstream::default().with_read_mark(&Pairing { link, ..Pairing::default() }, at);
+        let stored = Upstream::decode(&[0, 7, 2, 3]).unwrap();
+        assert_eq!(marked, Some(stored));
+        assert_eq!((stored.read_mark(link), stored.cursor(link)), (Some(at), Cursor::Start));
+        assert_eq!((stored.read_mark(7), stored.cursor(7)), (None, Cursor::After(at)));
     }
 }
