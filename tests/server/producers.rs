@@ -101,7 +101,11 @@ fn producers_reach_a_redis_that_can_load_them_and_their_loss_is_named() {
     for target in [&older, &current] {
         target.connect().run(["FLUSHALL"]);
     }
-    migrate(&address, &older.address, &[]).expect(0, &["1 keys", "without their IDMP IDs"]);
+    for command in [format!("migrate --from {address}"), format!("import {path}/dump.rdb")] {
+        let command = format!("{command} --replace -a {}", older.address);
+        run(&command).expect(1, &["1 keys", "without their IDMP IDs", "--allow-partial"]);
+        run(&format!("{command} --allow-partial")).expect(0, &["without their IDMP IDs"]);
+    }
     migrate(&address, &current.address, &[]).expect(0, &["1 keys"]);
     assert_remembered(&mut current.connect(), &ids);
 }
@@ -116,7 +120,10 @@ fn retry_after_a_cutover_is_recognised_and_older_targets_get_the_entries() {
     let (mut writer, large) = (source.connect(), "XADD large IDMP p 1 * a");
     writer.run(["XADD large * a 0", "XCFGSET large IDMP-DURATION 9000"]);
     let first: String = writer.get_with(large, &[&noise(1_200_000)]);
-    let follows = [&address, &older.address].map(|to| Follow::start(&source.address, to, &[]));
+    let follows = [
+        Follow::start(&source.address, &address, &[]),
+        Follow::start(&source.address, &older.address, &["--allow-partial"]),
+    ];
     follows.iter().for_each(|follow| follow.until(&["in sync"]));
     let ids = produce(&mut writer);
     eventually("a note", || follows[1].output().contains("does not keep IDMP IDs"));
@@ -134,13 +141,15 @@ fn follow_sends_producers_again_after_a_refusal() {
     let Some(redis) = Redis::reference() else { return };
     let source = Redis::start_program(&redis, "--repl-diskless-sync-delay 0");
     let (_node, address, mut server) = start_node(&[]);
-    let follow = Follow::start(&source.address, &address, &[]);
+    let mut follow = Follow::start(&source.address, &address, &[]);
     follow.until(&["in sync"]);
     let mut writer = source.connect();
     writer.get::<String>(&format!("XADD other IDMP {} 1 * a 1", "p".repeat(257)));
     eventually("a note", || follow.output().contains("at most 256 bytes"));
     let ids = produce(&mut writer);
-    follow.finish();
+    follow.signal("INT");
+    assert_eq!(follow.exit_code(), Some(1));
+    assert!(follow.output().contains("without their IDMP IDs"));
     assert_remembered(&mut server, &ids);
     assert_eq!(server.get::<u64>("XLEN other"), 1);
 }
@@ -157,7 +166,7 @@ fn server_wide_settings_of_redis_do_not_keep_a_plain_stream_from_valkey() {
         .expect(0, &["1 keys", "without their IDMP settings"]);
     let older = Redis::start_program(&valkey, &format!("--dir {path}"));
     assert_eq!(older.connect().get::<u64>("DEL s"), 1);
-    migrate(&address, &older.address, &[]).expect(0, &["1 keys"]);
+    migrate(&address, &older.address, &[]).expect(0, &["1 keys", "without their IDMP settings"]);
 }
 
 #[test]
@@ -189,7 +198,7 @@ fn stream_that_is_read_in_pieces_keeps_its_ids() {
     assert_eq!(server.get_with::<String>(add, &[b"again"]), first);
     migrate(&address, &current.address, &options).expect(0, &["1 keys"]).expect_no("IDMP");
     assert_eq!(writer.get_with::<String>(add, &[b"again"]), first);
-    migrate(&address, &older.address, &options).expect(0, &["without their IDMP IDs"]);
+    migrate(&address, &older.address, &options).expect(1, &["without their IDMP IDs"]);
 }
 
 #[test]

@@ -228,3 +228,71 @@ fn value_above_the_limit_is_named_and_the_rest_is_copied() {
     migrate(&from, &small, &[]).expect(1, &["such as 'long'", "limit of 1 MiB", "relaxed"]);
     assert_eq!(target.get::<u64>("DBSIZE"), 300);
 }
+
+/// Commands that create a large `key`, and writes that a comparison must notice.
+const CHANGES: [(&str, &[&str]); 6] = [
+    ("APPEND key @", &["SETRANGE key 149999 x", "EXPIRE key 9000", "DEL key"]),
+    ("RPUSH key @", &["LSET key -1 x", "RPOP key", "SET key x"]),
+    ("SADD key @", &["SPOP key;SADD key x"]),
+    ("ZADD key #.1 @ -inf low", &["ZADD key 0 low"]),
+    ("HSET key # @", &["HSET key 7 x", "HDEL key 7", "HEXPIRE key 9000 FIELDS 1 7", "DEL key"]),
+    (
+        "XADD key #-1 a @",
+        &[
+            "XDEL key 300-1;XADD key * a 1",
+            "XSETID key 900-0",
+            "XGROUP SETID key group 0",
+            "XGROUP CREATECONSUMER key group other",
+            "XCLAIM key group reader 0 2-1",
+        ],
+    ),
+];
+
+#[test]
+fn large_keys_are_compared_in_pieces_after_writes_to_the_source() {
+    let Some(program) = Redis::reference() else { return };
+    let (redis, (_node, to, _)) = (Redis::start_program(&program, ""), start_node(&[]));
+    for (template, writes) in CHANGES {
+        let copy = |write: &'static str| {
+            let mut source = redis.connect();
+            source.run(["DEL key"]);
+            source.run(repeated(template));
+            if template.starts_with("XADD") {
+                source.run(["XGROUP CREATE key group 0"]);
+                source.run(["XREADGROUP GROUP group reader COUNT 5 STREAMS key >"]);
+            } else if template.starts_with("HSET") {
+                source.run(["HEXPIRE key 9000 FIELDS 1 8"]);
+            }
+            let from = full(&redis.address, move |command| {
+                if command.starts_with("FUNCTION LIST") {
+                    source.run(write.split(';'));
+                }
+                without_dump(command)
+            });
+            println!("{template}, then {write}");
+            migrate(&from, &to, &["--match=key", "--replace"])
+        };
+        copy("INCR other").expect(0, &["0 differ"]).expect_no("not checked");
+        for write in writes {
+            copy(write).expect(1, &["1 write during the copy", "1 differ"]);
+        }
+    }
+}
+
+#[test]
+fn large_key_that_cannot_be_compared_is_incomplete_unless_the_check_is_denied() {
+    let ((_source, address, _), (_target, to, _)) = (start_node(&[]), start_node(&[]));
+    for (error, code, text) in [("ERR", 1, "1 large key could not"), ("NOPERM", 0, "not checked")] {
+        let mut source = Connection::to(&address);
+        source.run(repeated("RPUSH key @"));
+        let to = proxy(&to, move |command| {
+            source.run(["INCR other"]);
+            match command.starts_with("LRANGE") {
+                true => Action::Reply(format!("-{error} refused\r\n")),
+                false => Action::Forward,
+            }
+        });
+        let from = full(&address, without_dump);
+        migrate(&from, &to, &["--match=key", "--replace"]).expect(code, &[text]);
+    }
+}

@@ -131,7 +131,7 @@ fn only_writes_to_the_selected_keys_make_a_copy_incomplete() {
     copy("--db=0", &["DEL key0"]).expect(1, &["1 write during the copy"]);
     copy("--match=*", &["SET key0 2"]).expect(1, &["1 write during the copy"]);
     redis.connect().run(["SETRANGE key2 5000000 large"]);
-    copy("--match=key*", &["SET foreign 2"]).expect(0, &["not checked: whether 1 of the copied"]);
+    copy("--match=key*", &["SET foreign 2"]).expect(0, &["0 differ"]).expect_no("not checked");
 }
 
 #[test]

@@ -13,8 +13,10 @@ use cluster::slot::{GROUPS, GROUPS_WITH_PINNED, Group};
 
 const FROM_STANDBY: &str =
     "this backup was made from a standby that may have had only part of the data";
+const LOST_PRODUCERS: &str = "some streams were copied without their IDMP IDs or settings, so a \
+    producer's retry can add a duplicate";
 
-/// Something that a command has learnt about its source.
+/// Something that a command has learnt about its source, or about its copy of that.
 #[derive(Clone, Copy)]
 pub(super) enum Evidence<'a> {
     /// What a backup or a snapshot lacks, and the database that the user has chosen.
@@ -29,6 +31,10 @@ pub(super) enum Evidence<'a> {
     Writes(u64),
     /// The node at this address reported its writes before the copy, but not after it.
     LostCounter { address: &'a str },
+    /// The number of large keys that may have been written to, and could not be compared again.
+    Uncompared(u64),
+    /// The target lacks IDMP IDs or settings that [a producer needs](is_needed_by_producers).
+    LostProducers,
 }
 
 impl<'a> Evidence<'a> {
@@ -101,7 +107,9 @@ pub(super) fn check_source(
             gaps.reduce(|first, second| format!("{first}, and {second}"))
         }
         Evidence::Pair(facts) => facts.and_then(standby_gap),
-        Evidence::Replica { link: Some("up"), .. } | Evidence::Writes(0) => None,
+        Evidence::Replica { link: Some("up"), .. }
+        | Evidence::Writes(0)
+        | Evidence::Uncompared(0) => None,
         // Such a replica may be empty, or about to be emptied, so no option accepts it.
         Evidence::Replica { address, link } => {
             let problem = match link {
@@ -121,6 +129,12 @@ pub(super) fn check_source(
             "the source {address} restarted, stopped responding or reset its statistics during the \
              copy, so the target may lack writes: run the command again with --replace"
         )),
+        Evidence::LostProducers => Some(LOST_PRODUCERS.to_owned()),
+        Evidence::Uncompared(count) => Some(format!(
+            "the source had writes during the copy, and {} could not be compared again: stop the \
+             writers and run the command again with --replace",
+            plural(count, "large key", "large keys")
+        )),
         Evidence::Writes(count) => Some(format!(
             "the source had {} during the copy, which the target may lack: stop the writers and \
              run the command again with --replace",
@@ -139,6 +153,15 @@ pub(super) fn check_source(
         )),
         (gap, _) => Ok(gap),
     }
+}
+
+/// Whether a copy of a stream is incomplete without this state. Settings count only once a producer
+/// has used them, because Redis writes its server-wide ones into every stream.
+pub(super) fn is_needed_by_producers(state: &rdb::Idempotence, now_ms: u64) -> bool {
+    let mut messages = state.producers.iter().flat_map(|producer| &producer.messages);
+    let is_used = state.added > 0 || !state.producers.is_empty();
+    is_used && !state.has_default_settings()
+        || messages.any(|(_, id)| id.ms.saturating_add(state.seconds.saturating_mul(1000)) > now_ms)
 }
 
 fn absent_groups(absent: &GroupSet, chosen: Option<u64>) -> Option<String> {

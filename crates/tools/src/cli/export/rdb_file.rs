@@ -1,5 +1,6 @@
 //! An RDB file as a target. It reports whatever the format cannot hold.
 
+use crate::cli::completeness::is_needed_by_producers;
 use crate::cli::files::Output;
 use crate::cli::migrate::{MigrateError, Outcome, Report, Sink};
 use crate::cli::{Product, SharedCheck};
@@ -104,17 +105,13 @@ impl<'a> RdbFile<'a> {
                 self.report.fail(name, "TTLs of hash fields", FIELD_TTLS);
             }
         }
-        if let Value::Stream(rdb::Stream { idempotence: own, .. }) = &value {
-            let mut messages = own.producers.iter().flat_map(|producer| &producer.messages);
-            let is_needed = !own.has_default_settings()
-                || messages.any(|(_, id)| is_live(id.ms.checked_add(own.seconds * 1000)));
-            if is_needed && self.flavor != Flavor::Redis86 {
-                // Redis writes its server-wide settings into every stream, even unused ones.
-                if own.added == 0 && own.producers.is_empty() {
-                    self.report.note(UNUSED_SETTINGS.to_owned());
-                } else {
-                    self.report.fail(name, "IDMP settings and IDs", PRODUCERS);
-                }
+        if let Value::Stream(rdb::Stream { idempotence: own, .. }) = &value
+            && self.flavor != Flavor::Redis86
+        {
+            if is_needed_by_producers(own, clock::now().0) {
+                self.report.fail(name, "IDMP settings and IDs", PRODUCERS);
+            } else if !own.has_default_settings() {
+                self.report.note(UNUSED_SETTINGS.to_owned());
             }
         }
         Ok(match self.writer.item(database, name, *deadline_ms, &value)? {

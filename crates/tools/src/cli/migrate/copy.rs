@@ -121,18 +121,25 @@ impl<'a> Copier<'a> {
         if let [(key, size)] = batch
             && *size > budget.bytes
         {
-            return Ok(vec![self.copy_large(node, key, *size, budget)?]);
+            let result = self.copy_large(node, key, *size, budget)?;
+            if result.1 == Outcome::Copied {
+                self.names.add(node, &[key], Some(*size));
+            }
+            return Ok(vec![result]);
         }
         let keys: Vec<_> = batch.iter().map(|(key, _)| key.as_slice()).collect();
         let mut results = self.copy_whole(node, &keys)?;
         let copied = keys.iter().zip(&results).filter(|(_, result)| result.1 == Outcome::Copied);
-        self.names.add(node, &Vec::from_iter(copied.map(|(key, _)| *key)));
+        self.names.add(node, &Vec::from_iter(copied.map(|(key, _)| *key)), None);
         for ((key, size), (kind, outcome)) in batch.iter().zip(&mut results) {
             match outcome {
                 Outcome::Copied => self.sample.offer(node, key, clock::random_u64()),
                 // The target may take the elements of a value whose DUMP it refuses.
                 Outcome::Failed(_) if kind != "key" && kind != "string" => {
                     let (name, in_pieces) = self.copy_in_pieces(node, key, *size, budget)?;
+                    if in_pieces == Outcome::Copied {
+                        self.names.add(node, &[key], Some(*size));
+                    }
                     if Kind::named(&name).is_some() {
                         (*kind, *outcome) = (name, in_pieces);
                     }

@@ -42,7 +42,8 @@ pub(in crate::cli) struct ImportOptions {
     /// Overwrite keys, function libraries and search indexes that already exist.
     #[arg(long)]
     replace: bool,
-    /// Exit with 0 although the file is of one node of a cluster, or of an incomplete standby.
+    /// Exit with 0 although the file is of one node of a cluster or of an incomplete standby, or
+    /// streams lose their IDMP IDs.
     #[arg(long)]
     allow_partial: bool,
     #[command(flatten)]
@@ -78,8 +79,8 @@ fn import(
     }
     let mut progress = Progress::new(options.quiet, "verified");
     let file = KeyFile::verify(path, &mut |bytes| progress.report(bytes))?;
-    let ImportOptions { replace, dry_run: is_dry_run, rate, quiet, .. } = *options;
-    let write = WriteOptions { replace, is_dry_run, ..WriteOptions::default() };
+    let ImportOptions { replace, dry_run: is_dry_run, allow_partial, rate, quiet, .. } = *options;
+    let write = WriteOptions { replace, is_dry_run, allow_partial, ..WriteOptions::default() };
     let mut loader = Loader::new(Target::connect(to)?, write);
     let (appendix, server) = (&file.contents.appendix, &mut loader.writer.target.server);
     let mut changes = Changes::plan(&options.appendix, appendix, server, &mut loader.report)?;

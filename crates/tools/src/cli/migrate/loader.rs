@@ -40,6 +40,8 @@ pub(super) struct WriteOptions {
     pub(super) is_dry_run: bool,
     /// Sends the remaining time instead of the expiry time, which needs no common clock.
     pub(super) has_relative_ttls: bool,
+    /// Accepts streams that arrive without their idempotent producers.
+    pub(super) allow_partial: bool,
 }
 
 /// Writes keys to the selected database, and returns what became of them.

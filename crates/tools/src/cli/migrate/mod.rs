@@ -93,9 +93,9 @@ pub(super) struct MigrateOptions {
     /// databases that it writes to, within --match and --prefix.
     #[arg(long)]
     replace: bool,
-    /// Accept a source that is written to during the copy, a standby that may lack data, or a
-    /// standalone port, which does not serve database 0.
-    #[arg(long, conflicts_with = "follow")]
+    /// Accept a source that is written to during the copy, a standby that may lack data, a
+    /// standalone port, which does not serve database 0, or streams that lose their IDMP IDs.
+    #[arg(long)]
     allow_partial: bool,
     /// Maximum read rate in MiB per second; 0 means no limit.
     #[arg(long, value_name = "MIB", default_value_t = 64)]
@@ -112,6 +112,7 @@ impl MigrateOptions {
             replace: self.replace || self.follow,
             is_dry_run: false,
             has_relative_ttls: !self.follow,
+            allow_partial: self.allow_partial,
         }
     }
 

@@ -7,13 +7,14 @@ use super::outcome::Outcome;
 use super::report::Report;
 use super::target::Target;
 use crate::cli::client::Reply;
+use crate::cli::completeness::{Evidence, is_needed_by_producers};
 use crate::command::types::streams::{PRODUCER_ID_TOO_LONG, PRODUCERS_NEED_UPGRADE};
 use crate::limits::{PRODUCER_ID_BYTES_MAX, RESTORE_MEMORY_MAX};
 use crate::wal::backup::StoredKey;
 use rdb::{Idempotence, Part};
 
-const LOST: &str = "some streams were copied without their IDMP IDs or settings, so a producer's \
-    retry can add a duplicate";
+const UNUSED_SETTINGS: &str =
+    "streams that never had a producer were copied without their IDMP settings";
 
 /// Why the target does not keep producers, if that is what its reply to XCFGSET or XIDMPRECORD
 /// means. The result has no names from the command, so that the report has each reason once.
@@ -58,13 +59,20 @@ pub(super) fn check(
 /// Notes a loss if the target's reply to XINFO STREAM shows one.
 pub(super) fn compare(target: &mut Target, info: &Reply, sent: &Idempotence) {
     let has_long_id = sent.producers.iter().any(|it| it.name.len() > PRODUCER_ID_BYTES_MAX);
-    target.has_lost_producers |= lacks(info, sent) || has_long_id && target.server.is_crabcache;
+    if lacks(info, sent) || has_long_id && target.server.is_crabcache {
+        let is_needed = is_needed_by_producers(sent, target.now_ms());
+        target.has_lost_producers |= is_needed;
+        target.has_lost_unused_settings |= !is_needed && !sent.has_default_settings();
+    }
 }
 
 /// Tells the user if any stream has lost its producers so far.
 pub(super) fn report_loss(writer: &Writer, report: &mut Report) {
     if writer.target.has_lost_producers {
-        report.note(LOST.to_owned());
+        report.check_source(Evidence::LostProducers, writer.options.allow_partial);
+    }
+    if writer.target.has_lost_unused_settings {
+        report.note(UNUSED_SETTINGS.to_owned());
     }
 }
 

@@ -2,15 +2,17 @@
 //! only this shows whether they have changed the keys that `--match` or `--db` selects.
 
 use super::MigrateError;
+use super::budget::Budget;
 use super::copy::shift_field_expiry;
 use super::inventory::Route;
+use super::large::Comparison;
 use super::loader::Writer;
-use super::outcome::{Outcome, remaining_ttl};
+use super::outcome::{KeyError, Outcome, remaining_ttl};
+use super::progress::Meter;
 use super::report::Report;
 use super::server::Server;
 use super::source::{Node, Source};
 use super::verify::{is_same, last_field_deadline};
-use crate::cli::backup::pace;
 use crate::cli::client::Reply;
 use crate::clock;
 use crate::limits::operators::MIGRATE_TTL_TOLERANCE_MS;
@@ -18,16 +20,17 @@ use crate::wal::backup::unnamed_file;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek, Write};
 
-/// The address of a node, a database, and keys whose values fit into one reply of that node.
-type Batch = (String, u64, Vec<Vec<u8>>);
+/// The address of a node, a database, and keys whose values fit into one reply of that node. A
+/// large key is alone in its batch, and is followed by its estimated size.
+type Batch = (String, u64, Vec<Vec<u8>>, Option<u64>);
 
-/// The names of the keys that were copied by DUMP.
+/// The names of the keys that were copied.
 #[derive(Default)]
 pub(super) struct CopiedKeys {
     /// A temporary file with a [`Batch`] in each line; `None` if unwanted, or if it has failed.
     file: Option<File>,
-    /// The limit for reading from the source; 0 means none.
-    bytes_per_second: u64,
+    /// The limit for reading from the source, in MiB per second; 0 means none.
+    rate_mib: u64,
 }
 
 /// The result of the comparison.
@@ -35,6 +38,8 @@ pub(super) struct CopiedKeys {
 pub(super) struct Rechecked {
     pub(super) equal: u64,
     pub(super) changed: u64,
+    /// Large keys that could not be read, although the users may run the commands for that.
+    pub(super) failed: u64,
 }
 
 /// A key on one side.
@@ -47,13 +52,13 @@ struct Found {
 impl CopiedKeys {
     pub(super) fn new(rate_mib: u64) -> CopiedKeys {
         let file = unnamed_file(&std::env::temp_dir()).ok();
-        CopiedKeys { file, bytes_per_second: rate_mib.saturating_mul(1 << 20) }
+        CopiedKeys { file, rate_mib }
     }
 
-    /// Adds keys of the node's selected database.
-    pub(super) fn add(&mut self, node: &Node, keys: &[&[u8]]) {
+    /// Adds keys of the node's selected database, or one large key with its size.
+    pub(super) fn add(&mut self, node: &Node, keys: &[&[u8]], size: Option<u64>) {
         let endpoint = &node.server.endpoint;
-        let batch = (&endpoint.address, endpoint.database.unwrap_or(0), keys);
+        let batch = (&endpoint.address, endpoint.database.unwrap_or(0), keys, size);
         let write = |file: &mut File| -> io::Result<()> {
             let mut line = serde_json::to_vec(&batch)?;
             line.push(b'\n');
@@ -72,19 +77,23 @@ impl CopiedKeys {
     ) -> Result<Rechecked, MigrateError> {
         let mut result = Rechecked::default();
         let Some(mut file) = self.file.as_ref() else { return Ok(result) };
-        let (began_nanos, mut bytes) = (clock::monotonic_nanos(), 0);
+        let mut meter = Meter::new(true, self.rate_mib, 0);
         source.for_each_node(report, |node, _| {
             file.rewind().map_err(MigrateError::Temporary)?;
             for line in BufReader::new(file).lines() {
                 let batch = line.and_then(|line| Ok(serde_json::from_str::<Batch>(&line)?));
-                let (address, database, keys) = batch.map_err(MigrateError::Temporary)?;
+                let (address, database, keys, size) = batch.map_err(MigrateError::Temporary)?;
                 if address == node.server.endpoint.address
                     && let Some(route) = routes.iter().find(|route| route.from == database)
                 {
                     node.server.select(route.from)?;
                     writer.target.server.select(route.to)?;
-                    bytes += compare(&keys, node, writer, &mut result)?;
-                    pace(began_nanos, bytes, self.bytes_per_second);
+                    match size {
+                        Some(size) => {
+                            compare_large(&keys[0], size, node, writer, &mut meter, &mut result)?
+                        }
+                        None => meter.add(compare(&keys, node, writer, &mut result)?),
+                    }
                 }
             }
             Ok(())
@@ -93,13 +102,42 @@ impl CopiedKeys {
     }
 }
 
+/// Counts a large key in `result`. Like its copy, this falls back from pieces to one DUMP.
+fn compare_large(
+    key: &[u8],
+    size: u64,
+    node: &mut Node,
+    writer: &mut Writer,
+    meter: &mut Meter,
+    result: &mut Rechecked,
+) -> Result<(), MigrateError> {
+    let budget = Budget::new(&node.server.info(&[b"memory"])?, meter.rate);
+    let name = writer.name(key);
+    let sides = [(&mut node.server, key), (&mut writer.target.server, name.as_slice())];
+    let is_equal = Comparison { sides, meter, size, budget }.run();
+    match is_equal {
+        Ok(true) => result.equal += 1,
+        Ok(false) => result.changed += 1,
+        Err(KeyError::Migrate(error)) => return Err(error),
+        Err(error) => {
+            let before = result.equal + result.changed;
+            if size <= budget.dump_bytes {
+                meter.add(compare(&[key.to_vec()], node, writer, result)?);
+            }
+            let is_denied = matches!(error, KeyError::Decided(Outcome::Stop(..)));
+            result.failed += u64::from(result.equal + result.changed == before && !is_denied);
+        }
+    }
+    Ok(())
+}
+
 /// Counts these keys in `result`, and returns the size of their values on the source.
 fn compare(
     keys: &[Vec<u8>],
     node: &mut Node,
     writer: &mut Writer,
     result: &mut Rechecked,
-) -> Result<u64, MigrateError> {
+) -> Result<usize, MigrateError> {
     let (began_ms, mut bytes) = (clock::boot_millis(), 0);
     let names: Vec<Vec<u8>> = keys.iter().map(|key| writer.name(key)).collect();
     let originals = read(&mut node.server, keys)?;
@@ -108,7 +146,7 @@ fn compare(
     let horizon_ms = writer.target.now_ms() + tolerance_ms;
     let shift_ms = writer.target.clock_shift_ms(node.clock_offset_ms);
     for (original, copy) in originals.into_iter().zip(copies).filter_map(|(a, b)| a.zip(b)) {
-        bytes += original.payload.as_ref().map_or(0, |it| it.len() as u64);
+        bytes += original.payload.as_ref().map_or(0, Vec::len);
         let has_same_ttl = original.ttl_ms.abs_diff(copy.ttl_ms) <= tolerance_ms;
         let is_equal =
             match (original.payload.map(|it| shift_field_expiry(it, shift_ms)), copy.payload) {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// The commands of a migration that have no key.
 const KEYLESS: [&[u8]; 6] = [b"INFO", b"TIME", b"CONFIG", b"SELECT", b"CLUSTER", b"HELLO"];
 /// The commands whose first key is their second argument.
-const WITH_SUBCOMMAND: [&[u8]; 2] = [b"XGROUP", b"BITOP"];
+const WITH_SUBCOMMAND: [&[u8]; 3] = [b"XGROUP", b"XINFO", b"BITOP"];
 
 pub(super) struct Router {
     /// The slot map at the start.

@@ -34,6 +34,8 @@ pub(super) struct Target {
     pub(super) library_rules: Option<Product>,
     /// Whether a stream has arrived without its idempotent producers or their settings.
     pub(super) has_lost_producers: bool,
+    /// Whether a stream that never had a producer has arrived without its IDMP settings.
+    pub(super) has_lost_unused_settings: bool,
 }
 
 /// The databases that the target's port offers.
@@ -76,6 +78,7 @@ impl Target {
             rdb_version: (!server.is_crabcache).then(|| rdb_version(&info)),
             library_rules: library_rules(&info).filter(|_| !server.is_crabcache),
             has_lost_producers: false,
+            has_lost_unused_settings: false,
             server,
         })
     }

@@ -156,9 +156,10 @@ impl Writes {
         }
         report.check_source(Evidence::Writes(total.certain), allow_partial);
         if total.certain == 0 && total.all > 0 {
-            let Rechecked { equal, changed } = recheck(report)?;
+            let Rechecked { equal, changed, failed } = recheck(report)?;
             let changes = plural(total.all, "possible change", "possible changes");
             report.check_source(Evidence::Writes(changed), allow_partial);
+            report.check_source(Evidence::Uncompared(failed), allow_partial);
             report.note(match report.copied.saturating_sub(equal + changed) {
                 0 => format!(
                     "compared again after {changes} on the source: all copied keys, of which \

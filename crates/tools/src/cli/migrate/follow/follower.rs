@@ -16,7 +16,7 @@ use crate::cli::migrate::server::{Server, Side};
 use crate::cli::migrate::source::is_resharding;
 use crate::cli::migrate::target::Target;
 use crate::cli::migrate::verify::{LOST, find_missing_keys};
-use crate::cli::migrate::{MigrateError, Report};
+use crate::cli::migrate::{MigrateError, Report, producers};
 use crate::clock;
 use crate::limits::operators::{
     FOLLOW_CHECK_MS, FOLLOW_EVICTIONS_MS, FOLLOW_FULL_COPIES_MAX, FOLLOW_OUTAGE_MS_MAX,
@@ -503,6 +503,7 @@ impl<'a> Follower<'a> {
     /// Looks for writes that the target has lost, prints what is new in the report, and returns
     /// whether that has no failure.
     fn check(&self, mirror: &mut Mirror<'_>, wait_ms: u64) -> Result<bool, MigrateError> {
+        producers::report_loss(&mirror.loader.writer, &mut mirror.loader.report);
         let (target, report) = (&mut mirror.loader.writer.target, &mut mirror.loader.report);
         if let Some(event) = target.lost_writes(wait_ms)? {
             return Err(start_over(format!("{} {event}, and may have lost writes", target.server)));

@@ -366,6 +366,7 @@ impl<'a> Mirror<'a> {
         {
             // Later commands are still sent, since an upgrade or a new permission ends the refusal.
             self.loader.report.note(format!("the target does not keep IDMP IDs: {reason}"));
+            self.loader.writer.target.has_lost_producers |= write.name == "XIDMPRECORD";
             return true;
         }
         let keys = self.keys(write, &write.keys);

@@ -3,6 +3,7 @@
 //! part of a value under the key's name.
 
 mod collection;
+mod comparison;
 mod payload;
 mod staging;
 mod stream;
@@ -15,6 +16,7 @@ use super::progress::Meter;
 use super::server::Server;
 use super::{MigrateError, metadata};
 use crate::cli::client::Reply;
+pub(super) use comparison::Comparison;
 pub(super) use payload::write_in_pieces;
 use staging::Staging;
 pub(super) use staging::is_staging_name;

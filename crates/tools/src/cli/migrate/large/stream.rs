@@ -67,6 +67,7 @@ fn read_idempotence(copy: &mut LargeCopy<'_>) -> Result<Idempotence, KeyError> {
     Ok(Idempotence {
         seconds: number("idmp-duration").unwrap_or(default.seconds),
         messages_max: number("idmp-maxsize").unwrap_or(default.messages_max),
+        added: number("iids-added").unwrap_or(0),
         ..default
     })
 }
@@ -196,7 +197,7 @@ fn field(map: &Reply, name: &str) -> Result<Reply, ClientError> {
     map.field(name).ok_or(ClientError::Protocol)
 }
 
-fn parse_id(reply: Reply) -> Result<StreamId, ClientError> {
+pub(super) fn parse_id(reply: Reply) -> Result<StreamId, ClientError> {
     let text = reply.into_text()?;
     let parse =
         |(ms, seq): (&str, &str)| Some(StreamId { ms: ms.parse().ok()?, seq: seq.parse().ok()? });
@@ -208,7 +209,7 @@ pub(super) fn id_text(id: StreamId) -> String {
 }
 
 /// The next possible ID. Exclusive ranges need Redis 6.2.
-fn successor(id: StreamId) -> Option<StreamId> {
+pub(super) fn successor(id: StreamId) -> Option<StreamId> {
     match id.seq.checked_add(1) {
         Some(seq) => Some(StreamId { seq, ..id }),
         None => Some(StreamId { ms: id.ms.checked_add(1)?, seq: 0 }),
