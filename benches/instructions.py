@@ -36,6 +36,7 @@ FOUND = f"${len(VALUE)}\r\n{VALUE}\r\n".encode()
 WORKLOADS: dict[str, tuple[Callable[[str], bytes], bytes]] = {
     "GET": (lambda key: encode("GET", key), FOUND),
     "SET": (lambda key: encode("SET", key, VALUE), OK),
+    "HSET": (lambda key: encode("HSET", f"{key}:h", "field", VALUE), b":0\r\n"),
     "EXEC": (transaction, OK + b"+QUEUED\r\n" * 2 + b"*2\r\n" + OK + FOUND),
     "EVALSHA": (lambda key: encode("EVALSHA", SHA, "1", key), FOUND),
 }
@@ -86,6 +87,8 @@ def drive(client: socket.socket, workload: str, rounds: int) -> None:
     exchange(client, b"".join(encode("SET", key, VALUE) for key in keys), OK * KEYS)
     exchange(client, encode("SCRIPT", "LOAD", SCRIPT), f"$40\r\n{SHA}\r\n".encode())
     request, reply = WORKLOADS[workload]
+    if workload == "HSET":
+        exchange(client, b"".join(map(request, keys)), b":1\r\n" * KEYS)
     batches = [b"".join(map(request, keys[i : i + PIPELINE])) for i in range(0, KEYS, PIPELINE)]
     for i in range(rounds):
         exchange(client, batches[i % len(batches)], reply * PIPELINE)

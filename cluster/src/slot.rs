@@ -114,8 +114,7 @@ impl From<Group> for u16 {
 /// any, otherwise the whole key.
 #[inline]
 pub fn hash_tag(key: &[u8]) -> &[u8] {
-    // No early exit, so that the loop is vectorized; most keys have no tag.
-    if !key.iter().fold(false, |found, &b| found | (b == b'{')) {
+    if !has_open_brace(key) {
         return key;
     }
     let Some(open) = key.iter().position(|&b| b == b'{') else {
@@ -125,6 +124,21 @@ pub fn hash_tag(key: &[u8]) -> &[u8] {
     match rest.iter().position(|&b| b == b'}') {
         Some(close) if close > 0 => &rest[..close],
         _ => key,
+    }
+}
+
+/// Searches eight bytes at a time, since most keys have no tag.
+#[inline]
+fn has_open_brace(key: &[u8]) -> bool {
+    const ONES: u64 = u64::from_ne_bytes([1; 8]);
+    let has_brace = |bytes: &[u8; 8]| {
+        // A brace becomes zero, the only byte whose top bit the subtraction sets without a borrow.
+        let word = u64::from_ne_bytes(*bytes) ^ (ONES * u64::from(b'{'));
+        word.wrapping_sub(ONES) & !word & (ONES << 7) != 0
+    };
+    match key.last_chunk() {
+        Some(last) => has_brace(last) || key[..key.len() - 1].as_chunks().0.iter().any(has_brace),
+        None => key.contains(&b'{'),
     }
 }
 
@@ -182,7 +196,7 @@ const fn tables() -> [[u16; 256]; 8] {
 
 #[cfg(test)]
 mod tests {
-    use super::{Slot, crc16, hash_tag};
+    use super::{Slot, crc16, has_open_brace, hash_tag};
 
     #[test]
     fn the_specifications_check_value() {
@@ -203,6 +217,18 @@ mod tests {
         assert_eq!(hash_tag(b"foo{}{bar}"), b"foo{}{bar}");
         assert_eq!(hash_tag(b"foo{{bar}}zap"), b"{bar");
         assert_eq!(hash_tag(b"foo{bar"), b"foo{bar");
+    }
+
+    #[test]
+    fn a_brace_is_found_at_any_position_among_any_bytes() {
+        for (len, filler) in (0..34).flat_map(|len| (0..=255).map(move |filler| (len, filler))) {
+            assert_eq!(has_open_brace(&vec![filler; len]), filler == b'{' && len > 0);
+            for at in 0..len {
+                let mut key = vec![filler; len];
+                key[at] = b'{';
+                assert!(has_open_brace(&key), "{key:?}");
+            }
+        }
     }
 
     #[test]

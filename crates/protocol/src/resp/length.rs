@@ -28,6 +28,15 @@ pub(super) enum Line {
 /// `None`, [`line`] explains why.
 #[inline(always)]
 pub(super) fn short(bytes: &[u8]) -> Option<(usize, usize)> {
+    // Nearly all counts, and the lengths of most names and keys, have one or two digits.
+    let number = |digit: u8| usize::from(digit - b'0');
+    match *bytes {
+        [ones @ b'0'..=b'9', b'\r', b'\n', _, ..] => return Some((number(ones), 3)),
+        [tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            return Some((10 * number(tens) + number(ones), 4));
+        }
+        _ => {}
+    }
     let mut value = 0usize;
     let mut i = 0;
     loop {
@@ -91,6 +100,15 @@ mod tests {
             _ => None,
         };
         assert_eq!(short(text.as_bytes()), want, "{text:?}");
+    }
+
+    #[test]
+    fn both_parsers_agree_on_short_lines() {
+        let characters = ['/', '0', '1', '9', ':', '-', '\r', '\n'];
+        for choice in 0..1 << 15 {
+            let text: String = (0..5).map(|i| characters[choice >> (3 * i) & 7]).collect();
+            check(&text, line(text.as_bytes()));
+        }
     }
 
     #[test]

@@ -366,7 +366,8 @@ pub fn lookup(name: &[u8]) -> Option<&'static Spec> {
 
 /// Finds a subcommand of `parent` by name, ignoring case.
 pub fn subcommand(parent: &Spec, name: &[u8]) -> Option<&'static Spec> {
-    parent.subcommands().iter().find(|sub| sub.own_name().as_bytes().eq_ignore_ascii_case(name))
+    let start = parent.name.len() + "|".len();
+    parent.subcommands().iter().find(|sub| sub.name.as_bytes()[start..].eq_ignore_ascii_case(name))
 }
 
 /// Finds a command or subcommand by its full name, such as `get` or `client|list`.
