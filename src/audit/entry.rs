@@ -3,10 +3,13 @@
 use crate::clock::rfc3339;
 use crate::limits::audit::{COMMAND_BYTES_MAX, WORD_BYTES_MAX};
 use serde::{Serialize, Serializer};
+use std::borrow::Cow;
 use std::net::SocketAddr;
 
 /// The outcome of what has succeeded.
 pub const OK: &str = "ok";
+/// Most entries and commands fit into this, so their buffers need not grow.
+const USUAL_LINE_BYTES: usize = 256;
 
 /// What kind of event an entry records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -114,7 +117,7 @@ pub struct Entry {
 
 impl Entry {
     pub(super) fn new(event: &Event<'_>, stamp: Stamp) -> Entry {
-        let word = |text: &str| shortened(text, WORD_BYTES_MAX);
+        let word = |text: &str| shortened(text, WORD_BYTES_MAX).into_owned();
         Entry {
             at_ms: stamp.at_ms,
             node: stamp.node,
@@ -122,7 +125,7 @@ impl Entry {
             user: event.user.map(word),
             address: event.address,
             via: event.via,
-            command: shortened(event.command, COMMAND_BYTES_MAX),
+            command: shortened(event.command, COMMAND_BYTES_MAX).into_owned(),
             object: event.object.map(word),
             outcome: word(event.outcome),
             revision: stamp.revision,
@@ -131,16 +134,20 @@ impl Entry {
         }
     }
 
-    /// The entry as JSON, on one line.
+    /// The entry as JSON, on one line and without control characters.
     pub fn json(&self) -> String {
-        serde_json::to_string(self).unwrap_or_default()
+        let mut json = Vec::with_capacity(USUAL_LINE_BYTES);
+        let _ = serde_json::to_writer(&mut json, self);
+        let json = String::from_utf8(json).unwrap_or_default();
+        // JSON allows the control characters from DEL on, but terminals interpret them.
+        if json.bytes().fold(0, u8::max) < 0x7f { json } else { escape_controls(&json) }
     }
 }
 
 /// Joins the words of a command, which must be redacted already. Long ones are cut, and those that
 /// could be misread are quoted.
 pub fn command_text<'w>(words: impl Iterator<Item = &'w [u8]>) -> String {
-    let mut text = String::new();
+    let mut text = String::with_capacity(USUAL_LINE_BYTES);
     for word in words {
         if text.len() > COMMAND_BYTES_MAX {
             break;
@@ -150,18 +157,30 @@ pub fn command_text<'w>(words: impl Iterator<Item = &'w [u8]>) -> String {
         }
         let start = String::from_utf8_lossy(&word[..word.len().min(WORD_BYTES_MAX + 1)]);
         let word = shortened(&start, WORD_BYTES_MAX);
-        let is_plain = !word.is_empty() && word.chars().all(|c| c.is_ascii_graphic() && c != '"');
-        text.push_str(&if is_plain { word } else { format!("{word:?}") });
+        let is_plain = !word.is_empty() && word.bytes().all(|c| c.is_ascii_graphic() && c != b'"');
+        text.push_str(&if is_plain { word } else { format!("{word:?}").into() });
     }
     text
 }
 
-fn shortened(text: &str, bytes_max: usize) -> String {
+#[cold]
+fn escape_controls(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for character in json.chars() {
+        match character.is_control() {
+            true => escaped += &format!("\\u{:04x}", u32::from(character)),
+            false => escaped.push(character),
+        }
+    }
+    escaped
+}
+
+fn shortened(text: &str, bytes_max: usize) -> Cow<'_, str> {
     if text.len() <= bytes_max {
         return text.into();
     }
     let end = (0..=bytes_max).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0);
-    format!("{}...", &text[..end])
+    format!("{}...", &text[..end]).into()
 }
 
 fn write_time<S: Serializer>(at_ms: &u64, out: S) -> Result<S::Ok, S::Error> {
@@ -171,12 +190,14 @@ fn write_time<S: Serializer>(at_ms: &u64, out: S) -> Result<S::Ok, S::Error> {
 #[cfg(test)]
 mod tests {
     use super::{COMMAND_BYTES_MAX, command_text, rfc3339};
+    use crate::clock::rfc3339_micros;
 
     #[test]
     fn times_are_in_utc() {
         assert_eq!(rfc3339(0), "1970-01-01T00:00:00.000Z");
         assert_eq!(rfc3339(1_709_251_199_007), "2024-02-29T23:59:59.007Z");
         assert_eq!(rfc3339(1_767_225_599_999), "2025-12-31T23:59:59.999Z");
+        assert_eq!(rfc3339_micros(1_709_251_199_000_070), "2024-02-29T23:59:59.000070Z");
     }
 
     #[test]

@@ -5,6 +5,7 @@ use super::{Entry, Event, Kind, Stamp, Via};
 use crate::limits::audit::{LINES_PER_SECOND_MAX, MERGED_MAX, MERGED_MS, QUEUED_MAX, RECENT_MAX};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// What repetitions of an event have in common: all but the time and the client's port.
 type Identity = (Option<IpAddr>, Via, [Option<String>; 2], [String; 2]);
@@ -28,8 +29,10 @@ struct Lane {
 /// The entries that wait to be written, and the latest ones.
 #[derive(Debug, Default)]
 pub(super) struct Journal {
-    pub(super) queued: Vec<Entry>,
-    pub(super) recent: VecDeque<Entry>,
+    pub(super) queued: Vec<Arc<Entry>>,
+    pub(super) recent: VecDeque<Arc<Entry>>,
+    /// The number of changes among those.
+    recent_changes: usize,
     /// All events that were dropped.
     pub(super) dropped: u64,
     /// The entry that reports those dropped since the last report.
@@ -104,10 +107,13 @@ impl Journal {
     fn push(&mut self, entry: Entry) {
         if self.recent.len() >= RECENT_MAX {
             // Any client can cause denials, so changes keep half of the places.
-            let changes = self.recent.iter().filter(|it| it.kind == Kind::Change).count();
-            let may_go = |it: &Entry| it.kind != Kind::Change || changes > RECENT_MAX / 2;
-            self.recent.remove(self.recent.iter().position(may_go).unwrap_or(0));
+            let has_many_changes = self.recent_changes > RECENT_MAX / 2;
+            let may_go = |it: &Arc<Entry>| has_many_changes || it.kind != Kind::Change;
+            let removed = self.recent.remove(self.recent.iter().position(may_go).unwrap_or(0));
+            self.recent_changes -= usize::from(removed.is_some_and(|it| it.kind == Kind::Change));
         }
+        self.recent_changes += usize::from(entry.kind == Kind::Change);
+        let entry = Arc::new(entry);
         self.recent.push_back(entry.clone());
         self.queued.push(entry);
     }
@@ -159,5 +165,8 @@ mod tests {
         journal.report(1000);
         assert_eq!((counts(&mut journal), journal.dropped), (vec![900], 900));
         assert_eq!(journal.recent.len(), RECENT_MAX);
+        assert!((2..1000).all(|second| add(&mut journal, Kind::Denial, 1, second * 1000, false)));
+        let changes = journal.recent.iter().filter(|it| it.kind == Kind::Change);
+        assert_eq!(changes.count(), RECENT_MAX / 2);
     }
 }

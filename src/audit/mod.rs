@@ -124,7 +124,7 @@ impl Audit {
 
     /// The latest entries, oldest first. Never waits for the file.
     pub fn recent(&self) -> Vec<Entry> {
-        self.state.lock().journal.recent.iter().cloned().collect()
+        self.state.lock().journal.recent.iter().map(|entry| Entry::clone(entry)).collect()
     }
 
     /// The number of events that were not recorded because there were too many.
@@ -132,7 +132,7 @@ impl Audit {
         self.state.lock().journal.dropped
     }
 
-    fn write_queued(&self, sinks: &mut Sinks) -> Vec<Entry> {
+    fn write_queued(&self, sinks: &mut Sinks) -> Vec<Arc<Entry>> {
         let entries = std::mem::take(&mut self.state.lock().journal.queued);
         sinks.current.write(&entries);
         entries

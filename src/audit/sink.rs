@@ -5,6 +5,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// How every line begins.
 const LINE_START: &[u8] = b"{\"at\":";
@@ -31,7 +32,7 @@ impl Sink {
     }
 
     /// Writes entries. Those that the file does not take go to the node's log.
-    pub(super) fn write(&mut self, entries: &[Entry]) {
+    pub(super) fn write(&mut self, entries: &[Arc<Entry>]) {
         if entries.is_empty() {
             return;
         }
@@ -69,7 +70,7 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 /// Appends to the file at `path`, which is opened again if it was renamed or deleted.
-fn append(path: &Path, file: &mut File, entries: &[Entry]) -> io::Result<()> {
+fn append(path: &Path, file: &mut File, entries: &[Arc<Entry>]) -> io::Result<()> {
     let mut own = file.metadata()?;
     if !fs::metadata(path).is_ok_and(|now| (now.dev(), now.ino()) == (own.dev(), own.ino())) {
         *file = open(path)?;

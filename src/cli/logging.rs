@@ -1,13 +1,19 @@
 //! Writes log lines and panics to standard error, as text or JSON, and ends the process after a
-//! panic. Knows nothing of what is logged.
+//! panic.
 
+use crate::clock;
 use crate::config::{Format, Level, Log};
 use std::backtrace::{Backtrace, BacktraceStatus};
+use std::fmt::Debug;
 use std::io::IsTerminal;
+use tracing::Event;
+use tracing::field::Field;
 use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
+use tracing_subscriber::fmt::{FmtContext, FormatEvent};
 use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{fmt, registry};
+use tracing_subscriber::{Registry, fmt, registry};
 
 /// Starts logging to standard error. Call it at most once per process.
 pub(super) fn start(log: &Log) {
@@ -17,7 +23,7 @@ pub(super) fn start(log: &Log) {
         .log_internal_errors(false)
         .with_ansi(std::io::stderr().is_terminal());
     let lines = match log.format {
-        Format::Text => lines.boxed(),
+        Format::Text => lines.map_event_format(TextFormat).boxed(),
         Format::Json => lines.json().flatten_event(true).boxed(),
     };
     let started = registry().with(lines.with_filter(filter(log.level))).try_init();
@@ -31,6 +37,27 @@ pub(super) fn start(log: &Log) {
             // No cache is better than a wrong one.
             std::process::abort();
         }));
+    }
+}
+
+/// The usual text format, with a shortcut to the same line for audit entries. A client waits for
+/// each of them, and they have no control characters, which the usual format is slow to search for.
+struct TextFormat(fmt::format::Format);
+
+impl FormatEvent<Registry, DefaultFields> for TextFormat {
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, Registry, DefaultFields>,
+        mut line: Writer<'_>,
+        event: &Event<'_>,
+    ) -> std::fmt::Result {
+        if event.metadata().target() != "audit" || line.has_ansi_escapes() {
+            return self.0.format_event(context, line, event);
+        }
+        line.write_str(&clock::rfc3339_micros(clock::now_micros()))?;
+        let mut result = line.write_str("  INFO audit: ");
+        event.record(&mut |_: &Field, entry: &dyn Debug| result = writeln!(line, "{entry:?}"));
+        result
     }
 }
 

@@ -66,3 +66,19 @@ fn forwarded_commands_are_audited_and_limited_at_the_clients_node() {
         assert!(!is_throttled[..5].contains(&true) && is_throttled.contains(&true));
     }
 }
+
+#[test]
+fn entries_in_the_log_are_json_without_control_characters() {
+    let nodes = Nodes::start(1, &[]);
+    let mut client = nodes.client(1);
+    for name in ["plain", "a\u{7f}", "b\u{9b}1m", "c\u{1b}[1m", "größe"] {
+        let error = answered(&mut client, &["CONFIG", "SET", name, "1"]);
+        let log = nodes.said(1);
+        let (time, entry) =
+            log.lines().rev().find_map(|line| line.split_once("  INFO audit: ")).expect("an entry");
+        assert!(!entry.contains(char::is_control), "{entry:?}");
+        let entry: Value = serde_json::from_str(entry).expect("JSON");
+        assert!(error.contains(name) && entry["outcome"] == error[1..], "{error:?}: {entry}");
+        assert_eq!(time.replace(char::is_numeric, "0"), "0000-00-00T00:00:00.000000Z");
+    }
+}
