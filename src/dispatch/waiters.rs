@@ -13,7 +13,7 @@ use cluster::database::Database;
 use cluster::slot::Group;
 use parking_lot::Mutex;
 use queue::{Counts, Queue};
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -51,7 +51,19 @@ impl Waiters {
         self: &Arc<Waiters>,
         engine: &Engine,
         client: Client,
+        keys: WaitKeys,
+    ) -> Arc<Ticket> {
+        self.join_after(engine, client, keys, 0)
+    }
+
+    /// Like [`Waiters::join`], for a client that checked its keys after the ticket with the number
+    /// `earlier` had joined. Keys that have not changed since then need no second check.
+    pub(crate) fn join_after(
+        self: &Arc<Waiters>,
+        engine: &Engine,
+        client: Client,
         mut keys: WaitKeys,
+        earlier: u64,
     ) -> Arc<Ticket> {
         keys.names.sort_unstable();
         keys.names.dedup();
@@ -63,7 +75,7 @@ impl Waiters {
         let mut queues = self.queues.lock();
         queues.last_number += 1;
         let ticket = Arc::new(Ticket::new(client, queues.last_number, keys, charge));
-        let is_behind_others = self.enqueue(&mut queues, engine, &ticket);
+        let misses_nothing = self.enqueue(&mut queues, engine, &ticket, earlier);
         if let Client::Local(id) | Client::Forwarding(id) = ticket.client {
             queues.by_client.insert(id, ticket.clone());
         }
@@ -71,29 +83,31 @@ impl Waiters {
         if is_refused {
             ticket.unblock(Unblocked::NoMemory);
         }
-        if !is_behind_others {
+        if !misses_nothing {
             ticket.wake();
         }
         ticket
     }
 
-    /// Returns whether the ticket gets its turn from an earlier one in each of its queues.
+    /// Returns whether each key is unchanged since the ticket `earlier` joined, or has a client
+    /// that will pass its turn on to this one.
     fn enqueue(
         self: &Arc<Self>,
         queues: &mut Queues,
         engine: &Engine,
         ticket: &Arc<Ticket>,
+        earlier: u64,
     ) -> bool {
-        let mut is_behind_others = !ticket.keys.names.is_empty();
+        let (mut misses_nothing, last_number) = (!ticket.keys.names.is_empty(), queues.last_number);
         self.change_queues(queues, engine, &ticket.keys, |queue| {
-            is_behind_others &= queue.add(ticket);
+            misses_nothing &= queue.add(ticket, last_number) || queue.is_unchanged_since(earlier);
         });
         if queues.listener.is_none() && queues.counts.places > 0 {
             let listener: Arc<dyn Listener> = self.clone();
             engine.add_listener(&listener);
             queues.listener = Some(listener);
         }
-        is_behind_others
+        misses_nothing
     }
 
     fn dequeue(&self, queues: &mut Queues, engine: &Engine, ticket: &Ticket) {
@@ -112,7 +126,7 @@ impl Waiters {
     /// Gives a suspended client its places back. It must check its keys next.
     pub(crate) fn resume(self: &Arc<Waiters>, engine: &Engine, ticket: &Arc<Ticket>) {
         if ticket.is_suspended.swap(false, Ordering::Relaxed) {
-            self.enqueue(&mut self.queues.lock(), engine, ticket);
+            self.enqueue(&mut self.queues.lock(), engine, ticket, 0);
         }
     }
 
@@ -120,9 +134,10 @@ impl Waiters {
     pub(crate) fn leave(&self, engine: &Engine, ticket: &Arc<Ticket>) {
         let mut queues = self.queues.lock();
         if let Client::Local(id) | Client::Forwarding(id) = ticket.client
-            && queues.by_client.get(&id).is_some_and(|other| Arc::ptr_eq(other, ticket))
+            && let Entry::Occupied(entry) = queues.by_client.entry(id)
+            && Arc::ptr_eq(entry.get(), ticket)
         {
-            queues.by_client.remove(&id);
+            entry.remove();
         }
         self.dequeue(&mut queues, engine, ticket);
     }
@@ -149,12 +164,14 @@ impl Waiters {
         for name in names {
             let group = database.group_of(name);
             let of_group = by_key.entry(group).or_default();
-            if !of_group.contains_key(name) {
-                let mut charge = engine.client_memory().charge(ClientTable::Blocked);
-                charge.set(name.len() + QUEUE_BYTES);
-                of_group.insert(name.clone(), Queue::new(charge));
-            }
-            let Some(queue) = of_group.get_mut(name) else { continue };
+            let queue = match of_group.get_mut(name) {
+                Some(queue) => queue,
+                None => {
+                    let mut charge = engine.client_memory().charge(ClientTable::Blocked);
+                    charge.set(name.len() + QUEUE_BYTES);
+                    of_group.entry(name.clone()).or_insert(Queue::new(charge))
+                }
+            };
             let before = queue.counts();
             change(queue);
             counts.change(before, queue.counts());
@@ -230,18 +247,19 @@ impl Listener for Waiters {
         // A client looks at its keys after it has joined, under the lock that the caller has now.
         let group = database.group_of(key);
         if self.has_queues(group).load(Ordering::Relaxed)
-            && let Some(queue) =
-                self.queues.lock().by_key.get_mut(&group).and_then(|it| it.get_mut(key))
+            && let Queues { by_key, last_number, .. } = &mut *self.queues.lock()
+            && let Some(queue) = by_key.get_mut(&group).and_then(|it| it.get_mut(key))
             && queue.counts().places > 0
         {
             wakeup::begin();
-            queue.wake_next(change == Change::Deleted);
+            queue.wake_next(change == Change::Deleted, *last_number);
         }
     }
 
     fn emptied(&self, group: Group) {
-        if let Some(queues) = self.queues.lock().by_key.get_mut(&group) {
-            queues.values_mut().for_each(Queue::wake_all);
+        let Queues { by_key, last_number, .. } = &mut *self.queues.lock();
+        if let Some(queues) = by_key.get_mut(&group) {
+            queues.values_mut().for_each(|queue| queue.wake_all(*last_number));
         }
     }
 }

@@ -8,6 +8,7 @@
 use crate::clock;
 use crate::limits::{WAKERS_MAX, WAKEUP_MS_MAX};
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -85,7 +86,7 @@ pub(crate) struct WakeupBudget {
 
 /// The tokens that a blocked client holds.
 #[derive(Debug, Default)]
-pub(super) struct Wakers(Mutex<Vec<Token>>);
+pub(super) struct Wakers(Mutex<SmallVec<[Token; 1]>>);
 
 impl Wakers {
     /// Adds the tokens of this thread. A client for which another has waited in vain gets none, so
@@ -109,12 +110,14 @@ impl Wakers {
         let mut tokens = std::mem::take(&mut *self.0.lock());
         // A closed token would mark the next clients as stuck.
         tokens.retain(|token| !token.is_closed());
-        let added = tokens.len();
-        let before = TOKENS.with_borrow_mut(|current| {
-            current.append(&mut tokens);
-            current.len() - added
-        });
-        Serving { before: (added > 0).then_some(before) }
+        if tokens.is_empty() {
+            return Serving { before: None };
+        }
+        TOKENS.with_borrow_mut(|current| {
+            let before = Some(current.len());
+            current.extend(tokens);
+            Serving { before }
+        })
     }
 }
 

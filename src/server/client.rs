@@ -173,7 +173,7 @@ impl Server {
     ) -> Option<Pause> {
         let (id, with_error) = parse_unblock(words).map_err(|text| out.error(&text)).ok()?;
         let was_here = self.shared.waiters.unblock(id, with_error);
-        let Some(others) = self.nodes_of_client(id, session).filter(|_| !was_here) else {
+        let Some(others) = (!was_here).then(|| self.nodes_of_client(id, session)).flatten() else {
             out.integer(was_here.into());
             return None;
         };

@@ -262,6 +262,8 @@ pub(crate) struct Worker {
     spare_requests: SpareRequests,
     /// Commands until the next one that [`HotKeys`] counts.
     until_hot: Cell<usize>,
+    /// The number of the ticket of its client that blocked last.
+    last_ticket: Cell<u64>,
     /// Whether its script has exceeded its time.
     is_busy: Cell<bool>,
 }
@@ -330,6 +332,7 @@ pub fn run(options: WorkerOptions) -> io::Result<()> {
             staged: Cell::new(None),
             spare_requests: SpareRequests::default(),
             until_hot: Cell::new(0),
+            last_ticket: Cell::new(0),
             is_busy: Cell::new(false),
         });
         worker.metrics().beat(clock::monotonic_nanos());

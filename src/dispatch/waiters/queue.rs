@@ -23,6 +23,8 @@ pub(super) struct Queue {
     woken_ahead: Option<Position>,
     /// Whether the last change has deleted the key, so that no element is left.
     is_deleted: bool,
+    /// The number of the node's newest ticket when the key last changed, or may have.
+    changed_at: u64,
     _charge: Charge,
 }
 
@@ -60,11 +62,24 @@ fn is_consumer(ticket: &Ticket) -> bool {
 impl Queue {
     pub(super) fn new(charge: Charge) -> Queue {
         let (tickets, forwarding, consumers, woken_ahead, is_deleted) = Default::default();
-        Queue { tickets, forwarding, consumers, woken_ahead, is_deleted, _charge: charge }
+        Queue {
+            tickets,
+            forwarding,
+            consumers,
+            woken_ahead,
+            is_deleted,
+            changed_at: 0,
+            _charge: charge,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.tickets.is_empty() && self.forwarding == 0
+    }
+
+    /// Whether the key has not changed since the ticket with this number joined any queue.
+    pub(super) fn is_unchanged_since(&self, number: u64) -> bool {
+        self.changed_at < number
     }
 
     pub(super) fn counts(&self) -> Counts {
@@ -78,17 +93,19 @@ impl Queue {
 
     /// Adds a client. Returns whether it is a local one that follows another local one, which takes
     /// any element that is there and then wakes it.
-    pub(super) fn add(&mut self, ticket: &Arc<Ticket>) -> bool {
+    pub(super) fn add(&mut self, ticket: &Arc<Ticket>, last_number: u64) -> bool {
         let wants = ticket.keys.wants;
         let is_local = |ticket: &Ticket| matches!(ticket.client, Client::Local(_));
-        let previous = self.tickets.range((wants, 0)..position(ticket)).next_back();
-        let follows = wants != Wants::Entries && previous.is_some_and(|(_, it)| is_local(it));
+        let follows =
+            wants != Wants::Entries && self.before(position(ticket)).is_some_and(is_local);
         self.consumers += usize::from(is_consumer(ticket));
         if let Client::Forwarding(_) = ticket.client {
             self.forwarding += 1;
         } else {
-            // Changes may not have been reported while nobody waited here.
-            self.is_deleted &= !self.tickets.is_empty();
+            if self.tickets.is_empty() {
+                // Changes may not have been reported while nobody waited here.
+                (self.is_deleted, self.changed_at) = (false, last_number);
+            }
             self.tickets.insert(position(ticket), ticket.clone());
         }
         follows && is_local(ticket)
@@ -106,7 +123,7 @@ impl Queue {
         self.tickets.remove(&(wants, number));
         if wants != Wants::Entries
             && self.may_serve(wants)
-            && let Some(first) = self.line((wants, 0)).next().filter(|it| it.number > number)
+            && let Some(first) = self.first(wants).filter(|it| it.number > number)
         {
             first.wake_for_change();
         }
@@ -117,17 +134,37 @@ impl Queue {
         !self.is_deleted || matches!(wants, Wants::Deliveries(_))
     }
 
+    /// The first ticket of a line. Most queues have a single line, and need no search.
+    fn first(&self, wants: Wants) -> Option<&Arc<Ticket>> {
+        let (position, ticket) = self.tickets.first_key_value()?;
+        if position.0 == wants { Some(ticket) } else { self.line((wants, 0)).next() }
+    }
+
+    /// The ticket before a position in the same line, which is usually the last of the queue.
+    fn before(&self, position: Position) -> Option<&Ticket> {
+        let last = self.tickets.last_key_value().filter(|(last, _)| **last < position);
+        let (found, ticket) = last.or_else(|| self.tickets.range(..position).next_back())?;
+        (found.0 == position.0).then_some(&**ticket)
+    }
+
+    /// The first ticket of the line after this one, or of the first line.
+    fn next_line(&self, after: Option<Wants>) -> Option<(&Position, &Arc<Ticket>)> {
+        let Some(after) = after else { return self.tickets.first_key_value() };
+        self.tickets.last_key_value().filter(|(last, _)| last.0 > after)?;
+        self.tickets.range((Excluded((after, u64::MAX)), Unbounded)).next()
+    }
+
     /// The tickets from a position to the end of its line.
     fn line(&self, from: Position) -> impl Iterator<Item = &Arc<Ticket>> {
         self.tickets.range((Included(from), Included((from.0, u64::MAX)))).map(|(_, it)| it)
     }
 
     /// After a change, wakes all readers, and the first client of each line that takes elements.
-    pub(super) fn wake_next(&mut self, is_deleted: bool) {
-        self.is_deleted = is_deleted;
-        let mut after = Unbounded;
-        while let Some((&first, ticket)) = self.tickets.range((after, Unbounded)).next() {
-            after = Excluded((first.0, u64::MAX));
+    pub(super) fn wake_next(&mut self, is_deleted: bool, last_number: u64) {
+        (self.is_deleted, self.changed_at) = (is_deleted, last_number);
+        let mut after = None;
+        while let Some((&first, ticket)) = self.next_line(after) {
+            after = Some(first.0);
             if !self.may_serve(first.0) {
                 continue;
             }
@@ -159,8 +196,8 @@ impl Queue {
     }
 
     /// Wakes all clients, since anything may have changed.
-    pub(super) fn wake_all(&mut self) {
-        self.is_deleted = false;
+    pub(super) fn wake_all(&mut self, last_number: u64) {
+        (self.is_deleted, self.changed_at) = (false, last_number);
         self.tickets.values().for_each(|ticket| ticket.wake());
     }
 }

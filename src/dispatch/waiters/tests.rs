@@ -46,6 +46,30 @@ fn first_come_first_served() {
 }
 
 #[test]
+fn a_reader_checks_again_only_if_one_of_its_keys_may_have_changed() {
+    let (engine, waiters, [_, second]) = waiting([Wants::Entries; 2]);
+    let mut earlier = second.number;
+    let mut checks_again = |names: &[&str]| {
+        let keys = keys(names, Wants::Entries);
+        let ticket = waiters.join_after(&engine, Client::Local(9), keys, earlier);
+        earlier = ticket.number;
+        waiters.leave(&engine, &ticket);
+        ticket.is_woken(Waker::noop())
+    };
+    waiters.changed(b"other", Change::Value);
+    assert!(!checks_again(&["k"]));
+    for change in [Change::Value, Change::Deleted] {
+        waiters.changed(b"k", change);
+        assert!(checks_again(&["k"]) && !checks_again(&["k"]));
+    }
+    waiters.emptied(Database::SPREAD.group_of(b"k"));
+    assert!(checks_again(&["k"]));
+    // Changes are not recorded for a key without a queue, or whose clients wait on another node.
+    let _elsewhere = waiters.join(&engine, Client::Forwarding(8), keys(&["f"], Wants::Entries));
+    assert!((0..3).all(|_| checks_again(&["k", "other"]) && checks_again(&["f"])));
+}
+
+#[test]
 fn a_suspended_client_passes_its_turn_on_and_keeps_its_place() {
     let (engine, waiters, tickets) = waiting([Wants::Values; 3]);
     (0..2).for_each(|_| waiters.suspend(&engine, &tickets[0]));

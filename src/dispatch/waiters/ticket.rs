@@ -16,7 +16,7 @@ use std::task::{Poll, Waker};
 pub(crate) struct Ticket {
     pub(super) client: Client,
     /// Tickets are numbered in the order of their arrival.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// Its distinct keys.
     pub(super) keys: WaitKeys,
     /// Whether it has been taken out of its queues.

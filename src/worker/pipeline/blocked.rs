@@ -39,7 +39,10 @@ impl Blocked {
         keys: WaitKeys,
         timeout_ms: u64,
     ) -> Blocked {
-        let ticket = shared.waiters.join(&shared.engine, client, keys);
+        Blocked::new(shared, shared.waiters.join(&shared.engine, client, keys), timeout_ms)
+    }
+
+    fn new(shared: &Arc<crate::worker::Shared>, ticket: Arc<Ticket>, timeout_ms: u64) -> Blocked {
         let millis = Some(timeout_ms).filter(|timeout| *timeout > 0);
         let until =
             millis.and_then(|ms| ms.checked_mul(1_000_000)?.checked_add(clock::monotonic_nanos()));
@@ -125,7 +128,10 @@ pub(crate) fn keep(
         None => {
             let client = Waiter::Local(state.session.client.id);
             let keys = Wait::of(postponed.args()).unwrap_or_default().keys(state.session.database);
-            Blocked::begin(&worker.shared, client, keys, waits.timeout_ms)
+            let Worker { shared, last_ticket, .. } = worker;
+            let ticket = shared.waiters.join_after(&shared.engine, client, keys, last_ticket.get());
+            last_ticket.set(ticket.number);
+            Blocked::new(shared, ticket, waits.timeout_ms)
         }
     };
     postponed.blocked = Some(blocked);

@@ -5,6 +5,7 @@ use crate::command::types::{SeveralOp, Take, streams::ReadOp};
 use crate::command::{Args, Command, KeysOp, Time};
 use crate::dispatch::{WaitKeys, Wants};
 use cluster::database::Database;
+use smallvec::SmallVec;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// What the words of a command say about its wait.
@@ -14,7 +15,7 @@ pub(super) struct Wait<'a> {
     /// Positions of the IDs that stand for the end of a stream, and of their keys.
     pub(super) ends: Vec<(usize, usize)>,
     /// The keys that it waits for.
-    pub(super) names: Vec<&'a [u8]>,
+    pub(super) names: SmallVec<[&'a [u8]; 2]>,
     pub(super) wants: Wants,
 }
 

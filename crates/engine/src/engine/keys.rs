@@ -238,7 +238,7 @@ impl<'e, 'k> Locked<'e, 'k> {
     }
 
     /// The `i`-th key.
-    pub(super) fn name(&self, i: usize) -> &[u8] {
+    pub(super) fn name(&self, i: usize) -> &'k [u8] {
         self.keys[i].bytes
     }
 

@@ -126,9 +126,9 @@ pub(super) fn pop_from(
     count: u64,
     out: &mut dyn ReplyWriter,
 ) -> Done {
-    let name = locked.name(i).to_vec();
+    let name = locked.name(i);
     out.array(2);
-    out.bulk(&name);
+    out.bulk(name);
     pop(&mut locked.at(i), end, Some(count), out)
 }
 

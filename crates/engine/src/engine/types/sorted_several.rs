@@ -62,9 +62,9 @@ pub(super) fn pop_from(
     count: u64,
     out: &mut dyn ReplyWriter,
 ) -> Done {
-    let name = locked.name(i).to_vec();
+    let name = locked.name(i);
     out.array(2);
-    out.bulk(&name);
+    out.bulk(name);
     sorted::pop(&mut locked.at(i), is_max, count, sorted::Listed::Nested, out)
 }
 

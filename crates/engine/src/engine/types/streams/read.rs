@@ -9,6 +9,7 @@ use crate::command::types::streams::{ReadOp, id};
 use crate::engine::keys::Locked;
 use crate::engine::repeats::TooManyRepeats;
 use crate::engine::types::{Refusal, Rows, Waits};
+use smallvec::SmallVec;
 use std::collections::{HashMap, VecDeque};
 use values::stream::{Delivery, Group, Id, Stream};
 use values::{Edits, Kind};
@@ -48,7 +49,7 @@ fn read_all(
     ignores_others: bool,
     out: &mut dyn ReplyWriter,
 ) -> Outcome {
-    let mut starts = Vec::new();
+    let mut starts = SmallVec::<[_; 4]>::new();
     for i in 0..locked.len() {
         match start(locked, (op, claim), i) {
             Err(Failure::Refusal(Refusal::WrongType)) if ignores_others => {}
@@ -121,7 +122,9 @@ fn ends(locked: &Locked<'_, '_>, op: &ReadOp<'_>) -> Result<Vec<(usize, Vec<u8>)
     let mut words = Vec::new();
     for i in (0..locked.len()).filter(|i| matches!(op.ids.get(*i), b"$" | b"+")) {
         let last = stream(locked, i)?.map_or(Id::MIN, |stream| stream.counters().last);
-        words.push((op.ids_at + i, format!("{}-{}", last.ms, last.seq).into_bytes()));
+        let (mut ms, mut seq) = (itoa::Buffer::new(), itoa::Buffer::new());
+        let id = [ms.format(last.ms), "-", seq.format(last.seq)].concat();
+        words.push((op.ids_at + i, id.into_bytes()));
     }
     Ok(words)
 }
