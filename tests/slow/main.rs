@@ -39,6 +39,7 @@ mod memory_model;
 mod partial_faults;
 #[cfg(feature = "scripts")]
 mod planned_changes;
+mod playbooks;
 mod quiet;
 mod redis_rs;
 mod replica_reads;

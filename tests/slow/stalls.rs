@@ -6,11 +6,11 @@ use testkit::disk::Disk;
 use testkit::nodes::{Nodes, answered};
 use testkit::{Client, Node, dataset, eventually};
 
-const DATABASES: &[u8] = &[0, 2, 16];
-const KEYS: usize = 100;
+pub(crate) const DATABASES: &[u8] = &[0, 2, 16];
+pub(crate) const KEYS: usize = 100;
 
 /// Three nodes with their disks, which hold the dataset. Database 16 is synchronous.
-fn start(settings: &[&str]) -> (Nodes, [Disk; 3]) {
+pub(crate) fn start(settings: &[&str]) -> (Nodes, [Disk; 3]) {
     let settings = [&["cluster.sync_databases=16", "wal.segment_bytes=4MiB"], settings].concat();
     let mut nodes = Nodes::prepare(3, &settings, (0, ""));
     let disks = [1, 2, 3].map(|node| {
