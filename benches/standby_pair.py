@@ -83,7 +83,7 @@ class Cluster:
     def json(self, line: str) -> Any:
         return json.loads(self.run(f"{line} --json", check=False).stdout or "{}")
 
-    def start(self, node: int, peer: "Cluster") -> None:
+    def start(self, node: int, peer: "Cluster | None" = None) -> None:
         own, port = self.directory / str(node), self.base + node
         self.call(f"{self.program} cluster ca issue --missing --dir {self.directory}/ca --node {node} --out {own}")
         settings = f"""
@@ -94,8 +94,9 @@ class Cluster:
             tls.cert={self.directory}/tls.crt tls.key={self.directory}/tls.key
             cluster.enabled=true cluster.join=certificate cluster.port={port + CONTROL} cluster.data_port={port + DATA}
             cluster.ca={own}/ca.crt cluster.cert={own}/node.crt cluster.key={own}/node.key
-            cluster.seeds={self.addresses(CONTROL)} standby.peer={peer.addresses(RELAY)}
-            standby.cacert={peer.directory}/tls.crt"""
+            cluster.seeds={self.addresses(CONTROL)}"""
+        if peer:
+            settings += f" standby.peer={peer.addresses(RELAY)} standby.cacert={peer.directory}/tls.crt"
         with open(own / "log", "a") as log:
             words = [word for setting in settings.split() for word in ("--set", setting)]
             self.nodes[node] = subprocess.Popen([self.program, "server", *words], stdout=log, stderr=log)
