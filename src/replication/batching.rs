@@ -88,7 +88,7 @@ impl Shared {
         result
     }
 
-    /// Has the standby thread send the pending batch, if there is one, unless a worker does so first.
+    /// Has the standby thread send a pending batch, unless a worker does so first.
     pub(super) fn watch_pending_batch(&self) {
         if self.batching.pending.load(SeqCst) != 0 {
             self.lanes.iter().for_each(Lanes::expect_hook);
