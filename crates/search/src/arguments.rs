@@ -1,7 +1,8 @@
 //! Reads the keywords and values of a command in order.
 
+use crate::Error;
 use crate::error::excerpt;
-use crate::{Error, text};
+use crate::text::{self, Language};
 
 /// No keyword is longer.
 const KEYWORD_BYTES_MAX: usize = 32;
@@ -43,12 +44,11 @@ impl<'a> Arguments<'a> {
         !self.accept("ASC") && self.accept("DESC")
     }
 
-    /// Checks the value of LANGUAGE.
-    pub(crate) fn language(&mut self) -> Result<(), Error> {
-        match self.value("LANGUAGE")? {
-            language if is(language, "english") => Ok(()),
-            other => Err(unsupported("LANGUAGE", other)),
-        }
+    /// Reads the value of LANGUAGE.
+    pub(crate) fn language(&mut self) -> Result<Language, Error> {
+        let name = self.value("LANGUAGE")?;
+        let found = Language::all().iter().find(|language| is(name, language.name()));
+        found.copied().ok_or_else(|| unsupported("LANGUAGE", name))
     }
 }
 

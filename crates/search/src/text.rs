@@ -1,6 +1,7 @@
 //! Turns text into terms, tags, numbers and points, for documents and queries alike.
 
-use frostem::{Algorithm, Stemmer};
+pub(crate) use frostem::Algorithm as Language;
+use frostem::Stemmer;
 
 /// The usual English stop words, sorted.
 const STOP_WORDS: [&[u8]; 33] = [
@@ -9,8 +10,8 @@ const STOP_WORDS: [&[u8]; 33] = [
     b"there", b"these", b"they", b"this", b"to", b"was", b"will", b"with",
 ];
 
-/// Longer terms are not English words, and are their own stems.
-const STEMMED_BYTES_MAX: usize = 64;
+/// Longer terms are not words of a language, and are their own stems.
+const STEMMED_BYTES_MAX: usize = 128;
 
 /// The latitude at which the Web Mercator projection ends, as for GEOADD.
 const LATITUDE_MAX: f64 = 85.051_128_78;
@@ -68,11 +69,13 @@ pub(crate) fn words(text: &[u8], stop_words: &StopWords, mut visit: impl FnMut(&
     }
 }
 
-/// The English stem of a term, which may be the term itself.
-pub(crate) fn stem(term: &[u8]) -> Vec<u8> {
+/// The stem of a term, which may be the term itself.
+pub(crate) fn stem(term: &[u8], language: Language) -> Vec<u8> {
     match str::from_utf8(term) {
         Ok(word) if word.len() <= STEMMED_BYTES_MAX => {
-            Stemmer::new(Algorithm::English).stem(word).into_owned().into_bytes()
+            let stem = Stemmer::new(language).stem(word);
+            // Some stemmers remove a word that consists only of an ending.
+            if stem.is_empty() { term.to_vec() } else { stem.into_owned().into_bytes() }
         }
         _ => term.to_vec(),
     }
@@ -112,4 +115,36 @@ pub(crate) fn point(text: &[u8]) -> Option<(f64, f64)> {
 
 pub(crate) fn is_point(longitude: f64, latitude: f64) -> bool {
     longitude.abs() <= 180.0 && latitude.abs() <= LATITUDE_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Language, stem};
+
+    #[test]
+    fn any_word_has_a_stem_in_every_language() {
+        let scripts = [
+            'a'..='z',
+            'à'..='ž',
+            'ά'..='ώ',
+            'а'..='џ',
+            'ա'..='ֆ',
+            '\u{5b0}'..='\u{5f2}',
+            '\u{621}'..='\u{652}',
+            '\u{901}'..='\u{94d}',
+            '\u{b85}'..='\u{bcd}',
+            '😀'..='😎',
+        ];
+        let mut rng = fastrand::Rng::with_seed(1);
+        for _ in 0..5000 {
+            let pair = [(); 2].map(|()| &scripts[rng.usize(..scripts.len())]);
+            let word = String::from_iter((0..rng.u8(1..10)).map(|_| {
+                let script = pair[usize::from(rng.u8(..6) == 0)];
+                rng.char(script.clone())
+            }));
+            for &language in Language::all() {
+                assert!(!stem(word.as_bytes(), language).is_empty(), "{word} in {language:?}");
+            }
+        }
+    }
 }

@@ -107,10 +107,10 @@ impl Update<'_> {
         let mut sequence = TermList::new();
         for value in self.values {
             if value.is_empty() && self.field.index_empty {
-                sequence.push(terms.intern(b"", false));
+                sequence.push(terms.intern(b"", None));
             }
             text::words(value, &self.definition.stop_words, |word| {
-                sequence.push(terms.intern(word, is_stemmed));
+                sequence.push(terms.intern(word, is_stemmed.then_some(self.definition.language)));
             });
             sequence.push(GAP);
         }
@@ -196,7 +196,7 @@ impl FieldIndex {
                 for value in values {
                     text::tags(value, *separator, *case_sensitive, |tag| {
                         if !tag.is_empty() || update.field.index_empty {
-                            new.push(terms.intern(tag, false));
+                            new.push(terms.intern(tag, None));
                         }
                     });
                 }

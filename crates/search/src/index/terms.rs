@@ -4,7 +4,7 @@ use super::column::Slab;
 use super::directory::{Directory, Name};
 use super::heap;
 use super::postings::Postings;
-use crate::text;
+use crate::text::{self, Language};
 
 #[derive(Default)]
 struct Term {
@@ -72,11 +72,12 @@ impl Terms {
     }
 
     /// Finds or adds a term, which the caller must then pass to [`Terms::replace`].
-    pub(super) fn intern(&mut self, text: &[u8], is_stemmed: bool) -> u32 {
+    pub(super) fn intern(&mut self, text: &[u8], stemming: Option<Language>) -> u32 {
         if let Some(number) = self.find(text) {
             return number;
         }
-        let stem = is_stemmed.then(|| text::stem(text)).filter(|it| it != text).unwrap_or_default();
+        let stem = stemming.map(|language| text::stem(text, language));
+        let stem = stem.filter(|it| it != text).unwrap_or_default();
         let spelling = [text, &stem].concat().into_boxed_slice();
         self.term_bytes += heap::allocation(spelling.len());
         let number = self.terms.add(Term { spelling, len: text.len(), postings: Postings::Empty });

@@ -12,7 +12,7 @@ use crate::error::{Error, check_limit, excerpt};
 use crate::limits::{CONDITIONS_MAX, DEPTH_MAX, QUERY_BYTES_MAX};
 use crate::scanner::{Scanner, unescape};
 use crate::schema::{Definition, FieldId, FieldKind};
-use crate::text::{self, StopWords, is_word_byte};
+use crate::text::{self, Language, StopWords, is_word_byte};
 
 /// The values of PARAMS by name.
 pub(crate) type Parameters<'a> = BTreeMap<&'a [u8], &'a [u8]>;
@@ -23,6 +23,7 @@ pub(crate) struct Context<'a> {
     pub parameters: Parameters<'a>,
     pub is_dialect_1: bool,
     pub verbatim: bool,
+    pub language: Language,
     pub stop_words: &'a StopWords,
     pub in_fields: &'a [&'a [u8]],
 }
@@ -80,6 +81,7 @@ impl<'a> Context<'a> {
             parameters: Parameters::new(),
             is_dialect_1: true,
             verbatim: false,
+            language: definition.language,
             stop_words: &definition.stop_words,
             in_fields: &[],
         }
@@ -350,7 +352,7 @@ impl<'a> Parser<'a> {
         if self.context.stop_words.contains(&term) {
             return Ok(None);
         }
-        let stem = (!self.context.verbatim).then(|| text::stem(&term));
+        let stem = (!self.context.verbatim).then(|| text::stem(&term, self.context.language));
         Ok(Some(self.in_scope(TextPattern::Word { term, stem })))
     }
 

@@ -85,7 +85,7 @@ impl<'a> CommonOptions<'a> {
         let option = &*keyword(word);
         match option {
             "VERBATIM" => self.context.verbatim = true,
-            "LANGUAGE" => args.language()?,
+            "LANGUAGE" => self.context.language = args.language()?,
             "TIMEOUT" => self.timeout_ms = args.count(option)? as u64,
             "DIALECT" => match args.count(option)? {
                 dialect @ (1 | 2) => self.context.is_dialect_1 = dialect == 1,

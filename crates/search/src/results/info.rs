@@ -3,7 +3,7 @@
 use super::{Writer, entry};
 use crate::partial::Statistics;
 use crate::schema::{Definition, Field, FieldKind};
-use crate::text::StopWords;
+use crate::text::{Language, StopWords};
 
 pub(super) fn write(
     definition: &Definition,
@@ -43,9 +43,13 @@ pub(super) fn write(
     out.map(5 + integers.len() + doubles.len() + usize::from(has_stop_words));
     entry(out, "index_name").bulk(definition.name());
     entry(out, "index_options").array(0);
-    entry(out, "index_definition").map(3);
+    let has_language = definition.language != Language::English;
+    entry(out, "index_definition").map(3 + usize::from(has_language));
     entry(out, "key_type").simple(definition.source().name());
     write_list(definition.prefixes(), entry(out, "prefixes"));
+    if has_language {
+        entry(out, "default_language").simple(definition.language.name());
+    }
     entry(out, "default_score").double(definition.score);
     entry(out, "attributes").array(definition.fields.len());
     definition.fields.iter().for_each(|field| write_field(field, resp3, out));

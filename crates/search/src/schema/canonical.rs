@@ -3,7 +3,7 @@
 
 use super::{Definition, Field, FieldKind};
 use crate::Error;
-use crate::text::StopWords;
+use crate::text::{Language, StopWords};
 
 const COMMAND: &str = "FT.CREATE";
 
@@ -15,6 +15,9 @@ impl Definition {
         command.word("PREFIX").list(&self.prefixes).word("SCORE").number(self.score);
         if let StopWords::Custom(words) = &self.stop_words {
             command.word("STOPWORDS").list(words);
+        }
+        if self.language != Language::English {
+            command.word("LANGUAGE").word(self.language.name());
         }
         command.word("SCHEMA");
         self.fields.iter().for_each(|field| command.field(field));

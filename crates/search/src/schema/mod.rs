@@ -7,7 +7,7 @@ mod tests;
 
 use crate::Error;
 use crate::error::excerpt;
-use crate::text::StopWords;
+use crate::text::{Language, StopWords};
 
 /// The type of the keys that an index covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub struct Definition {
     prefixes: Vec<Vec<u8>>,
     pub(crate) fields: Vec<Field>,
     pub(crate) stop_words: StopWords,
+    /// Selects the stemmer of documents, and by default of queries.
+    pub(crate) language: Language,
     /// The factor of every document's score, from 0 to 1.
     pub(crate) score: f64,
     fingerprint: u64,

@@ -7,7 +7,7 @@ use super::{Definition, Element, Field, FieldKind, Graph, Metric, Source, Vector
 use crate::arguments::{Arguments, bad, count, is, keyword, magnitude, unknown, unsupported};
 use crate::error::{Error, check_limit, excerpt};
 use crate::limits::{DEFINITION_BYTES_MAX, DIMENSIONS_MAX, FIELDS_MAX};
-use crate::text::{StopWords, fold};
+use crate::text::{Language, StopWords, fold};
 
 const TYPES: [&str; 5] = ["TEXT", "TAG", "NUMERIC", "GEO", "VECTOR"];
 const METRICS: [Metric; 3] = [Metric::Cosine, Metric::InnerProduct, Metric::L2];
@@ -64,6 +64,7 @@ impl Definition {
             prefixes: Vec::new(),
             fields: Vec::new(),
             stop_words: StopWords::Default,
+            language: Language::English,
             score: 1.0,
             fingerprint: 0,
         };
@@ -85,7 +86,7 @@ impl Definition {
             "ON" if args.accept("JSON") => self.source = Source::Json,
             "ON" => return Err(bad(option, "expected HASH or JSON")),
             "PREFIX" => self.prefixes = owned(args.list(option)?),
-            "LANGUAGE" => args.language()?,
+            "LANGUAGE" => self.language = args.language()?,
             "SCORE" => {
                 self.score = magnitude(args.value(option)?, option)?;
                 if self.score > 1.0 {

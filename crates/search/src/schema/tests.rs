@@ -33,6 +33,13 @@ fn stored_form_is_fixed_and_round_trips() {
 }
 
 #[test]
+fn a_language_is_stored_unless_it_is_the_default() {
+    assert_eq!(create("i LANGUAGE English SCHEMA t TEXT"), create("i SCHEMA t TEXT"));
+    let stored = create("i LANGUAGE German SCHEMA t TEXT").unwrap().to_bytes();
+    assert_eq!(Definition::from_bytes(&stored).unwrap().language.name(), "german");
+}
+
+#[test]
 fn alter_adds_a_field_even_if_it_is_named_like_an_option() {
     let old = create("i SCHEMA t TEXT").unwrap();
     let new = old.altered(&words("SCHEMA ADD weight NUMERIC")).unwrap();
@@ -51,7 +58,7 @@ fn mistakes_missing_features_and_limits_are_named() {
         ("i SCHEMA t TEXT t TAG", "Duplicate field"),
         ("i ON JSON SCHEMA $[ TEXT", "invalid JSON path"),
         ("i TEMPORARY 1 SCHEMA t TEXT", "TEMPORARY is not supported"),
-        ("i LANGUAGE german SCHEMA t TEXT", "LANGUAGE german is not supported"),
+        ("i LANGUAGE chinese SCHEMA t TEXT", "LANGUAGE chinese is not supported"),
         ("i SCHEMA t TEXT PHONETIC dm:en", "PHONETIC is not supported"),
         ("i SCHEMA v VECTOR SVS-VAMANA 0", "SVS-VAMANA is not supported"),
         ("i SCHEMA v VECTOR FLAT 2 DIM 2", "are required"),

@@ -64,6 +64,21 @@ fn weights_and_optional_words_change_the_order() {
 }
 
 #[test]
+fn words_are_stemmed_in_the_language_of_the_index_or_the_query() {
+    for (language, text, query) in [
+        ("german", "alte Häuser", "Häusern"),
+        ("french", "un journal", "journaux"),
+        ("spanish", "ellos cantaban", "cantando"),
+        ("russian", "Новые Книги", "книгами"),
+    ] {
+        let mut node = Node::new(&format!("ON JSON LANGUAGE {language} SCHEMA $ AS t TEXT"));
+        node.put("0", 0, None, Stored::Json(format!("\"{text}\"")));
+        let found = ["", "LANGUAGE english", "VERBATIM"].map(|it| keys(&mut node, query, it));
+        assert_eq!(found, ["0", "", ""], "{language}");
+    }
+}
+
+#[test]
 fn text_can_be_sorted_by_and_keys_can_be_listed() {
     assert_eq!(keys(&mut articles(), "*", "SORTBY body LIMIT 1 2"), "1 0");
     assert_eq!(keys(&mut articles(), "crab", "INKEYS 3 1 3 9"), "1");
