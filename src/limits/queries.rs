@@ -20,7 +20,8 @@ pub const QUERY_RETRY_MS: u64 = 5;
 /// How long a query waits for its index's definition to reach a node.
 pub const QUERY_DEFINITION_MS_MAX: u64 = 1000;
 /// For how many steps FT.INFO helps to build an index before it reports the progress. Unlike a
-/// time, this completes an index of a few megabytes on a slow machine too.
+/// time, this completes an index of a few megabytes on a slow machine too. Each round of
+/// FT.DROPINDEX DD has the same bound.
 pub const INFO_BUILD_STEPS_MAX: usize = 1024;
 /// Memory that the results of a query may take even if the client buffers are full.
 pub const RESULTS_BYTES_MIN: usize = 32 * 1024;

@@ -80,12 +80,15 @@ fn documents_are_dropped_while_their_index_waits_for_memory() {
     let node = Node::start(&["memory.policy=noeviction", "server.workers=1"]);
     let mut client = node.connect();
     write(&mut client, 0..12_000, 1);
+    // The entries of these invalid documents alone exceed what a build may take on a full node.
+    let invalid = "for n = 1, 4000 do redis.call('HSET', KEYS[1] .. n, 'n', 'none') end";
+    client.run(&["EVAL", invalid, "1", "doc:{invalid}"]);
     client.number(&["SETRANGE", "ballast", "40000000", "x"]);
     ok(&mut client, "CONFIG SET maxmemory 32mb");
     ok(&mut client, CREATE);
     fails(&mut client, "FT.SEARCH docs * TIMEOUT 50", "LOADING");
     ok(&mut client, "FT.DROPINDEX docs DD");
-    assert_eq!((client.number(&["DBSIZE"]), ask(&mut client, "FT._LIST")), (1, "[]".into()));
+    assert_eq!((client.number(&["DBSIZE"]), ask(&mut client, "FT._LIST")), (4001, "[]".into()));
 }
 
 #[test]

@@ -29,7 +29,7 @@ use tokio::sync::Semaphore;
 /// Client libraries match these words.
 const QUERY_TIMED_OUT: &str = "ERR Timeout limit was reached";
 const BUILDING: &str = "LOADING the index is still being built";
-pub(crate) const BUILD_PAUSED: &str =
+const BUILD_PAUSED: &str =
     "LOADING the index is still being built, and a node has no free memory to finish it";
 const CHANGING: &str = "TRYAGAIN the index is being changed or dropped";
 
@@ -123,7 +123,7 @@ impl NodeContext {
         };
         let (mut query, mut slot, mut build_steps) = (start()?, None, 0);
         while let Some(shard) = query.next_shard() {
-            if request.operation() == Operation::Info {
+            if matches!(request.operation(), Operation::Info | Operation::Keys) {
                 build_steps += usize::from(query.is_building);
                 query.needs_whole_index =
                     build_steps < INFO_BUILD_STEPS_MAX && !pace.is_half_over();

@@ -8,10 +8,10 @@ use crate::clock;
 use crate::command::reply::errors::NOT_SERVED;
 use crate::command::spec::{self, CommandId};
 use crate::dispatch::{
-    BUILD_PAUSED, BufferCharge, Caller, Charged, NodeResults, Pace, QueryFailure, decode_parts,
-    query_part, results_freed,
+    BufferCharge, Caller, Charged, NodeResults, Pace, QueryFailure, decode_parts, query_part,
+    results_freed,
 };
-use crate::limits::queries::DELETE_DOCUMENTS_MS_MAX;
+use crate::limits::queries::{DELETE_DOCUMENTS_MS_MAX, QUERY_RETRY_MS};
 use crate::resp::{Forwarding, outcomes};
 use crate::server::own_requests::{OwnRequests, forward};
 use crate::worker::Shared;
@@ -19,6 +19,7 @@ use cluster::group_set::GroupSet;
 use futures_util::FutureExt;
 use search::{Definition, KEYS_PER_NODE_MAX, Merge, Operation, Request, Results};
 use std::sync::Arc;
+use std::time::Duration;
 
 const TOUCH: CommandId = spec::id_of("touch");
 const UNLINK: CommandId = spec::id_of("unlink");
@@ -76,7 +77,6 @@ impl ClientQuery {
     /// Runs FT.DROPINDEX DD. The index is dropped last, so that a failed command can be repeated.
     pub(super) async fn drop_with_documents(self) -> Result<Reply, String> {
         let deadline_ms = clock::boot_millis() + DELETE_DOCUMENTS_MS_MAX;
-        let mut since_progress = Pace::new(None);
         loop {
             let (found, _) = self.run().await?;
             let (keys, is_index_complete) = (found.keys(), found.is_index_complete());
@@ -85,9 +85,8 @@ impl ClientQuery {
             if !keys.is_empty() {
                 let reply = self.own_requests("FT.DROPINDEX").on_keys(UNLINK, &keys).await?;
                 outcomes(&reply).next().flatten().map_or(Ok(()), Err)?;
-                since_progress = Pace::new(None);
             } else if !is_index_complete {
-                since_progress.sleep(BUILD_PAUSED).await?;
+                tokio::time::sleep(Duration::from_millis(QUERY_RETRY_MS)).await;
             }
             if is_index_complete && keys.len() < KEYS_PER_NODE_MAX {
                 break;

@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 /// A query on this node. The caller locks one shard for each step.
 pub struct Query {
-    /// Whether steps first finish building the index. Only FT.INFO may stop waiting for that.
+    /// Whether steps first finish building the index. Only FT.INFO and FT.DROPINDEX may stop
+    /// waiting for that.
     pub needs_whole_index: bool,
     /// Whether the last step was spent on building the index.
     pub is_building: bool,

@@ -43,6 +43,12 @@ pub(crate) struct Document {
     generation: u32,
 }
 
+impl Document {
+    fn valid_bytes(&self) -> usize {
+        if self.is_valid { heap::allocation(self.record.as_bytes().len()) } else { 0 }
+    }
+}
+
 /// The index of one shard.
 pub struct Index {
     definition: Arc<Definition>,
@@ -56,6 +62,8 @@ pub struct Index {
     cleared: Vec<(u16, u32)>,
     sweep_page: usize,
     record_bytes: usize,
+    /// The part of `record_bytes` that belongs to valid documents.
+    valid_record_bytes: usize,
     field_bytes: usize,
 }
 
@@ -77,6 +85,7 @@ impl Index {
             cleared: Vec::new(),
             sweep_page: 0,
             record_bytes: 0,
+            valid_record_bytes: 0,
             field_bytes: 0,
         }
     }
@@ -104,7 +113,10 @@ impl Index {
         self.record_bytes += heap::allocation(record.as_bytes().len());
         self.record_bytes -= heap::allocation(self.documents[number].record.as_bytes().len());
         let (deadline, generation) = (deadline.unwrap_or(u64::MAX), self.generation);
-        self.documents[number] = Document { record, deadline, group, is_valid, generation };
+        let document = Document { record, deadline, group, is_valid, generation };
+        self.valid_record_bytes += document.valid_bytes();
+        self.valid_record_bytes -= self.documents[number].valid_bytes();
+        self.documents[number] = document;
         self.measure_fields();
     }
 
@@ -163,7 +175,15 @@ impl Index {
         }
     }
 
+    /// Removes a document if it is invalid, so that it no longer counts as a failure.
+    pub fn remove_if_invalid(&mut self, key: &[u8]) {
+        if let Some(number) = self.find(key).filter(|it| !self.documents[*it].is_valid) {
+            self.remove_number(number);
+        }
+    }
+
     fn remove_number(&mut self, number: u32) {
+        self.valid_record_bytes -= self.documents[number].valid_bytes();
         let key_of = |it| self.documents[it].record.key();
         self.by_key.remove(Name::hashed(key_of(number)), number, key_of);
         let record = std::mem::take(&mut self.documents[number].record);
@@ -216,6 +236,11 @@ impl Index {
     pub fn bytes(&self) -> usize {
         let tables = self.documents.bytes() + self.by_key.bytes() + heap::buffer(&self.cleared);
         tables + self.record_bytes + self.field_bytes
+    }
+
+    /// About the memory that removing all valid documents would free. It is 0 if there are none.
+    pub fn valid_bytes(&self) -> usize {
+        if self.valid_record_bytes == 0 { 0 } else { self.valid_record_bytes + self.field_bytes }
     }
 
     /// The typical growth of [`Index::bytes`] for a new document of this size.

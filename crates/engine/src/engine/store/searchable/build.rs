@@ -36,7 +36,8 @@ impl Store {
         })
     }
 
-    /// Continues to build the index at this position. Below `allowance` bytes, it may overdraw.
+    /// Continues to build the index at this position. It may overdraw while its valid documents
+    /// take less than `allowance` bytes.
     ///
     /// # Errors
     /// [`Full`] when the node has no memory for the next document and cannot evict.
@@ -92,10 +93,14 @@ impl Store {
         // Eviction has to keep up, so the build also pauses while the node owes too much.
         let growth = growth as u64;
         let fits = self.acquire(growth) || self.is_within_overdraft(0) && self.is_repayable(growth);
-        if !fits && self.search.entries[at].index.bytes() >= allowance {
+        if !fits && self.search.entries[at].index.valid_bytes() >= allowance {
             return Err(Full);
         }
         self.index_key(&key, Time(0), |entry| entry.serial == serial);
+        if !fits {
+            // FT.DROPINDEX DD keeps invalid documents, so their entries would never be repaid.
+            self.search.change(|it| it.serial == serial, |index| index.remove_if_invalid(name));
+        }
         Ok(bytes as usize)
     }
 }
