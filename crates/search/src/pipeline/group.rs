@@ -4,15 +4,12 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Resolve, Work};
+use super::{Resolve, TREE_SLACK, Work};
 use crate::arguments::{Arguments, bad, keyword, magnitude, unsupported};
 use crate::error::{Error, check_limit};
 use crate::limits::{PARTS_MAX, SAMPLE_MAX};
 use crate::partial::Row;
 use crate::value::Value;
-
-/// The nodes of a B-tree may be half empty.
-const TREE_SLACK: usize = 2;
 
 /// A function of a column in the rows of a group.
 #[derive(Clone, Copy, Debug)]

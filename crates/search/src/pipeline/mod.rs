@@ -21,6 +21,9 @@ use crate::rows::Rows;
 use crate::value::Value;
 use crate::{Request, Results};
 
+/// The nodes of a B-tree may be half empty.
+const TREE_SLACK: usize = 2;
+
 /// Finds the column that has a name.
 type Resolve<'a> = dyn FnMut(&[u8]) -> Result<usize, Error> + 'a;
 
@@ -131,7 +134,6 @@ impl Merge {
                 let rows = std::mem::take(&mut self.output);
                 (self.stage, self.position) = (self.stage + 1, 0);
                 self.inputs.clear();
-                self.sorter = Sorter::default();
                 if self.stage >= stages.len() {
                     return Ok(Some(Results::new(request, self.total, self.statistics, rows)));
                 }
@@ -159,12 +161,7 @@ impl Merge {
                 }
             }
             Stage::Group { by, reducers } => self.groups.add(&row, by, reducers, &mut work)?,
-            Stage::Sort { keys, .. } => {
-                if self.position == 0 {
-                    self.sorter.reserve(1 + self.inputs.iter().map(Rows::len).sum::<usize>());
-                }
-                self.sorter.push(row, keys);
-            }
+            Stage::Sort { keys, .. } => self.sorter.push(row, keys),
             Stage::Limit { offset, count } => {
                 if self.position >= *offset && self.output.len() < *count {
                     self.output.push(row);
@@ -184,7 +181,7 @@ impl Merge {
                 self.groups.pop(reducers)?
             }
             Stage::Sort { keep, .. } if self.output.len() < *keep => self.sorter.pop()?,
-            _ => return self.sorter.discard(),
+            _ => return self.sorter.pop().map(|row| row.bytes()),
         };
         let bytes = row.bytes();
         self.output.push(row);

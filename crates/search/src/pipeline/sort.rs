@@ -1,9 +1,10 @@
-//! A stable heap sort, which takes and returns one row at a time.
+//! A stable sort, which takes and returns one row at a time.
 
-use std::cmp::{Ordering, Reverse};
-use std::collections::BinaryHeap;
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::TREE_SLACK;
 use crate::partial::Row;
 use crate::value::Value;
 
@@ -17,11 +18,10 @@ pub(crate) enum SortKey {
     Column(usize),
 }
 
+/// Unlike a heap, a tree has no large allocation that one step would have to copy or free.
 #[derive(Debug, Default)]
 pub(super) struct Sorter {
-    heap: BinaryHeap<Reverse<Entry>>,
-    /// The discarded rows, which are freed one by one.
-    surplus: Vec<Reverse<Entry>>,
+    entries: BTreeSet<Entry>,
     row_bytes: usize,
 }
 
@@ -34,34 +34,19 @@ struct Entry {
 
 impl Sorter {
     pub(super) fn bytes(&self) -> usize {
-        self.row_bytes + (self.heap.capacity() + self.surplus.capacity()) * size_of::<Entry>()
-    }
-
-    /// Makes space for all rows, since growing later would copy the whole heap in one step.
-    pub(super) fn reserve(&mut self, rows: usize) {
-        self.heap.reserve_exact(rows);
+        self.row_bytes + self.entries.len() * TREE_SLACK * size_of::<Entry>()
     }
 
     pub(super) fn push(&mut self, row: Row, keys: &Arc<[(SortKey, bool)]>) {
         self.row_bytes += row.bytes();
-        let position = self.heap.len();
-        self.heap.push(Reverse(Entry { row: Box::new(row), position, keys: Arc::clone(keys) }));
+        let position = self.entries.len();
+        self.entries.insert(Entry { row: Box::new(row), position, keys: Arc::clone(keys) });
     }
 
     pub(super) fn pop(&mut self) -> Option<Row> {
-        let row = *self.heap.pop()?.0.row;
+        let row = *self.entries.pop_first()?.row;
         self.row_bytes -= row.bytes();
         Some(row)
-    }
-
-    /// Stops sorting, frees any one of the remaining rows, and returns its size.
-    pub(super) fn discard(&mut self) -> Option<usize> {
-        if !self.heap.is_empty() {
-            self.surplus = std::mem::take(&mut self.heap).into_vec();
-        }
-        let bytes = self.surplus.pop()?.0.row.bytes();
-        self.row_bytes -= bytes;
-        Some(bytes)
     }
 }
 
