@@ -1,6 +1,7 @@
 //! Counts the memory that a node holds for the requests of other nodes: waiting requests, held
 //! replies, those of scripts from when they end, and long replies until they are delivered.
 
+use super::MessageBuffer;
 use crate::limits::{FORWARD_HELD_BYTES_MAX, FORWARD_REPLY_BYTES_MAX};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ pub(crate) struct HeldBytes(Arc<AtomicUsize>);
 pub(crate) struct Held(Arc<AtomicUsize>, usize);
 
 struct HeldReply {
-    reply: Vec<u8>,
+    reply: MessageBuffer<Vec<u8>>,
     _held: Held,
 }
 
@@ -29,7 +30,7 @@ impl HeldBytes {
 
     /// Counts a reply until its last part is dropped. QUIC keeps a part until it is acknowledged.
     pub(crate) fn until_dropped(&self, reply: Vec<u8>) -> Bytes {
-        Bytes::from_owner(HeldReply { _held: self.add(reply.len()), reply })
+        Bytes::from_owner(HeldReply { _held: self.add(reply.len()), reply: MessageBuffer(reply) })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -50,7 +51,7 @@ impl Drop for Held {
 
 impl AsRef<[u8]> for HeldReply {
     fn as_ref(&self) -> &[u8] {
-        &self.reply
+        &self.reply.0
     }
 }
 

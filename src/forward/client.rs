@@ -7,7 +7,7 @@ use super::keys::{BrokenOff, Values};
 use super::queue::{NodeQueue, Ticket, undone, unsent};
 use super::request::Attempt;
 use super::server::ForwardServer;
-use super::space::Names;
+use super::space::Listing;
 use super::split::Split;
 use super::waiters::WaitClient;
 use super::{LEASE_LOST, NO_ANSWER, NotDone, Outcome, Request, error};
@@ -124,8 +124,8 @@ impl Exchange {
             Some((Long::Values(values), commands)) => {
                 return self.more_values(values, commands).await;
             }
-            Some((Long::Names(names), commands)) => {
-                return self.more_names(names, commands).await.map(Ok);
+            Some((Long::Listing(listing), commands)) => {
+                return self.next_part(listing, commands).await.map(Ok);
             }
             None => {}
         }
@@ -357,13 +357,13 @@ pub struct Course {
 /// A command whose reply comes in parts.
 pub(super) enum Long {
     Values(Values),
-    Names(Names),
+    Listing(Listing),
 }
 
 impl Long {
     pub(super) fn of(commands: &Forwarding) -> Option<Long> {
         match &commands.commands[..] {
-            [only] if only.spec.name == "keys" => Some(Long::Names(Names::default())),
+            [only] if let Some(listing) = Listing::of(only.spec) => Some(Long::Listing(listing)),
             _ => Values::of(commands).map(Long::Values),
         }
     }

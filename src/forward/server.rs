@@ -379,7 +379,7 @@ async fn put_results(node: &NodeContext, results: Vec<u8>, out: &mut Vec<u8>) {
     // Reports that are attached later must not move the buffer.
     out.reserve(results.len() + results.len().min(2 * FEED_ATTACHED_READS_BYTES_MAX));
     put(&Message::Forwarded(Forwarded::Reply(&[])), out);
-    Pace::append(node, out, &[results]).await;
+    Pace::append(node, out, results).await;
     set_length(&mut out[at..]);
 }
 

@@ -9,7 +9,7 @@ use crate::clock;
 use crate::command::reply::ReplyWriter;
 use crate::command::reply::errors::{MANY_NAMES, NOT_SERVED};
 use crate::command::spec::Spec;
-use crate::dispatch::{Caller, ClusterView, Origin, Pace, encoded};
+use crate::dispatch::{Caller, ClusterView, Origin, encoded};
 use crate::engine::Found;
 use crate::limits::{FORWARD_SCAN_COUNT_MAX, FORWARD_SCAN_RUNS_MAX, FORWARD_VALUES_BYTES};
 use crate::resp::{Encoder, Output, number, split_command, write_command};
@@ -21,7 +21,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 impl Exchange {
-    /// Carries out DBSIZE, SCAN, RANDOMKEY, FLUSHALL or FLUSHDB, or the parts of a search query.
+    /// Carries out DBSIZE, SCAN, RANDOMKEY, FLUSHALL or FLUSHDB.
     pub(super) async fn on_all_keys(&self, spec: &Spec, command: &Request) -> Bytes {
         let put_together = match spec.name {
             "scan" => return self.scan(command, &self.visible_groups(command, true)).await,
@@ -29,17 +29,6 @@ impl Exchange {
                 return self.on_pinned(command).await;
             }
             "randomkey" => return self.random_key(command).await,
-            // Cluster clients ask only one node, so a query covers the slots of all listeners.
-            "ft.search" => {
-                let parts = self.everywhere(spec, command, GroupSet::of(command.caller.database));
-                let (parts, mut all) =
-                    (parts.await.unwrap_or_else(|error| vec![error]), Vec::new());
-                if let [only] = &parts[..] {
-                    return only.clone();
-                }
-                Pace::append(self.server.node(), &mut all, &parts).await;
-                return all.into();
-            }
             "dbsize" => |replies: &[Bytes]| sum(replies),
             _ => |_: &[Bytes]| Some(Bytes::from_static(b"+OK\r\n")),
         };
@@ -262,6 +251,23 @@ fn empty_run(reply: &Bytes, last: Group) -> Option<u64> {
     (*reply == empty).then_some(next)
 }
 
+/// A command on all keys whose reply comes in parts.
+pub(super) enum Listing {
+    Names(Names),
+    /// The replies of the primaries to a search query, once all have arrived, or one error.
+    Results(Option<std::vec::IntoIter<Bytes>>),
+}
+
+impl Listing {
+    pub(super) fn of(spec: &Spec) -> Option<Listing> {
+        match spec.name {
+            "keys" => Some(Listing::Names(Names::default())),
+            "ft.search" => Some(Listing::Results(None)),
+            _ => None,
+        }
+    }
+}
+
 /// State of KEYS.
 #[derive(Default)]
 pub(super) enum Names {
@@ -273,8 +279,26 @@ pub(super) enum Names {
 }
 
 impl Exchange {
+    /// The next part of the reply; `None` if there are no more.
+    pub(super) async fn next_part(
+        &self,
+        listing: &mut Listing,
+        command: &Request,
+    ) -> Option<Bytes> {
+        match listing {
+            Listing::Names(names) => self.more_names(names, command).await,
+            Listing::Results(Some(replies)) => replies.next(),
+            Listing::Results(replies @ None) => {
+                // Cluster clients ask only one node, so a query covers the slots of all listeners.
+                let groups = GroupSet::of(command.caller.database);
+                let all = self.everywhere(command.commands.first()?.spec, command, groups).await;
+                replies.insert(all.unwrap_or_else(|error| vec![error]).into_iter()).next()
+            }
+        }
+    }
+
     /// The next names, the first ones after the head of the reply; `None` if there are no more.
-    pub(super) async fn more_names(&self, names: &mut Names, command: &Request) -> Option<Bytes> {
+    async fn more_names(&self, names: &mut Names, command: &Request) -> Option<Bytes> {
         let mut out = Output::new();
         let mut answer = Encoder::new(&mut out, command.version);
         if let Names::Unknown = names {

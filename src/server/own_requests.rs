@@ -6,7 +6,7 @@ use crate::command::spec::{self, CommandId};
 use crate::dispatch::{Caller, NoSession, Origin, RemoteRequest};
 use crate::limits::commands::{OWN_REQUEST_RETRY_MS, OWN_REQUEST_WAIT_MS_MAX};
 use crate::resp::{Forwarding, Scope, Version};
-use crate::worker::Shared;
+use crate::worker::{Later, Shared};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use std::sync::Arc;
@@ -42,7 +42,9 @@ impl OwnRequests {
     /// Runs one command or transaction, and returns its reply.
     pub(super) async fn run(&self, request: Forwarding) -> Result<Bytes, String> {
         match self.shared.views.is_on() {
-            true => Ok(forward(&self.shared, self.caller, request).await?),
+            true => {
+                Ok(forward(&self.shared, self.caller, request)?.next().await.unwrap_or_default())
+            }
             false => self.run_here(&request.requests).await,
         }
     }
@@ -69,12 +71,12 @@ impl OwnRequests {
     }
 }
 
-/// Forwards a request whose reply comes in one part.
-pub(super) async fn forward(
+/// Forwards a request, and returns the parts of its reply.
+pub(super) fn forward(
     shared: &Shared,
     caller: Caller,
     request: Forwarding,
-) -> Result<Bytes, &'static str> {
+) -> Result<Later, &'static str> {
     let forwarder = shared.others.forwarder.get().ok_or(NO_CLUSTER)?;
-    Ok(forwarder.forward(caller, request).next().await.unwrap_or_default())
+    Ok(forwarder.forward(caller, request))
 }

@@ -85,8 +85,8 @@ fn any_node_and_port_answers_for_the_whole_database() {
         check_answered(&mut nodes.client(3), &query, "*1\r\n:0\r\n");
     }
 
-    // Long parts are encoded, copied and decoded in several turns.
-    let (mut client, padding) = (nodes.plain(1), "x".repeat(3000));
+    // Long parts are encoded, copied and decoded in several turns, and freed by another thread.
+    let (mut client, padding) = (nodes.plain(1), "x".repeat(30_000));
     (0..DOCUMENTS).for_each(|n| accept(&mut client, &format!("HMSET item:{n} pad {padding}{n}")));
     let found = send(&mut client, &QUERY.replace("RETURN 1 n", "RETURN 1 pad")).array();
     assert_eq!(found.len(), 1 + 2 * DOCUMENTS);

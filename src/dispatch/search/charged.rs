@@ -1,10 +1,12 @@
 //! Counts the rows of a query among the client buffers until they are freed.
 //!
 //! A query that runs to its end frees its rows step by step. One that fails or is abandoned cannot
-//! take further turns, so the thread `results` frees them if they are many.
+//! take further turns, so the thread `results` frees them if they are many. It also frees long
+//! messages, which cannot be freed in parts.
 
 use crate::dispatch::{BufferCharge, NodeContext};
-use crate::limits::queries::{RESULTS_DISCARDED_MAX, RESULTS_PART_BYTES};
+use crate::limits::queries::{MESSAGE_FREED_BYTES_MAX, RESULTS_DISCARDED_MAX, RESULTS_PART_BYTES};
+use bytes::Bytes;
 use std::ops::{Deref, DerefMut};
 use std::sync::OnceLock;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -12,6 +14,9 @@ use std::thread;
 use tokio::sync::oneshot;
 
 const PRESENT: &str = "only `map` and `drop` take the value";
+
+/// A multiple of the page size on all supported systems.
+const PAGE_BYTES_MAX: usize = 64 * 1024;
 
 static DISCARDED: OnceLock<SyncSender<Box<dyn Send>>> = OnceLock::new();
 
@@ -61,10 +66,43 @@ impl<T: Send + 'static> DerefMut for Charged<T> {
 impl<T: Send + 'static> Drop for Charged<T> {
     fn drop(&mut self) {
         if let Some(large) = self.0.take_if(|(_, charge)| charge.bytes() > RESULTS_PART_BYTES) {
-            // If the queue is full or its thread could not start, the rows are freed here.
-            drop(DISCARDED.get_or_init(start_thread).try_send(Box::new(large)));
+            discard(Box::new(large));
         }
     }
+}
+
+/// A message between nodes that is cheap to drop, whatever its length.
+pub(crate) struct MessageBuffer<B: AsRef<[u8]> + Default + Into<Bytes>>(pub(crate) B);
+
+impl<B: AsRef<[u8]> + Default + Into<Bytes>> Drop for MessageBuffer<B> {
+    fn drop(&mut self) {
+        if self.0.as_ref().len() > MESSAGE_FREED_BYTES_MAX {
+            discard(Box::new(Pages(std::mem::take(&mut self.0).into())));
+        }
+    }
+}
+
+/// Returns a buffer's pages to the system when it is dropped. The allocator would leave that to the
+/// next thread that uses it, which is usually a worker.
+struct Pages(Bytes);
+
+impl Drop for Pages {
+    fn drop(&mut self) {
+        let Ok(mut buffer) = std::mem::take(&mut self.0).try_into_mut() else { return };
+        let skipped = buffer.as_ptr().align_offset(PAGE_BYTES_MAX).min(buffer.len());
+        let pages = buffer[skipped..].as_chunks_mut::<PAGE_BYTES_MAX>().0;
+        for part in pages.chunks_mut(MESSAGE_FREED_BYTES_MAX / PAGE_BYTES_MAX) {
+            // SAFETY: this only zeroes whole pages within a buffer that has no other owner.
+            unsafe {
+                libc::madvise(part.as_mut_ptr().cast(), size_of_val(part), libc::MADV_DONTNEED)
+            };
+        }
+    }
+}
+
+fn discard(value: Box<dyn Send>) {
+    // If the queue is full or its thread could not start, the value is freed here.
+    drop(DISCARDED.get_or_init(start_thread).try_send(value));
 }
 
 fn start_thread() -> SyncSender<Box<dyn Send>> {

@@ -6,7 +6,7 @@ mod flush;
 mod pace;
 mod remote;
 
-pub(crate) use charged::{Charged, results_freed};
+pub(crate) use charged::{Charged, MessageBuffer, results_freed};
 pub(super) use flush::IndexRemoval;
 pub(crate) use pace::Pace;
 pub(crate) use remote::{decode_parts, is_query_part, query_part};

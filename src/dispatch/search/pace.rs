@@ -1,6 +1,6 @@
 //! Divides the time of a query into turns, and ends it at its timeout.
 
-use super::QUERY_TIMED_OUT;
+use super::{MessageBuffer, QUERY_TIMED_OUT};
 use crate::clock;
 use crate::dispatch::NodeContext;
 use crate::limits::queries::{
@@ -52,17 +52,15 @@ impl Pace {
 
     /// Appends encoded results to a buffer, in turns if they are long. Both copies count among the
     /// node's buffers meanwhile.
-    pub(crate) async fn append(node: &NodeContext, out: &mut Vec<u8>, parts: &[impl AsRef<[u8]>]) {
-        let bytes = parts.iter().map(|part| part.as_ref().len()).sum();
+    pub(crate) async fn append(node: &NodeContext, out: &mut Vec<u8>, results: Vec<u8>) {
+        let results = MessageBuffer(results);
         let (mut pace, mut charge) = (Pace::new(Some(QUERY_MS_MAX)), node.buffers.charge());
-        charge.set(2 * bytes);
-        out.reserve(bytes);
-        for part in parts {
-            for piece in part.as_ref().chunks(RESULTS_PART_BYTES) {
-                out.extend_from_slice(piece);
-                // The caller's own clock decides whether the query has timed out.
-                let _ = pace.end_step().await;
-            }
+        charge.set(2 * results.0.len());
+        out.reserve(results.0.len());
+        for piece in results.0.chunks(RESULTS_PART_BYTES) {
+            out.extend_from_slice(piece);
+            // The caller's own clock decides whether the query has timed out.
+            let _ = pace.end_step().await;
         }
     }
 

@@ -7,7 +7,7 @@
 //!
 //! The fingerprint ensures that all nodes use the same definition of the index.
 
-use super::{CHANGING, Charged, NodeResults, Pace, QueryFailure, results_freed};
+use super::{CHANGING, Charged, MessageBuffer, NodeResults, Pace, QueryFailure, results_freed};
 use crate::clock;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{SearchOp, SessionOp};
@@ -19,6 +19,7 @@ use crate::dispatch::{
 };
 use crate::limits::queries::QUERY_DEFINITION_MS_MAX;
 use crate::resp::{Forwarding, Scope, Version, number, outcomes, split_command};
+use bytes::Bytes;
 use cluster::message::Undone;
 use search::{Definition, Operation, Partial, PartialDecoder, Request};
 use std::sync::Arc;
@@ -42,16 +43,17 @@ pub(crate) fn is_query_part(command: &[u8]) -> bool {
     first_name(command) == NAME
 }
 
-/// Decodes the replies of all nodes. Their rows take the place of the replies in the charge.
+/// Decodes the reply of each node. Its rows take the place of the reply in the charge.
 pub(crate) async fn decode_parts(
     node: &NodeContext,
-    mut replies: &[u8],
+    replies: Vec<MessageBuffer<Bytes>>,
     pace: &mut Pace,
 ) -> Result<Charged<NodeResults>, String> {
-    let (mut results, encoded_bytes) = (Charged::new(node, NodeResults::default()), replies.len());
+    let mut results = Charged::new(node, NodeResults::default());
+    let encoded_bytes: usize = replies.iter().map(|reply| reply.0.len()).sum();
     let bytes = |it: &NodeResults| encoded_bytes.max(it.partials.iter().map(Partial::bytes).sum());
-    while results.partials.is_empty() || !replies.is_empty() {
-        let (part, counts_accesses) = take_part(&mut replies)?;
+    for reply in replies {
+        let (part, counts_accesses) = split_reply(&reply.0)?;
         let (mut decoder, partial) = PartialDecoder::begin(part).map_err(|it| it.to_string())?;
         let (at, mut has_more) = (results.partials.len(), true);
         results.partials.push(partial);
@@ -62,40 +64,40 @@ pub(crate) async fn decode_parts(
             pace.end_step().await?;
         }
     }
-    Ok(results)
+    if results.partials.is_empty() { Err(INVALID.into()) } else { Ok(results) }
 }
 
-/// Takes one node's results from the front of `replies`, and whether that node counts accesses.
-fn take_part<'a>(replies: &mut &'a [u8]) -> Result<(&'a [u8], bool), String> {
-    let all = *replies;
-    let error = || outcomes(all).next().flatten().unwrap_or(INVALID);
-    let (len, from) = number(all, 0, b'$').ok_or_else(error)?;
-    let split = usize::try_from(len).ok().and_then(|len| all[from..].split_at_checked(len));
-    let Some(([results @ .., counts], [b'\r', b'\n', rest @ ..])) = split else {
-        return Err(INVALID.into());
-    };
-    *replies = rest;
-    Ok((results, *counts == 1))
+/// A node's encoded results, and whether it counts accesses.
+fn split_reply(reply: &[u8]) -> Result<(&[u8], bool), String> {
+    let error = || outcomes(reply).next().flatten().unwrap_or(INVALID);
+    let (len, from) = number(reply, 0, b'$').ok_or_else(error)?;
+    match usize::try_from(len).ok().and_then(|len| reply[from..].split_at_checked(len)) {
+        Some(([results @ .., counts], b"\r\n")) => Ok((results, *counts == 1)),
+        _ => Err(INVALID.into()),
+    }
 }
 
 /// The reply with this node's results.
 async fn encode_part(
-    node: &NodeContext,
     mut results: Charged<NodeResults>,
     pace: &mut Pace,
 ) -> Result<Vec<u8>, &'static str> {
-    let (mut part, mut reply) = (Vec::new(), Vec::new());
+    // The length has a fixed width, so that it can be filled in without moving the rows.
+    let head = |len: usize| format!("${len:010}\r\n").into_bytes();
+    let mut buffer = MessageBuffer(head(0));
+    let (from, reply) = (buffer.0.len(), &mut buffer.0);
     for partial in &mut results.partials {
-        partial.begin_encoding(&mut part);
-        while partial.encode_step(&mut part) {
+        partial.begin_encoding(reply);
+        while partial.encode_step(reply) {
             pace.end_step().await?;
         }
     }
-    let head = format!("${}\r\n", part.len() + 1);
-    let tail = [u8::from(results.counts_accesses), b'\r', b'\n'];
     results.charge().set(0);
-    Pace::append(node, &mut reply, &[head.as_bytes(), &part[..], &tail[..]]).await;
-    Ok(reply)
+    reply.push(results.counts_accesses.into());
+    let len = reply.len() - from;
+    reply[..from].copy_from_slice(&head(len));
+    reply.extend_from_slice(b"\r\n");
+    Ok(std::mem::take(reply))
 }
 
 impl RemoteRequest<'_> {
@@ -147,7 +149,7 @@ impl RemoteRequest<'_> {
         let mut pace = Pace::new(request.timeout_ms());
         let query = (self.caller, &Arc::new(request));
         let (results, condition) = node.run_query(query, self.groups, &mut pace).await?;
-        Ok((encode_part(node, results, &mut pace).await?, condition))
+        Ok((encode_part(results, &mut pace).await?, condition))
     }
 
     /// Applies this node's state and its version of the user's rules.

@@ -8,15 +8,15 @@ use crate::clock;
 use crate::command::reply::errors::NOT_SERVED;
 use crate::command::spec::{self, CommandId};
 use crate::dispatch::{
-    BufferCharge, Caller, Charged, NodeResults, Pace, QueryFailure, decode_parts, query_part,
-    results_freed,
+    BufferCharge, Caller, Charged, MessageBuffer, NodeResults, Pace, QueryFailure, decode_parts,
+    query_part, results_freed,
 };
 use crate::limits::queries::{DELETE_DOCUMENTS_MS_MAX, QUERY_RETRY_MS};
 use crate::resp::{Forwarding, outcomes};
 use crate::server::own_requests::{OwnRequests, forward};
 use crate::worker::Shared;
 use cluster::group_set::GroupSet;
-use futures_util::FutureExt;
+use futures_util::{FutureExt, StreamExt};
 use search::{Definition, KEYS_PER_NODE_MAX, Merge, Operation, Request, Results};
 use std::sync::Arc;
 use std::time::Duration;
@@ -139,8 +139,9 @@ impl ClientQuery {
     /// Has each group covered exactly once, by its primary.
     async fn run_everywhere(&self, pace: &mut Pace) -> Result<Charged<NodeResults>, String> {
         let part = self.part.clone().ok_or(NOT_SERVED)?;
-        let replies = pace.wait_for(forward(&self.shared, self.caller, part)).await??;
-        decode_parts(&self.shared.node, &replies, pace).await
+        let replies = forward(&self.shared, self.caller, part)?.map(MessageBuffer);
+        let replies = pace.wait_for(replies.collect()).await?;
+        decode_parts(&self.shared.node, replies, pace).await
     }
 
     /// Counts the returned documents as accesses. The client does not wait for other nodes.
