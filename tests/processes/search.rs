@@ -103,6 +103,43 @@ fn any_node_and_port_answers_for_the_whole_database() {
     assert_complete(nodes.standalone_port(1));
 }
 
+#[test]
+fn silent_nodes_end_a_query_at_its_timeout_and_a_flush_is_not_repeated() {
+    let nodes = Nodes::steady();
+    let mut client = nodes.plain(1);
+    fill(&mut client);
+    eventually("a complete result", || is_complete(&mut client));
+    // Without a majority there is no failover, and the index cannot be dropped.
+    (2..=3).for_each(|number| nodes.pause(number));
+    let query = ["FT.SEARCH", "items", "*", "TIMEOUT", "200"];
+    client.check(&query, "-ERR Timeout limit was reached\r\n");
+    // A flush that is repeated until its deadline ends with CLUSTERDOWN instead.
+    let reply = send(&mut client, "FLUSHDB");
+    assert!(matches!(&reply, Reply::Error(text) if text.starts_with("UNCERTAIN ")), "{reply:?}");
+}
+
+#[test]
+fn queries_of_2000_clients_are_complete_or_an_error() {
+    assert!(testkit::raise_descriptor_limit(4000) >= 4000);
+    let nodes = Nodes::steady();
+    fill(&mut nodes.plain(1));
+    assert_complete(nodes.port(1));
+    let mut clients = Vec::from_iter((0..2000).map(|_| nodes.client(1)));
+    for (n, client) in clients.iter_mut().enumerate() {
+        client.send(format!("FT.SEARCH items * NOCONTENT SORTBY n LIMIT {} 1\r\n", n % 10));
+    }
+    let mut complete = 0;
+    for (n, client) in clients.iter_mut().enumerate() {
+        let reply = testkit::acl::next(client);
+        if !TEMPORARY.iter().any(|code| reply.starts_with(&format!("-{code}"))) {
+            assert_eq!(reply, format!("[:{DOCUMENTS} item:{}]", n % 10));
+            complete += 1;
+        }
+    }
+    assert!(complete > 0);
+    assert_complete(nodes.port(1));
+}
+
 /// Sets a flag when it is dropped, so that a failing test also ends its threads.
 struct StopOnDrop<'a>(&'a AtomicBool);
 

@@ -1,6 +1,7 @@
 //! Tests everything from a request's options to its reply. Each document is the only match of a
 //! node of its own, so no index takes part.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::{
@@ -196,6 +197,26 @@ fn reducers_and_expressions_compute_values() {
     ] {
         let (args, reply) = (format!("* GROUPBY 0 {step} AS x"), format!("*2 :1 %1 x {value}"));
         check(Operation::Aggregate, &[(&args, &reply)]);
+    }
+}
+
+#[test]
+fn a_sample_has_distinct_rows_from_all_parts_of_its_group() {
+    let args = "* GROUPBY 0 REDUCE RANDOM_SAMPLE 2 @n 200";
+    let (request, mut partial) =
+        (partials(Operation::Aggregate, args).unwrap().0, Partial::default());
+    for n in 0..2000 {
+        let (key, text) = (format!("{n:04}"), format!(r#"{{"n":{n}}}"#));
+        let row = request.row(key.as_bytes(), 0.0, &[], Content::Json(text.as_bytes()));
+        partial.rows.push(row.unwrap());
+    }
+    let mut results = finish(Merge::new(request, vec![partial], usize::MAX)).unwrap();
+    let text = reply(&mut results, 1, false);
+    let values = text.split_once("*200 ").unwrap().1.split(' ');
+    let sample: BTreeSet<u32> = values.map(|n| n.parse().unwrap()).collect();
+    assert_eq!(sample.len(), 200);
+    for start in [0, 500, 1000, 1500] {
+        assert!((30..70).contains(&sample.range(start..start + 500).count()), "{sample:?}");
     }
 }
 
