@@ -65,6 +65,8 @@ pub const DIRECT_FORWARDING_PROTOCOL: u16 = 20;
 pub const FILTERS_PROTOCOL: u16 = 21;
 /// The definitions of search indexes, and forwarded queries.
 pub const SEARCH_PROTOCOL: u16 = 22;
+/// Search indexes in other languages than English.
+pub const LANGUAGES_PROTOCOL: u16 = 23;
 
 /// The version that another running node must support: that of the previous release.
 pub const OLDEST_PEER_PROTOCOL: u16 = STANDBY_PROTOCOL;
@@ -73,7 +75,7 @@ pub const OLDEST_PEER_RELEASE: &str = "0.1.1";
 
 /// The versions of the clusters in which this release can run. A cluster that an earlier release
 /// has stored keeps its version until all its nodes have started again, so this begins at 1.
-pub const PROTOCOLS: Protocols = Protocols { min: 1, max: SEARCH_PROTOCOL };
+pub const PROTOCOLS: Protocols = Protocols { min: 1, max: LANGUAGES_PROTOCOL };
 
 #[cfg(test)]
 mod tests {
@@ -106,6 +108,7 @@ mod tests {
         assert_eq!(super::DIRECT_FORWARDING_PROTOCOL, 20);
         assert_eq!(super::FILTERS_PROTOCOL, 21);
         assert_eq!(super::SEARCH_PROTOCOL, 22);
-        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 22));
+        assert_eq!(super::LANGUAGES_PROTOCOL, 23);
+        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 23));
     }
 }

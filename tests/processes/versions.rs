@@ -1,7 +1,7 @@
 //! Upgrades between message versions. The nodes are whole ones within the test's process, which
 //! register other versions than this program has. `tests/slow/upgrade.rs` uses a real release.
 
-use cluster::features::{OLDEST_PEER_PROTOCOL, PROTOCOLS};
+use cluster::features::{LANGUAGES_PROTOCOL, OLDEST_PEER_PROTOCOL, PROTOCOLS};
 use cluster::node::Protocols;
 use crabcache::config::Config;
 use crabcache::node::{Environment, NodeError, run_with};
@@ -228,4 +228,17 @@ fn indexes_are_refused_until_the_last_node_is_upgraded() {
     check_answered(&mut client, &CREATE, "+OK\r\n");
     check_answered(&mut world.nodes.plain(3), &["FT.SEARCH", "index", "*"], "*1\r\n:0\r\n");
     (1..=3).for_each(|number| world.stop(number));
+}
+
+#[test]
+fn an_index_in_another_language_waits_for_the_upgrade() {
+    let mut world = World { nodes: Nodes::prepare(1, &[], (0, "")), running: BTreeMap::new() };
+    for (protocol, reply) in [(LANGUAGES_PROTOCOL - 1, "-ERR LANGUAGE is not"), (CURRENT, "+OK")] {
+        world.start(1, 1, protocol);
+        world.until_well(protocol);
+        let words = ["FT.CREATE", "texts", "LANGUAGE", "german", "SCHEMA", "text", "TEXT"];
+        let answer = answered(&mut world.nodes.plain(1), &words);
+        assert!(answer.starts_with(reply), "{answer}");
+        world.stop(1);
+    }
 }

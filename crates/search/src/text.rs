@@ -11,7 +11,7 @@ const STOP_WORDS: [&[u8]; 33] = [
 ];
 
 /// Longer terms are not words of a language, and are their own stems.
-const STEMMED_BYTES_MAX: usize = 128;
+const STEMMED_CHARS_MAX: usize = 64;
 
 /// The latitude at which the Web Mercator projection ends, as for GEOADD.
 const LATITUDE_MAX: f64 = 85.051_128_78;
@@ -72,7 +72,7 @@ pub(crate) fn words(text: &[u8], stop_words: &StopWords, mut visit: impl FnMut(&
 /// The stem of a term, which may be the term itself.
 pub(crate) fn stem(term: &[u8], language: Language) -> Vec<u8> {
     match str::from_utf8(term) {
-        Ok(word) if word.len() <= STEMMED_BYTES_MAX => {
+        Ok(word) if word.chars().nth(STEMMED_CHARS_MAX).is_none() => {
             let stem = Stemmer::new(language).stem(word);
             // Some stemmers remove a word that consists only of an ending.
             if stem.is_empty() { term.to_vec() } else { stem.into_owned().into_bytes() }

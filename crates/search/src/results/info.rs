@@ -3,7 +3,7 @@
 use super::{Writer, entry};
 use crate::partial::Statistics;
 use crate::schema::{Definition, Field, FieldKind};
-use crate::text::{Language, StopWords};
+use crate::text::StopWords;
 
 pub(super) fn write(
     definition: &Definition,
@@ -43,7 +43,7 @@ pub(super) fn write(
     out.map(5 + integers.len() + doubles.len() + usize::from(has_stop_words));
     entry(out, "index_name").bulk(definition.name());
     entry(out, "index_options").array(0);
-    let has_language = definition.language != Language::English;
+    let has_language = definition.has_language();
     entry(out, "index_definition").map(3 + usize::from(has_language));
     entry(out, "key_type").simple(definition.source().name());
     write_list(definition.prefixes(), entry(out, "prefixes"));

@@ -3,7 +3,7 @@
 
 use super::{Definition, Field, FieldKind};
 use crate::Error;
-use crate::text::{Language, StopWords};
+use crate::text::StopWords;
 
 const COMMAND: &str = "FT.CREATE";
 
@@ -16,7 +16,7 @@ impl Definition {
         if let StopWords::Custom(words) = &self.stop_words {
             command.word("STOPWORDS").list(words);
         }
-        if self.language != Language::English {
+        if self.has_language() {
             command.word("LANGUAGE").word(self.language.name());
         }
         command.word("SCHEMA");

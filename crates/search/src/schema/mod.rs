@@ -109,6 +109,11 @@ impl Definition {
         &self.name
     }
 
+    /// Whether its text is stemmed in another language than English, which is the default.
+    pub fn has_language(&self) -> bool {
+        self.language != Language::English
+    }
+
     /// The type of the indexed keys.
     pub fn source(&self) -> Source {
         self.source
