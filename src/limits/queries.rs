@@ -31,6 +31,8 @@ pub const RESULTS_BYTES_MAX: usize = 256 * 1024 * 1024;
 pub const RESULTS_PART_BYTES: usize = 64 * 1024;
 /// The longest message between nodes that a worker frees itself.
 pub const MESSAGE_FREED_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// While longer ones of this total size wait for the thread `results`, workers free those too.
+pub const MESSAGES_DISCARDED_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Results that wait for the thread that frees them. Further ones are freed by their workers.
 pub const RESULTS_DISCARDED_MAX: usize = 4096;
 /// Reports of accesses on their way to other nodes. Further ones are dropped.

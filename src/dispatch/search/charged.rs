@@ -5,10 +5,14 @@
 //! messages, which cannot be freed in parts.
 
 use crate::dispatch::{BufferCharge, NodeContext};
-use crate::limits::queries::{MESSAGE_FREED_BYTES_MAX, RESULTS_DISCARDED_MAX, RESULTS_PART_BYTES};
+use crate::limits::queries::{
+    MESSAGE_FREED_BYTES_MAX, MESSAGES_DISCARDED_BYTES_MAX, RESULTS_DISCARDED_MAX,
+    RESULTS_PART_BYTES,
+};
 use bytes::Bytes;
 use std::ops::{Deref, DerefMut};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 use tokio::sync::oneshot;
@@ -19,6 +23,8 @@ const PRESENT: &str = "only `map` and `drop` take the value";
 const PAGE_BYTES_MAX: usize = 64 * 1024;
 
 static DISCARDED: OnceLock<SyncSender<Box<dyn Send>>> = OnceLock::new();
+/// The size of the messages in that queue.
+static DISCARDED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// A value with rows, and the charge for their memory.
 pub(crate) struct Charged<T: Send + 'static>(Option<(T, BufferCharge)>);
@@ -76,7 +82,11 @@ pub(crate) struct MessageBuffer<B: AsRef<[u8]> + Default + Into<Bytes>>(pub(crat
 
 impl<B: AsRef<[u8]> + Default + Into<Bytes>> Drop for MessageBuffer<B> {
     fn drop(&mut self) {
-        if self.0.as_ref().len() > MESSAGE_FREED_BYTES_MAX {
+        let len = self.0.as_ref().len();
+        if len > MESSAGE_FREED_BYTES_MAX
+            && DISCARDED_BYTES.load(Relaxed) < MESSAGES_DISCARDED_BYTES_MAX
+        {
+            DISCARDED_BYTES.fetch_add(len, Relaxed);
             discard(Box::new(Pages(std::mem::take(&mut self.0).into())));
         }
     }
@@ -88,6 +98,7 @@ struct Pages(Bytes);
 
 impl Drop for Pages {
     fn drop(&mut self) {
+        DISCARDED_BYTES.fetch_sub(self.0.len(), Relaxed);
         let Ok(mut buffer) = std::mem::take(&mut self.0).try_into_mut() else { return };
         let skipped = buffer.as_ptr().align_offset(PAGE_BYTES_MAX).min(buffer.len());
         let pages = buffer[skipped..].as_chunks_mut::<PAGE_BYTES_MAX>().0;
