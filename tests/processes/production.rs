@@ -428,6 +428,8 @@ fn migrate_sends_the_admins_login_only_to_its_cluster() {
     let (address, ca) =
         (other.operate("printf $CRABCACHE_NODES"), other.path("cluster/tls-ca.crt"));
     site.refused(&format!("{migrate} --to {address} --cacert {}", ca.display()), "NOAUTH");
+    let plain = testkit::Node::start(&["server.requirepass=secret"]);
+    site.refused(&format!("CRABCACHE_TLS=false {migrate} --to {}", plain.address()), "NOAUTH");
     // An address that is not listed, like that of a load balancer.
     site.operate(&format!("{migrate} --to 127.0.0.1:${{CRABCACHE_NODES##*:}} --sni localhost"));
 }

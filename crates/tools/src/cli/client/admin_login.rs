@@ -20,7 +20,7 @@ impl Endpoint {
         let nodes = NAMES.read("NODES").unwrap_or_default();
         if !is_admin
             || nodes.split(',').any(|node| node.trim() == usual.address)
-            || with_cluster_ca(url.clone(), options).is_ok_and(|it| is_crabcache(&it))
+            || with_cluster_trust(url.clone(), options).is_some_and(|it| is_crabcache(&it))
         {
             return Ok(usual);
         }
@@ -36,18 +36,18 @@ impl Endpoint {
     }
 }
 
-/// An endpoint that accepts only certificates of the cluster's own CA, if it has one.
-fn with_cluster_ca(url: Url, options: &ConnectOptions) -> Result<Endpoint, String> {
+/// An endpoint that trusts only the CAs of `admin.env`. `None` if the cluster uses TLS, but the
+/// connection would not.
+fn with_cluster_trust(url: Url, options: &ConnectOptions) -> Option<Endpoint> {
+    let needs_tls = NAMES.read("ADDRESS").is_some_and(|address| address.starts_with("rediss://"));
     let mut options = options.clone();
-    if NAMES.read("CACERT").is_some() {
-        options.tls.tls = options.tls.is_requested(NAMES)?;
-        (options.tls.cacert, options.tls.server_cert) = (None, None);
-    }
-    Endpoint::new(url, &options, NAMES)
+    options.tls.tls = options.tls.is_requested(NAMES).ok()?;
+    (options.tls.cacert, options.tls.server_cert) = (None, None);
+    Endpoint::new(url, &options, NAMES).ok().filter(|it| it.tls.is_some() || !needs_tls)
 }
 
-/// Finds out without a login. A node knows this command and checks its arguments first, whereas
-/// Redis reports an unknown command, and Valkey that or NOAUTH.
+/// Whether the server is a CrabCache. Sends no credentials: a node checks this command's arguments
+/// first, whereas Redis reports an unknown command, and Valkey that or NOAUTH.
 fn is_crabcache(endpoint: &Endpoint) -> bool {
     let client = Client::connect(endpoint, ClientLimits::ADMIN);
     let reply = client.and_then(|mut client| client.call(&[b"CRABCACHE"]));
