@@ -101,6 +101,8 @@ fn producers_reach_a_redis_that_can_load_them_and_their_loss_is_named() {
     for target in [&older, &current] {
         target.connect().run(["FLUSHALL"]);
     }
+    // The target's version shows the loss even if its streams cannot be inspected.
+    older.connect().run(["ACL SETUSER default -xinfo"]);
     for command in [format!("migrate --from {address}"), format!("import {path}/dump.rdb")] {
         let command = format!("{command} --replace -a {}", older.address);
         run(&command).expect(1, &["1 keys", "without their IDMP IDs", "--allow-partial"]);

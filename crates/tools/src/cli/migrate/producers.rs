@@ -56,10 +56,10 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Notes a loss if the target's reply to XINFO STREAM shows one.
+/// Notes a loss if the target's version or its reply to XINFO STREAM shows one.
 pub(super) fn compare(target: &mut Target, info: &Reply, sent: &Idempotence) {
     let has_long_id = sent.producers.iter().any(|it| it.name.len() > PRODUCER_ID_BYTES_MAX);
-    if lacks(info, sent) || has_long_id && target.server.is_crabcache {
+    if target.drops_producers() || lacks(info, sent) || has_long_id && target.server.is_crabcache {
         let is_needed = is_needed_by_producers(sent, target.now_ms());
         target.has_lost_producers |= is_needed;
         target.has_lost_unused_settings |= !is_needed && !sent.has_default_settings();

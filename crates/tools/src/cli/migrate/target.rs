@@ -139,6 +139,11 @@ impl Target {
         }
     }
 
+    /// Whether the target's RDB version has no place for the producers of a stream.
+    pub(super) fn drops_producers(&self) -> bool {
+        self.rdb_version.is_some_and(|version| version != rdb::VERSION_PRODUCERS)
+    }
+
     /// The time by the target's clock.
     pub(super) fn now_ms(&self) -> u64 {
         clock::now().0.saturating_add_signed(self.clock_offset_ms)
