@@ -2,12 +2,17 @@
 
 use super::Dispatch;
 use crate::clock;
-use crate::limits::scale::{LOAD_BATCH_NANOS, LOAD_SAMPLE_EVERY, LOAD_SAMPLE_GAP_NANOS};
+use crate::limits::scale::{
+    LOAD_BATCH_NANOS, LOAD_COSTLY_BATCH_NANOS, LOAD_COSTLY_FACTOR, LOAD_SAMPLE_EVERY,
+    LOAD_SAMPLE_GAP_NANOS,
+};
 use cluster::slot::Group;
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 thread_local! {
+    /// Whether the thread's last measured batch was costly.
+    static WAS_COSTLY: Cell<bool> = const { Cell::new(false) };
     /// When this thread's previous batch began.
     static PREVIOUS_NANOS: Cell<u64> = const { Cell::new(0) };
 }
@@ -47,6 +52,7 @@ impl Sample {
     #[inline]
     pub(super) fn begin(&mut self, began: u64) -> bool {
         let gap = began.saturating_sub(PREVIOUS_NANOS.replace(began));
+        let gap = if WAS_COSTLY.get() { gap.saturating_mul(LOAD_COSTLY_FACTOR) } else { gap };
         let chance = gap.clamp(LOAD_SAMPLE_GAP_NANOS / LOAD_SAMPLE_EVERY, LOAD_SAMPLE_GAP_NANOS);
         let hash = began.wrapping_mul(0x9E37_79B9_7F4A_7C15);
         let is_chosen = hash <= u64::MAX / LOAD_SAMPLE_GAP_NANOS * chance;
@@ -58,8 +64,9 @@ impl Sample {
         is_chosen
     }
 
-    /// Extrapolates from this batch to those that were not chosen.
-    fn extrapolate(&self, nanos: u64) -> u64 {
+    /// Ends the measurement, and extrapolates from this batch to those that were not chosen.
+    fn end(&self, nanos: u64) -> u64 {
+        WAS_COSTLY.set(nanos >= LOAD_COSTLY_BATCH_NANOS);
         nanos.saturating_mul(LOAD_SAMPLE_GAP_NANOS) / self.chance
     }
 }
@@ -75,7 +82,7 @@ impl Dispatch<'_> {
     pub(super) fn end_sample(&self) {
         let (sample, Some(view)) = (&self.tally.sample, self.view) else { return };
         let nanos = clock::thread_nanos().saturating_sub(sample.began_nanos) + LOAD_BATCH_NANOS;
-        let each = sample.extrapolate(nanos) / sample.groups.len().max(1) as u64;
+        let each = sample.end(nanos) / sample.groups.len().max(1) as u64;
         for group in sample.groups.iter().filter(|group| view.primary_of().contains(**group)) {
             self.node.loads.0[usize::from(group.number())].fetch_add(each, Ordering::Relaxed);
         }
@@ -89,13 +96,14 @@ mod tests {
     #[test]
     fn rare_batches_are_all_measured_and_the_estimate_is_unbiased() {
         let (mut sample, mut now) = (Sample::default(), 1 << 40);
-        for (gap_nanos, expected) in [(500_000_003, 6400), (25_000_007, 400), (1_009, 100)] {
+        let cheap = [(500_000_003, 1, 6400), (25_000_007, 1, 400), (1_009, 1, 100)];
+        for (gap_nanos, cost, expected) in cheap.into_iter().chain([(25_000_007, 50_000, 1600)]) {
             let (mut chosen, mut estimate) = (0_u64, 0);
             for _ in 0..6400 {
                 now += gap_nanos;
                 if sample.begin(now) {
                     chosen += 1;
-                    estimate += sample.extrapolate(100);
+                    estimate += sample.end(100 * cost) / cost;
                 }
             }
             assert!(chosen.abs_diff(expected) <= expected / 10, "{chosen} at {gap_nanos}");

@@ -6,6 +6,10 @@ pub use crabcache_control::limits::scale::*;
 pub const LOAD_SAMPLE_EVERY: u64 = 64;
 /// A batch that starts this long after its thread's previous one is always measured.
 pub const LOAD_SAMPLE_GAP_NANOS: u64 = 400_000_000;
+/// After a measured batch that took this much CPU time, …
+pub(crate) const LOAD_COSTLY_BATCH_NANOS: u64 = 250_000;
+/// … batches are measured this many times as often, because a few of them can saturate a worker.
+pub(crate) const LOAD_COSTLY_FACTOR: u64 = 4;
 /// The assumed CPU time of receiving a batch and sending its replies.
 pub const LOAD_BATCH_NANOS: u64 = 4000;
 /// A node is nearly full from this part of its memory limit on.
