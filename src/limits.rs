@@ -107,7 +107,7 @@ pub const EPOLL_WAIT_MS_MIN: u64 = 1;
 pub const LOAD_REST_ROUNDS: u64 = 32;
 /// The load is not measured while a single worker uses less CPU time between two samples.
 pub const LOAD_LIGHT_NANOS: u64 = 16_000_000;
-/// After such a sample, this many further ones count as light without a look at the clock, …
+/// After such a sample, this many further ones count as light without reading the CPU time, …
 pub(crate) const LOAD_LIGHT_SAMPLES: u32 = 3;
 /// … if each has at most this many batches.
 pub(crate) const LOAD_LIGHT_BATCHES: u64 = 16;

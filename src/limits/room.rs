@@ -4,7 +4,7 @@
 pub const INCOMING_STEP_BYTES: usize = 256 * 1024;
 /// Interval at which memory outside the engine is measured while the node's memory use changes.
 pub const OVERHEAD_SAMPLE_MS: u64 = 50;
-/// A change by less than this part of the memory limit does not count for that.
+/// It counts as changing if two samples differ by more than this part of the memory limit.
 pub(crate) const OVERHEAD_CHANGE_PART: u64 = 1024;
 
 const _: () = assert!(INCOMING_STEP_BYTES > super::SHARED_VALUE_BYTES_MIN);

@@ -33,3 +33,32 @@ impl DormantWorkers {
         all.into_iter().flat_map(BTreeMap::into_values).for_each(Waker::wake);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::DormantWorkers;
+    use std::sync::{Arc, mpsc};
+    use std::task::{Wake, Waker};
+
+    struct Reporter(usize, mpsc::Sender<usize>);
+
+    impl Wake for Reporter {
+        fn wake(self: Arc<Reporter>) {
+            self.1.send(self.0).expect("a receiver");
+        }
+    }
+
+    #[test]
+    fn workers_are_dormant_only_while_their_shards_are_checked_and_have_no_work() {
+        let (dormant, (sender, woken)) = (DormantWorkers::default(), mpsc::channel());
+        let waker = |worker| Waker::from(Arc::new(Reporter(worker, sender.clone())));
+        assert!(!dormant.enter(1, &waker(1)));
+        dormant.check(|_| true);
+        assert!((1..=3).all(|worker| dormant.enter(worker, &waker(worker))));
+        dormant.check(|worker| worker == 2);
+        assert_eq!(Vec::from_iter(woken.try_iter()), [2]);
+        dormant.wake_all();
+        assert_eq!(Vec::from_iter(woken.try_iter()), [1, 3]);
+        assert!(!dormant.enter(1, &waker(1)));
+    }
+}

@@ -22,8 +22,8 @@ pub const SEND_BYTES_MAX: usize = 60_000;
 pub const STRAY_PACKETS_MAX: usize = 256;
 /// The standby thread drives a lane whose input has waited for its worker for this long.
 pub const STANDBY_MS: u64 = 20;
-/// It ends a longer pause this soon after it has learned of a record, which may take a tick of the
-/// log.
+/// The delay until that thread checks after it is notified of an unsent record. Together with a
+/// tick of the log, it must fit within [`STANDBY_MS`].
 pub const STANDBY_BELL_MS: u64 = 15;
 /// A worker ends its wait for a timeout that is at least this far ahead, up to a millisecond late.
 /// Nearer ones set the lane's timer, which is precise but costs system calls.
