@@ -32,6 +32,8 @@ struct Queues {
     by_client: BTreeMap<u64, Arc<Ticket>>,
     counts: Counts,
     last_number: u64,
+    /// That number when the rights of a client last changed. The client may not have joined yet.
+    rights_changed_at: u64,
     /// Receives the engine's changes. Registered only while clients are blocked.
     listener: Option<Arc<dyn Listener>>,
 }
@@ -75,6 +77,7 @@ impl Waiters {
         let mut queues = self.queues.lock();
         queues.last_number += 1;
         let ticket = Arc::new(Ticket::new(client, queues.last_number, keys, charge));
+        let earlier = if earlier > queues.rights_changed_at { earlier } else { 0 };
         let misses_nothing = self.enqueue(&mut queues, engine, &ticket, earlier);
         if let Client::Local(id) | Client::Forwarding(id) = ticket.client {
             queues.by_client.insert(id, ticket.clone());
@@ -222,7 +225,9 @@ impl Waiters {
 
     /// Makes a client that is blocked execute its command again, and so have it checked again.
     pub fn wake_client(&self, client: u64) {
-        if let Some(ticket) = self.queues.lock().by_client.get(&client) {
+        let mut queues = self.queues.lock();
+        queues.rights_changed_at = queues.last_number;
+        if let Some(ticket) = queues.by_client.get(&client) {
             ticket.wake();
         }
     }
@@ -244,7 +249,7 @@ impl Listener for Waiters {
         if change == Change::Deadline || !(change.is_of_value() || change == Change::CLAIMABLE) {
             return;
         }
-        // A client looks at its keys after it has joined, under the lock that the caller has now.
+        // The first client of a queue checks its keys again, under the lock that the caller holds.
         let group = database.group_of(key);
         if self.has_queues(group).load(Ordering::Relaxed)
             && let Queues { by_key, last_number, .. } = &mut *self.queues.lock()

@@ -262,7 +262,7 @@ pub(crate) struct Worker {
     spare_requests: SpareRequests,
     /// Commands until the next one that [`HotKeys`] counts.
     until_hot: Cell<usize>,
-    /// The number of the ticket of its client that blocked last.
+    /// The ticket number of the client that blocked last on this worker.
     last_ticket: Cell<u64>,
     /// Whether its script has exceeded its time.
     is_busy: Cell<bool>,

@@ -64,6 +64,8 @@ fn a_reader_checks_again_only_if_one_of_its_keys_may_have_changed() {
     }
     waiters.emptied(Database::SPREAD.group_of(b"k"));
     assert!(checks_again(&["k"]));
+    waiters.wake_client(9);
+    assert!(checks_again(&["k"]));
     // Changes are not recorded for a key without a queue, or whose clients wait on another node.
     let _elsewhere = waiters.join(&engine, Client::Forwarding(8), keys(&["f"], Wants::Entries));
     assert!((0..3).all(|_| checks_again(&["k", "other"]) && checks_again(&["f"])));
