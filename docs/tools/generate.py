@@ -102,7 +102,8 @@ Every command of a node, with its arguments and [ACL categories](../security/use
 `ACL CAT observe` and `ACL CAT operate` list two further categories.
 [Compatibility](compatibility.md) lists what is missing or differs from Redis, and the
 [Sentinel port](../use/sentinel.md#commands) has its own commands. Many summaries are those of
-Redis 7.2; see [NOTICE](../../NOTICE)."""
+Redis 7.2; see [NOTICE](../../NOTICE). In a cluster, commands on keys of several slots are
+[not atomic](../use/routing.md), whatever their summaries say."""
     with running_node(binary) as socket:
         request = ("cli", "-s", socket, "--json", "COMMAND")
         infos, docs = json.loads(ask(binary, *request)), json.loads(ask(binary, *request, "DOCS"))
