@@ -34,6 +34,8 @@ pub enum Mutant {
     IgnoredRollback,
     UnknownHistoryIsCopied,
     DivergenceIsForgotten,
+    IgnoredReadMark,
+    UnreplicatedReadMark,
     UnreplicatedCopy,
     FenceOnlyByPolling,
     GuardIgnoresDetached,

@@ -103,7 +103,8 @@ impl Subscription {
         if let Some(time) = self.copied {
             return self.end_copy(head, from, time);
         }
-        if head.upstream.read_mark(head.link).is_some_and(|mark| mark.epoch < from.epoch)
+        let mark = head.upstream.read_mark(head.link).filter(|_| !Mutant::IgnoredReadMark.is_on());
+        if mark.is_some_and(|mark| mark.epoch < from.epoch)
             || self.held.is_some_and(|held| backlog.is_later(head.group, from, held.time))
         {
             return self.copy_if(head, false);
@@ -223,6 +224,7 @@ impl Head {
         let mark = self.upstream.read_mark(self.link).filter(|it| it.epoch == self.position.epoch);
         match mark.or(seal.map(|seal| seal.at)) {
             _ if !self.has_read_marks => None,
+            Some(_) if Mutant::UnreplicatedReadMark.is_on() => None,
             Some(at) => (self.replicated < at.seq).then_some(Next::Behind(GroupTime(0))),
             None => Some(Next::Mark),
         }

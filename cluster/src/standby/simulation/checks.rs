@@ -3,16 +3,29 @@
 use super::group::{Data, Items, live};
 use super::world::{Cluster, GROUPS};
 use crate::control::{HistoryId, Position};
+use crate::record::{Epoch, Seq};
 use crate::standby::{Cursor, Head, Role, Side};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 pub(super) type Violation = &'static str;
 
+/// A record's history, group and position, and when it was logged, since positions can repeat.
+type RecordId = (u64, usize, Position, u64);
+
+/// The records of a group from this position on.
+fn records_from(history: HistoryId, group: usize, first: Position) -> Range<RecordId> {
+    (history.number(), group, first, 0)..(history.number(), group + 1, Position::default(), 0)
+}
+
 pub(super) struct Checks {
     /// The items of each group at each record of each cluster.
-    past: BTreeMap<(u64, usize, Position), Items>,
+    past: BTreeMap<RecordId, Items>,
     /// The records that were lost when a group returned to a snapshot.
-    rolled_back: BTreeSet<(u64, usize, Position)>,
+    rolled_back: BTreeSet<RecordId>,
+    /// Those whose epochs a restored cluster uses again, and whether it has sent a copy since.
+    repeated: BTreeMap<RecordId, bool>,
+    has_undetectable_restore: bool,
     /// The pairings, by cluster and version, that `standby follow --discard` has proposed.
     discards: BTreeSet<(u64, u64)>,
     /// Whether both clusters may write, because of a promotion or because they are not paired.
@@ -31,6 +44,8 @@ impl Checks {
         Checks {
             past: BTreeMap::new(),
             rolled_back: BTreeSet::new(),
+            repeated: BTreeMap::new(),
+            has_undetectable_restore: false,
             discards: BTreeSet::new(),
             may_be_split: true,
             losses: 0,
@@ -40,8 +55,14 @@ impl Checks {
         }
     }
 
-    pub(super) fn remember(&mut self, history: HistoryId, group: usize, data: &Data) {
-        self.past.insert((history.number(), group, data.position), data.items);
+    pub(super) fn remember(&mut self, history: HistoryId, group: usize, data: &Data, now: u64) {
+        self.past.insert((history.number(), group, data.position, now), data.items);
+    }
+
+    /// The record that had this position at this time.
+    fn find(&self, history: HistoryId, group: usize, at: Position, time: u64) -> Option<&RecordId> {
+        let id = |time| (history.number(), group, at, time);
+        self.past.range(id(0)..=id(time)).next_back().map(|(record, _)| record)
     }
 
     /// Notes that a group, or else a whole cluster, was lost. Returns the number of the loss.
@@ -56,9 +77,45 @@ impl Checks {
 
     pub(super) fn note_rollback(&mut self, history: HistoryId, group: usize, saved: &Data) {
         self.note_loss(Some(group));
-        let (first, end) = (saved.next_position(), Position::default());
-        let lost = (history.number(), group, first)..(history.number(), group + 1, end);
+        let lost = records_from(history, group, saved.next_position());
         self.rolled_back.extend(self.past.range(lost).map(|(record, _)| *record));
+    }
+
+    /// Notes that a group has returned to `saved`, and uses the epochs from `epoch` on again.
+    pub(super) fn note_restore(
+        &mut self,
+        history: HistoryId,
+        group: usize,
+        saved: &Data,
+        epoch: Epoch,
+    ) {
+        self.note_rollback(history, group, saved);
+        let repeated = records_from(history, group, Position { epoch, seq: Seq(0) });
+        self.repeated.extend(self.past.range(repeated).map(|(record, _)| (*record, false)));
+    }
+
+    pub(super) fn note_copy(&mut self, source: HistoryId, group: usize) {
+        let all = records_from(source, group, Position::default());
+        self.repeated.range_mut(all).for_each(|(_, is_replaced)| *is_replaced = true);
+    }
+
+    /// A standby subscribes with a position that was sent at this time.
+    pub(super) fn note_request(&mut self, source: &Cluster, group: usize, from: Cursor, time: u64) {
+        let side = source.seen_by(group);
+        if let Cursor::After(position) = from
+            && let Some(record) = self.find(side.history, group, position, time)
+            && let Some(&is_replaced) = self.repeated.get(record)
+        {
+            let mark = source.groups[group].primary.data.upstream.read_mark(side.pairing.link);
+            self.has_undetectable_restore |= is_replaced || mark.is_none();
+        }
+    }
+
+    /// Whether the standby has requested a repeated position that read marks do not cover: the
+    /// group has no mark, or the standby has lost the copy that replaced the position. Decision
+    /// 0071 states these limits, and nothing is checked afterwards.
+    pub(super) fn has_undetectable_restore(&self) -> bool {
+        self.has_undetectable_restore
     }
 
     pub(super) fn note_discard(&mut self, standby: &Side) {
@@ -101,6 +158,16 @@ impl Checks {
         if has_data && is_unaccepted { Err("a loss reaches the standby") } else { Ok(()) }
     }
 
+    /// The source is about to report that this data of a standby has diverged.
+    pub(super) fn check_mark(&self, data: &Data, head: &Head) -> Result<(), Violation> {
+        match (head.upstream.read_mark(head.link), data.upstream.cursor(head.link)) {
+            (Some(mark), Cursor::After(at)) if mark.epoch < at.epoch && !self.has_seen_loss() => {
+                Err("an ordinary failover has lost a read mark")
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// The source is about to replace a standby's data with a copy.
     pub(super) fn check_replaced(
         &self,
@@ -116,9 +183,11 @@ impl Checks {
             let later = position.seq.0..standby.pairing.version;
             !later.into_iter().any(|version| self.discards.contains(&(id, version)))
         } else {
-            let record = (source.history.number(), head.group.number().into(), position);
+            let record =
+                self.find(source.history, head.group.number().into(), position, data.sent_at);
             let is_accepted = head.is_recreation_accepted || !data.has_keys();
-            self.rolled_back.contains(&record) && !(is_accepted && head.recreated > position.epoch)
+            record.is_some_and(|record| self.rolled_back.contains(record))
+                && !(is_accepted && head.recreated > position.epoch)
         };
         if is_better && (data.has_keys() || !head.is_empty) {
             Err("the better copy is given up")
@@ -157,7 +226,7 @@ impl Checks {
         else {
             return Ok(());
         };
-        let source = self.past.get(&(peer.number(), group, position));
+        let source = self.find(peer, group, position, data.sent_at).map(|id| &self.past[id]);
         let source = live(*source.ok_or("the standby is at a record that never existed")?, now);
         let mut both = live(data.items, now).into_iter().zip(source);
         let is_prefix =

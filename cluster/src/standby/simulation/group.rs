@@ -36,6 +36,8 @@ pub(super) struct Data {
     pub(super) upstream: Upstream,
     /// For the checks: the number of the loss after which this data began.
     pub(super) origin: u64,
+    /// For the checks: when the source sent the position in `upstream`.
+    pub(super) sent_at: u64,
 }
 
 pub(super) struct Record {
@@ -43,6 +45,7 @@ pub(super) struct Record {
     payload: Vec<u8>,
     upstream: Upstream,
     origin: u64,
+    sent_at: u64,
 }
 
 pub(super) struct Node {
@@ -95,7 +98,8 @@ impl Data {
         }
         let Header { epoch, seq, time, .. } = record.header;
         (self.position, self.time) = (Position { epoch, seq }, time);
-        (self.upstream, self.origin) = (record.upstream, record.origin);
+        (self.upstream, self.origin, self.sent_at) =
+            (record.upstream, record.origin, record.sent_at);
     }
 
     pub(super) fn expire(&mut self, up_to: u64) {
@@ -173,7 +177,8 @@ impl SimulatedGroup {
         let data = &mut self.primary.data;
         let (seq, time) = (data.position.seq.next(), data.time.max(time));
         let header = Header { kind, group: self.group, epoch, seq, time };
-        let record = Record { header, payload, upstream, origin: data.origin };
+        let record =
+            Record { header, payload, upstream, origin: data.origin, sent_at: data.sent_at };
         data.apply(&record);
         self.uncollected.push_back(record);
     }

@@ -1,7 +1,8 @@
 //! Simulates two clusters with the real roles, backlog and subscriptions. Each group has a primary
 //! and a replica with a small model of the engine. Raft is a log that primaries apply late, and
 //! proposals and messages may be delayed or lost. Any node can fail between any two steps, a group
-//! can return to an old snapshot, and one cluster may be unable to log in to the other.
+//! can return to an old snapshot, the active cluster can be restored from a backup of its disks,
+//! and one cluster may be unable to log in to the other.
 //!
 //! `SEEDS=100000 cargo test -p crabcache-cluster --lib standby::simulation` runs more seeds, and
 //! `SEED=N` starts at that one.
@@ -9,6 +10,7 @@
 mod checks;
 mod group;
 mod operators;
+mod restore;
 mod world;
 
 use crate::mutant::Mutant;
@@ -33,14 +35,19 @@ mod tests {
     #[test]
     fn no_invariant_is_violated() {
         let (first, count) = (number("SEED").unwrap_or(0), number("SEEDS").unwrap_or(scaled(2000)));
-        let mut totals = [0; 4];
+        let mut totals = [0; 6];
         for seed in first..first + count {
             let mut world = World::new(seed, None);
             assert_eq!(world.run(), Ok(()), "SEED={seed} at {} ms", world.now);
-            let counts = [world.switchovers, world.promotions, world.failures, world.copies];
+            let World { switchovers, promotions, failures, copies, restores, .. } = world;
+            let is_cut_short = world.checks.has_undetectable_restore();
+            let counts = [switchovers, promotions, failures, copies, restores, is_cut_short.into()];
             totals.iter_mut().zip(counts).for_each(|(total, count)| *total += count);
         }
-        println!("{count} seeds; switchovers, promotions, failures and copies: {totals:?}");
+        let [totals @ .., cut_short] = totals;
+        println!("{count} seeds, of which {cut_short} ended at an undetectable restore");
+        println!("switchovers, promotions, failures, copies and restores: {totals:?}");
+        assert!(count < 100 || cut_short < count / 50);
         assert!(count < 100 || totals.iter().all(|total| *total > count / 8));
     }
 
@@ -55,8 +62,10 @@ mod tests {
         (Bug::Core(Mutant::ResumePartialGroup), 6),
         (Bug::Core(Mutant::IgnoredHistory), 0),
         (Bug::Core(Mutant::IgnoredRollback), 1),
-        (Bug::Core(Mutant::UnknownHistoryIsCopied), 9),
+        (Bug::Core(Mutant::UnknownHistoryIsCopied), 4),
         (Bug::Core(Mutant::DivergenceIsForgotten), 4),
+        (Bug::Core(Mutant::IgnoredReadMark), 3639),
+        (Bug::Core(Mutant::UnreplicatedReadMark), 268),
         (Bug::Core(Mutant::UnreplicatedCopy), 231),
         (Bug::Core(Mutant::FenceOnlyByPolling), 122),
         (Bug::Core(Mutant::GuardIgnoresDetached), 396),

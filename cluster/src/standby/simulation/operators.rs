@@ -137,7 +137,7 @@ impl World {
     }
 
     fn begin_switchover(&mut self, cluster: usize, side: Side, peer: Side) {
-        if side.pairing.role.is_source() {
+        if side.pairing.role.is_source() || self.now < self.link_down_until {
             return;
         }
         let mut groups = Groups::default();

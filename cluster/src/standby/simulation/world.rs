@@ -4,6 +4,7 @@ use super::Bug;
 use super::checks::{Checks, Violation};
 use super::group::{Effect, KEYS, NEVER, SimulatedGroup, encode, live};
 use super::operators::{Attempt, Proposal};
+use super::restore::Backup;
 use crate::control::HistoryId;
 use crate::record::select::Selection;
 use crate::record::{Epoch, GroupTime, Seq};
@@ -31,8 +32,8 @@ struct Link {
     side: Side,
     /// `None` once the source has ended it.
     subscription: Option<Subscription>,
-    /// Steps with their payloads, and the origin of the source's data.
-    in_flight: VecDeque<(Step, Vec<u8>, u64)>,
+    /// Steps with their payloads, the origin of the source's data, and when they were sent.
+    in_flight: VecDeque<(Step, Vec<u8>, u64, u64)>,
 }
 
 pub(super) struct World {
@@ -51,11 +52,17 @@ pub(super) struct World {
     pub(super) sends_unreplicated: bool,
     /// False for clusters whose upgrade is unfinished.
     has_read_marks: bool,
+    /// Whether the faults include restores.
+    has_backups: bool,
+    pub(super) backup: Option<Backup>,
+    /// No request of a standby is served before this time.
+    pub(super) link_down_until: u64,
     backlog_bytes: u64,
     pub(super) switchovers: u64,
     pub(super) promotions: u64,
     pub(super) failures: u64,
     pub(super) copies: u64,
+    pub(super) restores: u64,
 }
 
 impl Link {
@@ -80,6 +87,10 @@ impl Cluster {
         self.states[self.states.len() - 1]
     }
 
+    pub(super) fn close_links(&mut self) {
+        self.links = Default::default();
+    }
+
     pub(super) fn has_diverged(&self) -> bool {
         self.groups.iter().any(|group| group.primary.data.upstream.is_diverged())
     }
@@ -99,6 +110,9 @@ impl World {
             sends_unreplicated: random.one_in(3),
             locked_out: Some(random.below(4) as usize).filter(|cluster| *cluster < 2),
             has_read_marks: seed % 5 > 2,
+            has_backups: seed % 5 == 4,
+            backup: None,
+            link_down_until: 0,
             random,
             bug,
             now: 1,
@@ -111,6 +125,7 @@ impl World {
             promotions: 0,
             failures: 0,
             copies: 0,
+            restores: 0,
         }
     }
 
@@ -125,9 +140,13 @@ impl World {
                 true => self.fail(cluster, group),
                 false => self.step(cluster, group)?,
             }
+            if self.checks.has_undetectable_restore() {
+                return Ok(());
+            }
             self.checks.check(&self.clusters, self.now)?;
         }
-        self.converge()
+        let result = self.converge();
+        if self.checks.has_undetectable_restore() { Ok(()) } else { result }
     }
 
     pub(super) fn pick(&mut self, count: usize) -> usize {
@@ -143,6 +162,7 @@ impl World {
             6..10 => (0..=self.pick(3))
                 .for_each(|_| _ = self.clusters[cluster].groups[group].replicate()),
             10..12 => self.catch_up(cluster, group),
+            12..17 if self.now < self.link_down_until => {}
             12..17 => self.serve(cluster, group)?,
             17..23 => self.receive(cluster, group)?,
             23 => self.expire(cluster, group),
@@ -158,6 +178,9 @@ impl World {
 
     fn fail(&mut self, cluster: usize, group: usize) {
         self.failures += 1;
+        if self.has_backups && self.random.one_in(3) {
+            return self.back_up_or_restore(cluster);
+        }
         let own = &mut self.clusters[cluster];
         let epoch = Epoch(own.groups[group].primary.data.position.epoch.0 + 1);
         match self.random.below(100) {
@@ -193,9 +216,10 @@ impl World {
         self.remember(at.0, at.1);
     }
 
-    fn remember(&mut self, cluster: usize, group: usize) {
+    pub(super) fn remember(&mut self, cluster: usize, group: usize) {
         let cluster = &self.clusters[cluster];
-        self.checks.remember(cluster.latest().history, group, &cluster.groups[group].primary.data);
+        let data = &cluster.groups[group].primary.data;
+        self.checks.remember(cluster.latest().history, group, data, self.now);
     }
 
     /// The primary applies the rest of its cluster's Raft log.
@@ -260,6 +284,7 @@ impl World {
             && side.pairing.role == Role::Standby
             && let Some(cursor) = data.upstream.request(&side.pairing)
         {
+            self.checks.note_request(source, group, cursor, data.sent_at);
             let prefers_copy = std::mem::take(&mut own.is_full[group]);
             let held = Held { time: data.time, is_empty: !data.has_keys(), prefers_copy };
             let subscription = Some(Subscription::new(cursor, Some(held)));
@@ -287,18 +312,23 @@ impl World {
         };
         let mut payload = Selection::default();
         let is_first = link.in_flight.is_empty();
-        let mut send = |step, payload| link.in_flight.push_back((step, payload, data.origin));
+        let mut send =
+            |step, payload| link.in_flight.push_back((step, payload, data.origin, self.now));
         match subscription.poll(&head, &served.primary.backlog, &mut payload) {
             Next::Send(Step::Diverged) => {
+                if is_current && !self.sends_unreplicated {
+                    self.checks.check_mark(&own.groups[group].primary.data, &head)?;
+                }
                 send(Step::Diverged, Vec::new());
                 link.subscription = None;
             }
             Next::Send(step) => send(step, payload.bytes),
             Next::Copy => {
                 let kept = &own.groups[group].primary.data;
-                if is_first && is_current {
+                if is_first && is_current && !self.checks.has_undetectable_restore() {
                     self.checks.check_replaced(kept, (&link.side, &seen), &head)?;
                 }
+                self.checks.note_copy(seen.history, group);
                 send(Step::CopyBegin, Vec::new());
                 for (key, item) in data.items.into_iter().enumerate() {
                     item.inspect(|item| send(Step::CopyPart, encode(&[Effect::Set(key, *item)])));
@@ -323,7 +353,8 @@ impl World {
         let (side, data) = (own.seen_by(group), own.groups[group].primary.data);
         let Some(link) = &mut own.links[group] else { return Ok(()) };
         let is_current = link.is_current(data.position.epoch, &side);
-        let Some((step, payload, origin)) = link.in_flight.pop_front().filter(|_| is_current)
+        let Some((step, payload, origin, sent_at)) =
+            link.in_flight.pop_front().filter(|_| is_current)
         else {
             own.links[group].take_if(|link| !is_current || link.subscription.is_none());
             return Ok(());
@@ -333,6 +364,7 @@ impl World {
         let upstream = data.upstream.after(&side.pairing, step, data.next_position());
         let upstream = upstream.ok_or("a step does not follow the one before")?;
         own.groups[group].primary.data.origin = origin;
+        own.groups[group].primary.data.sent_at = sent_at;
         let mut payload = if step == Step::CopyBegin { encode(&[Effect::Flush]) } else { payload };
         if self.bug == Some(Bug::PositionLoggedSeparately) && !payload.is_empty() {
             self.log((cluster, group), std::mem::take(&mut payload), data.upstream, 0);
@@ -343,7 +375,7 @@ impl World {
 
     /// Delivers everything, without faults or writes.
     pub(super) fn drain(&mut self) -> Result<(), Violation> {
-        self.clusters.iter_mut().for_each(|cluster| cluster.links = Default::default());
+        self.clusters.iter_mut().for_each(Cluster::close_links);
         for round in 0..20 * 2 * GROUPS {
             let (cluster, group) = (round % 2, round / 2 % GROUPS);
             self.catch_up(cluster, group);
