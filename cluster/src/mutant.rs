@@ -42,6 +42,7 @@ pub enum Mutant {
     LossCheckedOnlyAtStart,
     ResumePartialGroup,
     AnySealResumes,
+    ResumeAtUnreplicatedSeal,
     CopyWhileDraining,
     NoRecordsForSuccessor,
     NoAsyncCatchUp,

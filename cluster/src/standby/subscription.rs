@@ -171,6 +171,10 @@ impl Subscription {
         let is_known = head.upstream.read_mark(head.link).is_none();
         match head.upstream.seal_of(head.link) {
             Some(seal) if is_complete && is_known && is_same => {
+                // A seal that arrived twice was logged again, and a failover can lose that record.
+                if head.replicated < seal.at.seq && !Mutant::ResumeAtUnreplicatedSeal.is_on() {
+                    return Next::Behind(GroupTime(0));
+                }
                 (self.cursor, self.held) = (Cursor::After(seal.at), None);
                 Next::Send(Step::Records(seal.at, GroupTime(0)))
             }

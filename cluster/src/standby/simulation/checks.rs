@@ -158,16 +158,6 @@ impl Checks {
         if has_data && is_unaccepted { Err("a loss reaches the standby") } else { Ok(()) }
     }
 
-    /// The source is about to report that this data of a standby has diverged.
-    pub(super) fn check_mark(&self, data: &Data, head: &Head) -> Result<(), Violation> {
-        match (head.upstream.read_mark(head.link), data.upstream.cursor(head.link)) {
-            (Some(mark), Cursor::After(at)) if mark.epoch < at.epoch && !self.has_seen_loss() => {
-                Err("an ordinary failover has lost a read mark")
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// The source is about to replace a standby's data with a copy.
     pub(super) fn check_replaced(
         &self,

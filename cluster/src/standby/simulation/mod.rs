@@ -65,12 +65,13 @@ mod tests {
         (Bug::Core(Mutant::UnknownHistoryIsCopied), 4),
         (Bug::Core(Mutant::DivergenceIsForgotten), 4),
         (Bug::Core(Mutant::IgnoredReadMark), 3639),
-        (Bug::Core(Mutant::UnreplicatedReadMark), 268),
+        (Bug::Core(Mutant::UnreplicatedReadMark), 29),
         (Bug::Core(Mutant::UnreplicatedCopy), 231),
         (Bug::Core(Mutant::FenceOnlyByPolling), 122),
         (Bug::Core(Mutant::GuardIgnoresDetached), 396),
         (Bug::Core(Mutant::LossCheckedOnlyAtStart), 255),
         (Bug::Core(Mutant::AnySealResumes), 50),
+        (Bug::Core(Mutant::ResumeAtUnreplicatedSeal), 11535),
         (Bug::Core(Mutant::CopyWhileDraining), 44210),
     ];
 

@@ -249,9 +249,6 @@ impl World {
         };
         self.drain()?;
         if self.clusters[standby].has_diverged() {
-            if !self.checks.has_seen_loss() && !self.sends_unreplicated {
-                return Err("the standby has diverged after an ordinary failover");
-            }
             self.follow(standby);
             self.commit_all();
             self.drain()?;

@@ -316,8 +316,8 @@ impl World {
             |step, payload| link.in_flight.push_back((step, payload, data.origin, self.now));
         match subscription.poll(&head, &served.primary.backlog, &mut payload) {
             Next::Send(Step::Diverged) => {
-                if is_current && !self.sends_unreplicated {
-                    self.checks.check_mark(&own.groups[group].primary.data, &head)?;
+                if is_current && !self.checks.has_seen_loss() && !self.sends_unreplicated {
+                    return Err("the standby has diverged after an ordinary failover");
                 }
                 send(Step::Diverged, Vec::new());
                 link.subscription = None;
