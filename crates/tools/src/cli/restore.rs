@@ -4,9 +4,10 @@
 use super::backup::{Progress, describe};
 use super::completeness::{self, Evidence, Policy};
 use super::files::{Output, is_standard, with_input};
-use super::migrate::{FileSource, MigrateError, Outcome, Report, Sink, exit_code};
+use super::migrate::{FileSource, MigrateError, Outcome, Report, Sink, exit_code, loses_producers};
 use super::{Product, SharedCheck};
 use crate::clock;
+use crate::command::types::streams::PRODUCER_ID_TOO_LONG;
 use crate::wal::backup::{
     self, BackupError, DatabaseMap, DirectoryWriter, KeyFile, Renumbering, StoredKey,
     describe_sources, library_name,
@@ -180,6 +181,9 @@ impl Sink for Directory<'_> {
             Err(reason) => Outcome::Failed(reason.clone()),
             Ok(payload) => {
                 self.writer.add(database, &key.name, payload, key.deadline_ms)?;
+                if loses_producers(payload, clock::now().0) {
+                    self.report.omit(&format!("some IDMP IDs: {PRODUCER_ID_TOO_LONG}"));
+                }
                 Outcome::Copied
             }
         };

@@ -58,12 +58,24 @@ pub(super) fn check(
 
 /// Notes a loss if the target's version or its reply to XINFO STREAM shows one.
 pub(super) fn compare(target: &mut Target, info: &Reply, sent: &Idempotence) {
-    let has_long_id = sent.producers.iter().any(|it| it.name.len() > PRODUCER_ID_BYTES_MAX);
-    if target.drops_producers() || lacks(info, sent) || has_long_id && target.server.is_crabcache {
+    if target.drops_producers()
+        || lacks(info, sent)
+        || has_long_id(sent) && target.server.is_crabcache
+    {
         let is_needed = is_needed_by_producers(sent, target.now_ms());
         target.has_lost_producers |= is_needed;
         target.has_lost_unused_settings |= !is_needed && !sent.has_default_settings();
     }
+}
+
+fn has_long_id(state: &Idempotence) -> bool {
+    state.producers.iter().any(|producer| producer.name.len() > PRODUCER_ID_BYTES_MAX)
+}
+
+/// Whether a node that loads this payload drops a producer that is still needed.
+pub(in crate::cli) fn loses_producers(payload: &[u8], now_ms: u64) -> bool {
+    idempotence_of(payload)
+        .is_some_and(|it| has_long_id(&it) && is_needed_by_producers(&it, now_ms))
 }
 
 /// Tells the user if any stream has lost its producers so far.

@@ -124,7 +124,8 @@ fn compare_large(
             if size <= budget.dump_bytes {
                 meter.add(compare(&[key.to_vec()], node, writer, result)?);
             }
-            let is_denied = matches!(error, KeyError::Decided(Outcome::Stop(_, text)) if text.starts_with("NOPERM"));
+            let is_denied = matches!(error, KeyError::Decided(Outcome::Stop(_, text))
+                if text.starts_with("NOPERM"));
             result.failed += u64::from(result.equal + result.changed == before && !is_denied);
         }
     }

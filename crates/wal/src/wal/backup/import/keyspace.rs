@@ -10,6 +10,7 @@
 use super::database::{Clocks, Database};
 use super::journal::{Change, Entry, Journal};
 use crate::command::reply::Reply;
+use crate::command::types::streams::PRODUCER_ID_TOO_LONG;
 use crate::command::{Arg, Args, Metadata, Time, spec};
 use crate::limits::{
     IMPORT_RELOADS_MAX, IMPORT_RESIDENT_BYTES_MAX, IMPORT_RESIDENT_KEYS_MAX, IMPORT_UPKEEP_BYTES,
@@ -227,7 +228,8 @@ fn apply(values: &Database, name: &[u8], change: &Change, clocks: Clocks, failed
             // A source with a shorter `stream-idmp-duration` may have accepted a message again that
             // is still remembered here. Its entry is restored all the same.
             if let Err(reason) = values.run(words, Clocks { replay: *replay, ..clocks })
-                && !words[0].eq_ignore_ascii_case(b"XIDMPRECORD")
+                && (!words[0].eq_ignore_ascii_case(b"XIDMPRECORD")
+                    || reason == PRODUCER_ID_TOO_LONG)
             {
                 let command = quoted(&words[0].to_ascii_uppercase());
                 failed.add(name, &format!("command {}", command.trim_matches('\'')), &reason);
