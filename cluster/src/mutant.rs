@@ -35,6 +35,8 @@ pub enum Mutant {
     UnknownHistoryIsCopied,
     DivergenceIsForgotten,
     IgnoredReadMark,
+    IgnoredWriteTime,
+    RestartKeepsContinuity,
     UnreplicatedReadMark,
     UnreplicatedCopy,
     FenceOnlyByPolling,

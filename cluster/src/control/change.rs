@@ -184,7 +184,9 @@ impl ControlState {
         if config.in_sync.contains(&to) {
             config.keep_continuity();
             let Continuity { since, after_restart } = config.continuity;
-            config.continuity.since = since.map(|since| since.max(after_restart));
+            if !Mutant::RestartKeepsContinuity.is_on() {
+                config.continuity.since = since.map(|since| since.max(after_restart));
+            }
             let deposed = from.map(|from| from.node);
             let kept = config.in_sync.len() - usize::from(deposed.is_some());
             if let Some(deposed) = deposed.filter(|_| kept >= self.settings.floor(group.database()))

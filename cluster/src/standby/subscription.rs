@@ -104,8 +104,9 @@ impl Subscription {
             return self.end_copy(head, from, time);
         }
         let mark = head.upstream.read_mark(head.link).filter(|_| !Mutant::IgnoredReadMark.is_on());
+        let held = self.held.filter(|_| !Mutant::IgnoredWriteTime.is_on());
         if mark.is_some_and(|mark| mark.epoch < from.epoch)
-            || self.held.is_some_and(|held| backlog.is_later(head.group, from, held.time))
+            || held.is_some_and(|held| backlog.is_later(head.group, from, held.time))
         {
             return self.copy_if(head, false);
         }
@@ -239,5 +240,48 @@ impl Head {
     fn copy_or_wait(&self) -> Next {
         let waits = self.switchover.is_some() && !Mutant::CopyWhileDraining.is_on();
         if waits { Next::Behind(GroupTime(0)) } else { Next::Copy }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Backlog, Cursor, Head, Held, Next, Position, Step, Subscription, Upstream};
+    use crate::mutant::{ACTIVE, Mutant};
+    use crate::record::select::Selection;
+    use crate::record::{Epoch, GroupTime, Header, Kind, Seq};
+    use crate::slot::Group;
+    use crate::time::Millis;
+
+    /// The step for a standby that had the group's last position at `time`. The active cluster has
+    /// no read marks, and has reached that position at time 20.
+    fn first_step(time: u64) -> Next {
+        let (group, epoch, seq) = (Group::new(0).unwrap(), Epoch(2), Seq(5));
+        let (position, mut backlog) = (Position { epoch, seq }, Backlog::<Vec<u8>>::new(10_000));
+        let payload = |bytes| Selection { bytes, values: Vec::new() };
+        let header = Header { kind: Kind::Effects, group, epoch, seq, time: GroupTime(20) };
+        backlog.push(&header, payload(vec![0]), Millis(0));
+        let head = Head {
+            group,
+            position,
+            upstream: Upstream::default(),
+            replicated: seq,
+            is_empty: false,
+            continuous_since: epoch,
+            recreated: Epoch(0),
+            is_recreation_accepted: false,
+            link: 1,
+            switchover: None,
+            has_read_marks: false,
+        };
+        let held = Held { time: GroupTime(time), is_empty: false, prefers_copy: false };
+        let mut subscription = Subscription::new(Cursor::After(position), Some(held));
+        subscription.poll(&head, &backlog, &mut payload(Vec::new()))
+    }
+
+    #[test]
+    fn a_repeated_position_is_recognised_by_its_time() {
+        assert_eq!([19, 20].map(first_step), [Next::Send(Step::Diverged), Next::Current]);
+        ACTIVE.set(Some(Mutant::IgnoredWriteTime));
+        assert_eq!(first_step(19), Next::Current);
     }
 }

@@ -124,6 +124,14 @@ fn a_restarted_synchronous_replica_is_continuous_only_after_a_handover() {
 }
 
 #[test]
+#[cfg(debug_assertions)]
+#[should_panic(expected = "left: Epoch(1)")]
+fn ignoring_the_restart_of_a_replica_is_caught() {
+    cluster::mutant::ACTIVE.set(Some(cluster::mutant::Mutant::RestartKeepsContinuity));
+    a_restarted_synchronous_replica_is_continuous_only_after_a_handover();
+}
+
+#[test]
 fn a_hand_over_that_is_refused_is_refused_once_and_for_all() {
     let mut state = formed(3);
     let group = kept_by(&state, 1, 2);
