@@ -59,7 +59,7 @@ fn index_count(nodes: &Nodes, number: u16) -> usize {
 
 #[test]
 fn any_node_and_port_answers_for_the_whole_database() {
-    let nodes = Nodes::steady();
+    let nodes = Nodes::start(3, &["memory.max_memory=1GiB"]);
     fill(&mut nodes.plain(1));
     let mut standalone = Client::connect(nodes.standalone_port(2));
     standalone.check(&["FT._LIST"], "*0\r\n");
