@@ -90,13 +90,13 @@ fn a_producer_id_that_is_too_long_makes_a_restore_incomplete() {
     let Some(program) = Redis::reference() else { return };
     let redis = Redis::start_program(&program, "--appendonly yes --appendfsync always");
     redis.connect().run(["XADD s * a 0", "XCFGSET s IDMP-DURATION 9000"]);
-    for (bytes, code, text) in [(256, 0, "1 key"), (257, 1, "at most 256 bytes")] {
+    for (bytes, code, text) in [(256, 0, "restored"), (257, 1, "at most 256 bytes")] {
         redis.connect().get::<String>(&format!("XADD s IDMP {} 1 * a 1", "p".repeat(bytes)));
         redis.connect().run(["SAVE"]);
         for file in ["dump.rdb", "appendonlydir"] {
             let (from, to) = (redis.directory().join(file), tempfile::tempdir().expect("a path"));
             run(&format!("restore --rdb {} --data-dir {}", from.display(), to.path().display()))
-                .expect(code, &["1 key", text]);
+                .expect(code, &["1 items", text]);
         }
     }
 }

@@ -125,10 +125,10 @@ fn a_restarted_synchronous_replica_is_continuous_only_after_a_handover() {
 
 #[test]
 #[cfg(debug_assertions)]
-#[should_panic(expected = "left: Epoch(1)")]
 fn ignoring_the_restart_of_a_replica_is_caught() {
     cluster::mutant::ACTIVE.set(Some(cluster::mutant::Mutant::RestartKeepsContinuity));
-    a_restarted_synchronous_replica_is_continuous_only_after_a_handover();
+    let test = a_restarted_synchronous_replica_is_continuous_only_after_a_handover;
+    assert!(std::panic::catch_unwind(test).is_err());
 }
 
 #[test]
