@@ -58,10 +58,10 @@ class Standby(Case):
             self.assertLess(time.monotonic(), deadline, done)
             time.sleep(0.5)
 
-    def documented(self, command: str, region: str, text: str = "", code: int = 0) -> None:
+    def documented(self, command: str, region: str, text: str = "", code: int = 0, first: str = ":") -> None:
         (line,) = (line for line in COMMANDS if re.match(f"{command} -[au] {region}:7001", line))
         self.unused.discard(line)
-        self.expect(region, f"crabcache {line}", text, code)
+        self.expect(region, f"{first}; crabcache {line}", text, code)
 
     def on_nodes(self, region: str, script: str) -> None:
         self.hosts.run(f"echo {' '.join(nodes(region))} | xargs -n 1 | xargs -P 3 -I HOST ssh HOST '{script}'")
@@ -182,7 +182,8 @@ class Standby(Case):
 
     def fail_back(self) -> None:
         self.check_finding("east", "standby_promoted")
-        self.documented("backup --cluster --to east-backup", "east", "superseded")
+        # A node may not report its new role yet, and `backup` overwrites no file of an earlier attempt.
+        self.documented("backup --cluster --to east-backup", "east", "superseded", first="rm -f east-backup")
         self.hosts.run("crabcache restore --verify-only --from east/east-backup; rm east/east-backup")
         self.documented("standby follow --discard", "east")
         self.documented("standby status", "east")
