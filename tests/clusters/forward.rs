@@ -289,8 +289,9 @@ fn a_dead_node_without_a_successor_is_not_waited_for_longer_than_anybody_else() 
     links[1].silence();
     let before = links[1].requests();
     writer.send_command(&["SET", HIGH, "2"]);
+    eventually("the write's request", || links[1].requests() > before);
     reader.send_command(&["GET", HIGH]);
-    eventually("requests", || links[1].requests() > before);
+    eventually("the read's request", || links[1].requests() > before + 1);
     let away = world.nodes[1].id;
     let halves = |group: Group| vec![usize::from(group.number() >= GROUPS / 2)];
     world.publish_with(&halves, |parts| {

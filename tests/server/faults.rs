@@ -3,7 +3,7 @@
 
 use crabcache::config::Config;
 use crabcache::node::{Environment, NodeError, run_with};
-use crabcache::wal::files::{Call, Fault, FaultyFiles, Outcome, SystemFiles};
+use crabcache::wal::files::{Call, Fault, FaultyFiles, Outcome, StuckFiles, SystemFiles};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
@@ -21,6 +21,7 @@ struct Site {
     address: SocketAddr,
     http: SocketAddr,
     files: FaultyFiles,
+    disk: StuckFiles,
     thread: JoinHandle<Result<(), NodeError>>,
 }
 
@@ -31,7 +32,8 @@ fn free_address() -> SocketAddr {
 impl Site {
     fn start(folder: &Path, sets: &[&str]) -> Site {
         let (address, http) = (free_address(), free_address());
-        let files = FaultyFiles::new(Arc::new(SystemFiles), Vec::new());
+        let disk = StuckFiles::new(Arc::new(SystemFiles));
+        let files = FaultyFiles::new(Arc::new(disk.clone()), Vec::new());
         let mut all: Vec<String> = sets.iter().map(|set| (*set).to_owned()).collect();
         all.extend([
             format!("data.dir={}", folder.display()),
@@ -57,7 +59,7 @@ impl Site {
                 && stream.read_exact(&mut first).is_ok()
                 && first == *b":"
         });
-        Site { address, http, files, thread: thread.expect("it runs") }
+        Site { address, http, files, disk, thread: thread.expect("it runs") }
     }
 
     fn connect(&self) -> Client {
@@ -77,6 +79,32 @@ impl Site {
     fn fail(&self, calls: &[Call], outcome: Outcome) {
         let fault = |call: &Call| Fault { call: *call, nth: 0, times: u64::MAX, outcome };
         self.files.plan(calls.iter().map(fault).collect());
+    }
+
+    /// Makes the calls fail after the key `during` is set and before its record is written. Returns
+    /// the connection that will get the reply.
+    ///
+    /// A write that is sent after [`Site::fail`] may be refused instead, because the log also uses
+    /// the disk when it is idle. So the log's thread is held in an earlier sync meanwhile.
+    fn fail_during_write(&self, calls: &[Call], outcome: Outcome) -> Client {
+        let keys = self.connect().number(&["DBSIZE"]);
+        let stuck = self.disk.stick();
+        let _earlier = self.begin_write("{during}earlier", keys + 1);
+        testkit::eventually("the log waits for a sync", || stuck.holds_a_sync());
+        let client = self.begin_write("during", keys + 2);
+        self.fail(calls, outcome);
+        drop(stuck);
+        client
+    }
+
+    /// Adds a key on a new connection. Waits until the node has `keys` keys, but not for the reply.
+    fn begin_write(&self, key: &str, keys: u64) -> Client {
+        let (mut client, mut observer) = (self.connect(), self.connect());
+        client.send_command(&["SET", key, "acknowledged"]);
+        testkit::eventually("the key is set", || {
+            observer.text(&["INFO", "keyspace"]).contains(&format!("db0:keys={keys},"))
+        });
+        client
     }
 
     fn mend(&self) {
@@ -120,8 +148,8 @@ fn waitaof_confirms_only_what_is_synced() {
     let mut client = site.connect();
     set(&mut client, "a");
     client.check(&["WAITAOF", "1", "0", "0"], "*2\r\n:1\r\n:0\r\n");
-    site.fail(&[Call::Sync], Outcome::Error(libc::EIO));
-    set(&mut client, "b");
+    let mut client = site.fail_during_write(&[Call::Sync], Outcome::Error(libc::EIO));
+    client.expect("+OK\r\n");
     client.check(&["WAITAOF", "1", "0", "100"], "*2\r\n:0\r\n:0\r\n");
     site.mend();
     client.check(&["WAITAOF", "1", "0", "0"], "*2\r\n:1\r\n:0\r\n");
@@ -136,9 +164,7 @@ fn read_only_refuses_writes_says_so_and_goes_on_once_the_disk_is_well() {
         let mut client = site.connect();
         set(&mut client, "before");
         assert!(site.get("/health").contains(r#""state":"ok""#));
-        site.fail(calls, outcome);
-        let mut waiting = site.connect();
-        waiting.send_command(&["SET", "during", "acknowledged"]);
+        let mut waiting = site.fail_during_write(calls, outcome);
         testkit::eventually("writes are refused", || {
             let mut other = site.connect();
             other.send_command(&["APPEND", "other", "x"]);
@@ -185,9 +211,7 @@ fn who_waits_for_the_disk_holds_up_no_other_keys_and_is_not_taken_for_one_that_d
     let site = Site::start(folder.path(), &sets);
     let mut client = site.connect();
     set(&mut client, "before");
-    site.fail(&[Call::Sync], Outcome::Error(libc::EIO));
-    let mut waiting = site.connect();
-    waiting.send_command(&["SET", "during", "acknowledged"]);
+    let mut waiting = site.fail_during_write(&[Call::Sync], Outcome::Error(libc::EIO));
     testkit::eventually("the log fails", || site.get("/health").contains("log_failing"));
     // Nothing of theirs is on its way to the disk.
     client.check(&["MGET", "before"], "*1\r\n$12\r\nacknowledged\r\n");
@@ -208,9 +232,7 @@ fn stop_ends_the_node_and_nothing_acknowledged_is_lost() {
         let folder = tempfile::tempdir().expect("a folder");
         let site = Site::start(folder.path(), &["wal.policy=sync", "wal.on_error=stop"]);
         set(&mut site.connect(), "before");
-        site.fail(calls, outcome);
-        let mut waiting = site.connect();
-        waiting.send_command(&["SET", "during", "x"]);
+        let mut waiting = site.fail_during_write(calls, outcome);
         assert!(!waiting.rest().starts_with(b"+OK"), "it is not on disk");
         assert!(matches!(site.stop(), Err(NodeError::Log)));
         let site = Site::start(folder.path(), &["wal.policy=sync"]);
@@ -279,9 +301,8 @@ fn save_holds_up_its_own_connection_only() {
     let site = Site::start(folder.path(), &["wal.policy=sync"]);
     set(&mut site.connect(), "a");
     // The log can neither sync nor begin another file: a snapshot waits for it before its end.
-    site.fail(&[Call::Sync, Call::Rename], Outcome::Error(libc::EIO));
-    let mut waiting = site.connect();
-    waiting.send_command(&["SET", "b", "acknowledged"]);
+    let mut waiting =
+        site.fail_during_write(&[Call::Sync, Call::Rename], Outcome::Error(libc::EIO));
     testkit::eventually("the log fails", || site.get("/health").contains("log_failing"));
     site.fail(&[Call::Rename], Outcome::Error(libc::EIO));
     let mut saving = site.connect();

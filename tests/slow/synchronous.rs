@@ -31,6 +31,12 @@ fn until_reply(client: &mut Client, words: &[&str], start: &str) {
     eventually(start, || answered(client, words).starts_with(start));
 }
 
+/// Waits until a primary has executed a write that it cannot commit yet.
+fn until_uncommitted_write(nodes: &Nodes, primary: u16) {
+    let age = r#"crabcache_oldest_write_age_seconds{awaiting="commit"}"#;
+    eventually("an uncommitted write", || nodes.metric(primary, age) > 0.0);
+}
+
 fn has_finding(nodes: &Nodes, code: &str) -> bool {
     nodes.status(1).is_some_and(|status| status["findings"].to_string().contains(code))
 }
@@ -64,6 +70,7 @@ fn replies_wait_for_replicas_at_every_entry_point() {
     until_reply(&mut probe, &["SET", "a", "0"], "+OK");
     nodes.pause(3);
     probe.send("SET a 1\r\n");
+    until_uncommitted_write(&nodes, 1);
     probe.check_nothing();
     clients.iter_mut().for_each(|(client, request, _)| client.send(format!("{request}\r\n")));
     // Another database is served meanwhile, also through the same node.
@@ -110,6 +117,7 @@ fn idempotent_producer_retries_across_a_failover_and_a_full_sync() {
     // The primary dies while the reply waits for a replica, so the outcome is uncertain.
     nodes.pause(3);
     client.send("XADD s IDMP p 2 * a b\r\n");
+    until_uncommitted_write(&nodes, 1);
     client.check_nothing();
     nodes.kill(1);
     nodes.signal(3, "CONT");
