@@ -84,6 +84,8 @@ fn filter(level: Level) -> Targets {
         .with_target("openraft::replication", LevelFilter::OFF)
         .with_target("openraft::raft::raft_inner", LevelFilter::OFF)
         .with_target("openraft::storage::callback", LevelFilter::OFF)
+        // Its errors are failed changes of membership, which the control plane reports and retries.
+        .with_target("openraft::raft::impl_raft_blocking_write", LevelFilter::OFF)
         // Its only warnings are about late replies, which every election has.
         .with_target("openraft::core::raft_core", LevelFilter::ERROR)
         .with_target("openraft::engine::handler::replication_handler", LevelFilter::ERROR)
@@ -103,6 +105,10 @@ mod tests {
                     target: "openraft::replication", tracing::Level::ERROR
                 );
                 assert_eq!(tells_of_one, tells, "{level:?}");
+                let repeats_failed_changes = tracing::enabled!(
+                    target: "openraft::raft::impl_raft_blocking_write", tracing::Level::ERROR
+                );
+                assert_eq!(repeats_failed_changes, tells, "{level:?}");
                 assert!(tracing::enabled!(target: "openraft::core", tracing::Level::WARN));
                 assert!(!tracing::enabled!(target: "openraft::core", tracing::Level::INFO));
                 assert!(tracing::enabled!(target: "crabcache", tracing::Level::INFO));
