@@ -112,7 +112,7 @@ say "three nodes are healthy"
 eventually admin config set heartbeat=1s lease=10s in_sync_timeout=4s resync_rate=0 moves_max=128
 eventually well
 eventually inside
-admin status
+admin status || eventually well
 write_all one || fail "writing"
 read_all one || fail "reading"
 plain_all one || fail "reading by a plain client"

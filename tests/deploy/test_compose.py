@@ -37,7 +37,8 @@ AT_START = ("can read and change all data", "the open file limit")
 # must log none of this, and neither may the debug build in tests/slow/clean_changes.rs.
 WHEN_SLOW = (
     "cannot apply the placement plan", "no leader is known", "cannot get a lease",
-    "while requesting vote", "a full sync keeps failing", "clock skew detected",
+    " openraft::", "a full sync keeps failing", "clock skew detected",
+    "cannot change Raft membership",
 )
 
 
@@ -106,7 +107,11 @@ class Compose(Case):
         cls.addClassCleanup(run, *DOWN, **cls.options)
 
     def compose(self, containing, page="docker/README.md"):
-        done = attempt(*documented(page, "docker compose", containing), **self.options)
+        def final_result():
+            done = attempt(*documented(page, "docker compose", containing), **self.options)
+            return not (done.returncode and "safely try again" in done.stderr) and done
+
+        done = until(containing, final_result)
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
         return done.stderr
 

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use std::net::UdpSocket;
 use testkit::dashboard::Browser;
 use testkit::disk::Disk;
+use testkit::logs::{show_a_stall, unexplained_warnings, warnings};
 use testkit::nodes::{Nodes, answered};
 use testkit::{Client, eventually};
 
@@ -62,18 +63,18 @@ fn first_start_warns_of_nothing_but_a_node_that_loses_its_cluster_does() {
         eventually("a node that waits for seeds", || {
             nodes.said(number).contains("waiting for seed")
         });
+        assert_eq!(warnings(&nodes.said(number)), [""; 0]);
     }
     send_stray_packets(&nodes.control_addresses()[0]);
     nodes.start_one(3);
     nodes.until_well();
-    for number in 1..=3 {
-        let log = nodes.said(number);
-        // That limit depends on the machine.
-        let mut lines = log.lines().filter(|line| !line.contains("the open file limit"));
-        assert!(!lines.any(|line| line.contains("WARN") || line.contains("ERROR")), "{log}");
-        let events = Browser::new(nodes.http_port(number)).get("/v1/events").json();
+    let events = [1, 2, 3].map(|it| Browser::new(nodes.http_port(it)).get("/v1/events").json());
+    let logs = [1, 2, 3].map(|number| nodes.said(number));
+    let has_stalled = show_a_stall(&logs, None);
+    for (log, events) in logs.iter().zip(events) {
+        assert_eq!(unexplained_warnings(log, has_stalled), [""; 0]);
         let is_notice = |event: &Value| event["level"] == "notice";
-        assert!(events.as_array().expect("events").iter().all(is_notice), "{events}");
+        assert!(has_stalled || events.as_array().unwrap().iter().all(is_notice), "{events}");
     }
     (2..=3).for_each(|number| nodes.kill(number));
     let is_warning = |line: &str| line.contains("WARN") && line.contains("is not in sync");

@@ -20,8 +20,7 @@ fn cluster() -> (Nodes, u16, Disk) {
     });
     (1..=3).for_each(|number| nodes.start_one(number));
     nodes.until_well();
-    let first_leads = nodes.status(1).is_some_and(|it| it["leader"] == 1);
-    if first_leads { (nodes, 2, second) } else { (nodes, 1, first) }
+    if nodes.leader(1) == 1 { (nodes, 2, second) } else { (nodes, 1, first) }
 }
 
 /// Runs a scenario, during whose first seconds the disk hangs.

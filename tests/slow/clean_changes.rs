@@ -3,17 +3,10 @@
 /// Raft's timeouts cannot be raised, and a stall that exceeds them is a reason to warn.
 mod quiet {
     use testkit::eventually;
+    use testkit::logs::{show_a_stall, unexplained_warnings, warnings};
     use testkit::nodes::Nodes;
 
     const LEFT: &str = "this node has left its cluster";
-
-    /// What nodes rightly report when the machine keeps the Raft leader from running.
-    const DURING_A_STALL: [&str; 4] = [
-        "no leader is known",
-        "while requesting vote",
-        "cannot apply the placement plan",
-        "cannot get a lease",
-    ];
 
     /// Starts three nodes, with certificates for `count`.
     fn form(count: u16) -> Nodes {
@@ -26,21 +19,6 @@ mod quiet {
         nodes
     }
 
-    fn warnings(log: &str) -> Vec<&str> {
-        // That limit depends on the machine.
-        let lines = log.lines().filter(|line| !line.contains("the open file limit"));
-        lines.filter(|line| line.contains(" WARN ") || line.contains(" ERROR ")).collect()
-    }
-
-    /// Whether an election began while the leader was a member, which only a stall causes.
-    /// `leader_left` is the line in which a removed leader reports that. Lines begin with the time.
-    fn has_stalled(logs: &[String], leader_left: Option<&str>) -> bool {
-        let mut lines = logs.iter().flat_map(|log| log.lines());
-        lines.any(|line| {
-            line.contains("starting an election") && leader_left.is_none_or(|left| line < left)
-        })
-    }
-
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     enum Role {
         NonVoter,
@@ -50,9 +28,10 @@ mod quiet {
 
     /// Returns a member that has this role in the Raft group.
     fn find(nodes: &Nodes, members: &[u16], wanted: Role) -> u16 {
+        let leader = nodes.leader(members[0]);
         let status = nodes.status(members[0]).expect("a status");
         let role = |node: &serde_json::Value| match node["voter"] == true {
-            _ if node["id"] == status["leader"] => Role::Leader,
+            _ if node["id"] == leader => Role::Leader,
             true => Role::Follower,
             false => Role::NonVoter,
         };
@@ -90,12 +69,9 @@ mod quiet {
                 (Vec::from_iter((1..=new).map(|it| nodes.said(it))), nodes.said(leaving));
             let left =
                 own.lines().find(|line| line.contains(LEFT)).expect("a report of the removal");
-            let has_stalled = has_stalled(&logs, (role == Role::Leader).then_some(left));
+            let has_stalled = show_a_stall(&logs, (role == Role::Leader).then_some(left));
             for (number, log) in (1..).zip(&logs) {
-                let mut found = warnings(log);
-                found.retain(|line| {
-                    !has_stalled || !DURING_A_STALL.iter().any(|it| line.contains(it))
-                });
+                let found = unexplained_warnings(log, has_stalled);
                 assert_eq!(found, [""; 0], "node {number}, after a {role:?} left");
             }
         }
@@ -104,7 +80,7 @@ mod quiet {
     #[test]
     fn a_failed_leader_and_its_return_after_a_removal_cause_warnings() {
         let nodes = form(3);
-        let failed = find(&nodes, &[1, 2, 3], Role::Leader);
+        let failed = nodes.leader(1);
         let other = failed % 3 + 1;
         let warns = |number, text: &str| {
             eventually(text, || warnings(&nodes.said(number)).iter().any(|it| it.contains(text)));

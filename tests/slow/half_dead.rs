@@ -24,7 +24,7 @@ mod quiet {
         nodes.until_well();
         nodes.hurry();
         dataset::write(&mut nodes.plain(1), DATABASES, KEYS);
-        let victim = nodes.status(1).and_then(|it| it["leader"].as_u64()).unwrap_or(1) as u16;
+        let victim = nodes.leader(1);
         let other = victim % 3 + 1;
         relay.conditions().only_port = Some(relayed_ports[usize::from(victim) * 2 - 1]);
         move_databases(&nodes, victim);

@@ -138,7 +138,8 @@ fn a_full_survivor_without_a_disk_keeps_everything() {
     });
     assert!(is_full, "{} bytes", client.usage().bytes);
     let size = answered(&mut client, &["DBSIZE"]);
-    client.check(&["ACL", "SETUSER", "operator", "on", ">secret", "+@operate"], "+OK\r\n");
+    let operator = ["ACL", "SETUSER", "operator", "on", ">secret", "+@operate"];
+    assert_eq!(answered(&mut client, &operator), "+OK");
     client.check(&["AUTH", "operator", "secret"], "+OK\r\n");
     assert!(answered(&mut client, &["CRABCACHE", "RECOVER-MAJORITY", "1"]).starts_with("-NOPERM"));
 

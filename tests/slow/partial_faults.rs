@@ -218,7 +218,7 @@ mod quiet {
     #[test]
     fn a_leader_with_two_broken_links_is_replaced() {
         let (nodes, links) = cluster(5, &["cluster.lost_group_after=2s"]);
-        let leader = status(&nodes, 1)["leader"].as_u64().unwrap() as u16;
+        let leader = nodes.leader(1);
         let [first, second, witness] = [1, 2, 3].map(|step| (leader + step - 1) % 5 + 1);
         [first, second].into_iter().for_each(|node| links.lose(leader, node, Port::Control, 100));
         until_finding(&nodes, witness, "control links between");

@@ -110,7 +110,7 @@ fn a_node_without_replicas_or_a_disk_restarts_without_loss() {
     let mut nodes = Nodes::start(3, &settings);
     nodes.hurry();
     dataset::write(&mut nodes.plain(1), DATABASES, KEYS);
-    let leader = nodes.status(1).and_then(|status| status["leader"].as_u64()).unwrap_or(1) as u16;
+    let leader = nodes.leader(1);
     nodes.stop(leader);
     nodes.start_one(leader);
     nodes.until_well();

@@ -45,12 +45,7 @@ fn since(begun: u64) -> u64 {
 
 /// Ends the leader; how long it took until another one leads and all groups have a primary.
 fn fail_over(nodes: &mut Nodes) -> u64 {
-    let mut leader = 0;
-    eventually("a leader", || {
-        let told = nodes.status(1).and_then(|status| status["leader"].as_u64());
-        leader = told.map_or(0, |number| u16::try_from(number).expect("small"));
-        leader > 0
-    });
+    let leader = nodes.leader(1);
     let (asked, begun) = (leader % 3 + 1, monotonic_nanos());
     nodes.kill(leader);
     eventually("another leader", || {

@@ -82,8 +82,8 @@ fn writes_during_a_hung_disk_survive_the_primary() {
 #[test]
 fn stalled_leader_gives_up_its_groups_and_returns_with_its_disk() {
     let (nodes, disks) = start(&["wal.policy=sync"]);
-    let leader = nodes.status(1).and_then(|status| status["leader"].as_u64()).expect("a leader");
-    let (stalled, disk) = (leader as u16, &disks[leader as usize - 1]);
+    let stalled = nodes.leader(1);
+    let disk = &disks[usize::from(stalled) - 1];
     let other = stalled % 3 + 1;
     move_databases(&nodes, stalled);
     let mut writer = select(&nodes, stalled, "2");
@@ -94,7 +94,7 @@ fn stalled_leader_gives_up_its_groups_and_returns_with_its_disk() {
         let mut client = select(&nodes, other, database);
         eventually("a failover", || answered(&mut client, &["SET", "late", "v"]) == "+OK");
     }
-    eventually("the finding", || failing_logs(&nodes, other) == [leader]);
+    eventually("the finding", || failing_logs(&nodes, other) == [u64::from(stalled)]);
     let page = nodes.page(stalled, "/ready");
     assert!(page.starts_with("HTTP/1.1 503") && page.contains("wal.stall_timeout"), "{page}");
 

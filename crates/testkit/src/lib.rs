@@ -32,6 +32,7 @@ mod follow;
 pub mod import;
 pub mod insight;
 mod length;
+pub mod logs;
 pub mod memcached;
 pub mod mount;
 mod node;

@@ -475,6 +475,17 @@ impl Nodes {
         serde_json::from_slice(&bytes).ok()
     }
 
+    /// Waits until a node knows the Raft leader, and returns its number. A cluster can be well
+    /// during an election, because its leases last longer.
+    pub fn leader(&self, asked: u16) -> u16 {
+        let mut leader = None;
+        eventually("a Raft leader", || {
+            leader = self.status(asked).and_then(|status| status["leader"].as_u64());
+            leader.is_some()
+        });
+        leader.and_then(|id| id.try_into().ok()).expect("a node's number")
+    }
+
     /// What tells whether a node had to let items go.
     fn counts(&self, number: u16) -> Vec<String> {
         let of = ["used_memory:", "maxmemory:", "evicted_keys:", "expired_keys:", "db0:"];
