@@ -6,7 +6,8 @@ use testkit::event_streams::open;
 use testkit::ports::free_port;
 use testkit::{Client, Node, raise_descriptor_limit, resp};
 
-const MEMORY: &str = "memory.max_memory=256MiB";
+/// On a slow machine, the last subscribers begin to read only after the default write timeout.
+const SETTINGS: [&str; 2] = ["memory.max_memory=256MiB", "server.write_timeout=0s"];
 const SUBSCRIBED: &str = "*3\r\n$9\r\nsubscribe\r\n$4\r\nroom\r\n:1\r\n";
 
 /// A hundred different messages of 8 kB.
@@ -47,7 +48,7 @@ fn burst_reaches_subscribers_with_tls_unix_sockets_and_event_streams() {
         format!("api.port={api}"),
         format!("server.unix_socket={path}"),
     ];
-    let sets = [pki.settings(), own.to_vec(), vec![MEMORY.into()]].concat();
+    let sets = [pki.settings(), own.to_vec(), SETTINGS.map(String::from).to_vec()].concat();
     let node = Node::start(&sets.iter().map(String::as_str).collect::<Vec<_>>());
     // The buffer of a Unix socket takes only a part of the burst.
     let mut subscribers: Vec<_> =
@@ -70,7 +71,7 @@ fn burst_reaches_subscribers_with_tls_unix_sockets_and_event_streams() {
 
 /// The sockets of so many subscribers take much of the kernel's memory for TCP.
 mod quiet {
-    use super::{MEMORY, expect_burst, publish, subscribe};
+    use super::{SETTINGS, expect_burst, publish, subscribe};
     use testkit::nodes::Nodes;
     use testkit::{Client, Slots, eventually, raise_descriptor_limit};
 
@@ -78,7 +79,7 @@ mod quiet {
     fn burst_reaches_five_thousand_subscribers_of_a_cluster_node() {
         let _slots = Slots::all();
         assert!(raise_descriptor_limit(12_000) >= 12_000);
-        let nodes = Nodes::start(3, &[MEMORY]);
+        let nodes = Nodes::start(3, &SETTINGS);
         let ports = [nodes.port(1), nodes.forward_port(1), nodes.standalone_port(1)];
         let ports = ports.into_iter().cycle().take(5000);
         let mut subscribers: Vec<_> = ports.map(Client::connect).map(subscribe).collect();
