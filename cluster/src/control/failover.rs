@@ -54,6 +54,9 @@ pub(crate) fn fail_over(
     if awaits_busy && config.in_sync.iter().any(is_busy) {
         return None;
     }
+    if state.awaits_restarted_replica(group, health) {
+        return None;
+    }
     let copies = state.successors(group, health).filter_map(|member| {
         let position = health.positions.get(&(member.node, group))?;
         Some((member, *position))
@@ -190,6 +193,16 @@ impl ControlState {
     fn latest_holders(&self, group: Group) -> impl Iterator<Item = Member> {
         let in_sync = self.group(group).in_sync.iter().copied();
         in_sync.filter(|member| self.is_current(*member)).chain(self.restarted_replicas(group))
+    }
+
+    /// Whether a restarted node is reachable, but has yet to report its position. After a restart
+    /// of all nodes, only the last to register is in sync, although another log may be longer.
+    fn awaits_restarted_replica(&self, group: Group, health: &Health) -> bool {
+        let is_late = |node| {
+            !health.has_answered(node, group) && !health.reachability.sidelined.contains(&node)
+        };
+        let is_asked = |member| self.successors(group, health).any(|it| it == member);
+        self.restarted_replicas(group).any(|member| is_asked(member) && is_late(member.node))
     }
 
     /// Whether the group has no live primary.

@@ -281,6 +281,37 @@ fn a_primary_that_returns_first_takes_over_without_its_replica() {
 }
 
 #[test]
+fn a_failover_after_restarts_waits_for_a_node_that_answers_late() {
+    for (late, other, is_busy) in [(1, 2, false), (1, 2, true), (2, 1, false), (2, 1, true)] {
+        let mut world = World::form(2, 2);
+        for number in [late, other] {
+            let again = Registration { restored: true, ..registration(number, 2, PROTOCOLS.max) };
+            world.state.apply(&ControlCommand::Register(again));
+        }
+        let all_of = |number| Group::with_pinned().map(move |group| (node(number), group));
+        let mut health = world.health.clone();
+        health.answered.insert(node(other));
+        health.positions.extend(all_of(other).map(|replica| (replica, Position::default())));
+        if is_busy {
+            health.answered.insert(node(late));
+            health.busy.extend(all_of(late));
+        }
+        let primaries = |state: &ControlState, commands: Vec<ControlCommand>| {
+            let mut state = state.clone();
+            commands.iter().for_each(|command| drop(state.apply(command)));
+            let primaries = state.groups_with_pinned().filter_map(|(_, config)| config.primary);
+            BTreeSet::from_iter(primaries.map(|primary| primary.node.number()))
+        };
+        assert_eq!(primaries(&world.state, plan(&world.state, &health, world.now)), [].into());
+
+        world.ahead.extend(all_of(late));
+        assert_eq!(primaries(&world.state, world.planned()), [late].into());
+        world.kill(late);
+        assert_eq!(primaries(&world.state, world.planned()), [other].into());
+    }
+}
+
+#[test]
 fn a_stale_replica_also_waits_for_a_restarted_one_that_is_down_again() {
     let mut world = World::form(5, 3);
     world.kill(3);
