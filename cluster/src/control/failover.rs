@@ -14,13 +14,13 @@ use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long the failover of a synchronous group waits for a busy replica, which would need a resync
-/// if it had more records than the new primary.
-const BUSY_WAIT_MS: u64 = 200;
+/// How long the failover of a synchronous group waits for a late position. That replica has no
+/// further acknowledged writes, but would need a resync if it had more records than the new primary.
+const SYNC_WAIT_MS: u64 = 200;
 
 /// For each node, the groups whose positions it must be asked for before [`super::plan`] can choose
-/// new primaries. Plan once all have answered or the wait has timed out; the choice is among the
-/// nodes that answered.
+/// new primaries. Plan once all have answered or the call has timed out, and ask again while groups
+/// wait. [`Silences`](super::Silences) bounds the wait for a node that does not answer.
 pub fn positions_wanted(state: &ControlState, health: &Health) -> BTreeMap<NodeId, Vec<Group>> {
     let mut wanted: BTreeMap<NodeId, Vec<Group>> = BTreeMap::new();
     for (group, config) in state.groups_with_pinned() {
@@ -45,16 +45,7 @@ pub(crate) fn fail_over(
     if !state.needs_successor(group, config, health) {
         return None;
     }
-    // A busy replica may have writes that no other has, but no acknowledged synchronous ones.
-    let is_busy = |member: &Member| health.busy.contains(&(member.node, group));
-    let down_since = config.primary.and_then(|primary| health.down_since.get(&primary.node));
-    let awaits_busy = !state.is_sync(group)
-        || down_since.is_some_and(|at| now.since(*at) < BUSY_WAIT_MS)
-        || Mutant::BusyReplicaBlocksSync.is_on();
-    if awaits_busy && config.in_sync.iter().any(is_busy) {
-        return None;
-    }
-    if state.awaits_restarted_replica(group, health) {
+    if state.awaits_position(group, health, now) {
         return None;
     }
     let copies = state.successors(group, health).filter_map(|member| {
@@ -195,14 +186,20 @@ impl ControlState {
         in_sync.filter(|member| self.is_current(*member)).chain(self.restarted_replicas(group))
     }
 
-    /// Whether a restarted node is reachable, but has yet to report its position. After a restart
-    /// of all nodes, only the last to register is in sync, although another log may be longer.
-    fn awaits_restarted_replica(&self, group: Group, health: &Health) -> bool {
-        let is_late = |node| {
-            !health.has_answered(node, group) && !health.reachability.sidelined.contains(&node)
-        };
-        let is_asked = |member| self.successors(group, health).any(|it| it == member);
-        self.restarted_replicas(group).any(|member| is_asked(member) && is_late(member.node))
+    /// Whether a running node that may have the longest log has yet to report its position. That
+    /// includes restarted nodes: after a restart of all nodes, only the last to register is in sync.
+    fn awaits_position(&self, group: Group, health: &Health, now: Millis) -> bool {
+        if self.is_sync(group) && !Mutant::BusyReplicaBlocksSync.is_on() {
+            let primary = self.group(group).primary;
+            let down_since = primary.and_then(|primary| health.down_since.get(&primary.node));
+            if down_since.is_none_or(|at| now.since(*at) >= SYNC_WAIT_MS) {
+                return false;
+            }
+        }
+        let is_late =
+            |node| !health.has_answered(node, group) && !health.unresponsive.contains(&node);
+        let mut late = self.successors(group, health).filter(|member| is_late(member.node));
+        late.any(|member| self.latest_holders(group).any(|holder| holder == member))
     }
 
     /// Whether the group has no live primary.

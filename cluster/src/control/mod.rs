@@ -26,6 +26,7 @@ mod risks;
 mod scale;
 mod settings;
 mod shared;
+mod silences;
 mod state;
 mod successors;
 mod swaps;
@@ -68,6 +69,7 @@ pub use settings::{
     Settings, SettingsError, VIRTUAL_NODES_MAX,
 };
 pub use shared::{SHARED_BYTES_MAX, SharedChange, SharedSettings, shared_change_bytes};
+pub use silences::{POSITION_WAIT_MS, Silences};
 pub use state::{Continuity, ControlState, GroupConfig};
 pub use swaps::{Resource, Swap};
 pub use users::{LoginKey, Rules, USERS_BYTES_MAX, Users, UsersChange};

@@ -14,7 +14,7 @@ use crate::limits::{
     RAFT_FUNCTIONS_BYTES_MAX,
 };
 use crate::logging;
-use cluster::control::{ControlState, Health, plan, plan_departure, positions_wanted};
+use cluster::control::{ControlState, Health, Silences, plan, plan_departure, positions_wanted};
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::slot::Group;
 use cluster::time::Millis;
@@ -37,6 +37,7 @@ struct Rest {
 pub(super) async fn lead(core: Arc<Core>) {
     let mut changes = core.shared.changes();
     let (mut term, mut planned, mut rest) = (None, Millis(0), None);
+    let mut silences = Silences::default();
     loop {
         let published = core.shared.get();
         let is_leader = published.leader == Some(core.me());
@@ -60,14 +61,16 @@ pub(super) async fn lead(core: Arc<Core>) {
             core.has_looked.store(false, Ordering::Relaxed);
             continue;
         };
-        let begun = || Term { since: now(), log_end: metrics.last_log_index };
-        let term = *term.get_or_insert_with(begun);
+        let term = *term.get_or_insert_with(|| {
+            silences = Silences::default();
+            Term { since: now(), log_end: metrics.last_log_index }
+        });
         if !term.has_applied_past(&metrics) {
             continue;
         }
         let state = core.state();
         if state.is_formed() {
-            core.look(&state, &mut planned, &mut rest).await;
+            core.look(&state, &mut planned, &mut rest, &mut silences).await;
             core.has_looked.store(true, Ordering::Relaxed);
             if !core.has_resigned() {
                 core.follow_voters().await;
@@ -152,6 +155,7 @@ impl Core {
         state: &ControlState,
         planned: &mut Millis,
         rest: &mut Option<Rest>,
+        silences: &mut Silences,
     ) {
         let Some(mut health) = self.health() else { return };
         let seen = Rest {
@@ -168,7 +172,8 @@ impl Core {
             return;
         }
         let is_at_rest = wanted.is_empty();
-        self.ask_positions(wanted, state, &mut health).await;
+        self.ask_positions(&wanted, state, &mut health).await;
+        silences.update(state, &wanted, &mut health, now());
         let mut commands = plan(state, &health, now());
         commands.extend(plan_departure(state, &health, self.options.gone_after_ms, now()));
         if is_at_rest && commands.is_empty() {
@@ -201,11 +206,10 @@ impl Core {
         })
     }
 
-    /// Asks possible successors for their log positions. Nodes that do not answer in time are not
-    /// chosen.
+    /// Asks possible successors for their log positions, and adds the answers that arrive in time.
     async fn ask_positions(
         self: &Arc<Core>,
-        wanted: BTreeMap<NodeId, Vec<Group>>,
+        wanted: &BTreeMap<NodeId, Vec<Group>>,
         state: &ControlState,
         health: &mut Health,
     ) {

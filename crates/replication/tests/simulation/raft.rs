@@ -4,7 +4,9 @@
 use super::checks::check_failovers;
 use super::network::Port;
 use super::world::World;
-use cluster::control::{ControlCommand, ControlState, Health, Outcome, plan, positions_wanted};
+use cluster::control::{
+    ControlCommand, ControlState, Health, Outcome, Silences, plan, positions_wanted,
+};
 use cluster::node::NodeId;
 use cluster::replication::TICK_MS;
 use cluster::time::Millis;
@@ -36,6 +38,7 @@ pub(crate) struct Raft {
     pub(crate) proposed: Vec<(Millis, NodeId, ControlCommand)>,
     pub(crate) plan_at: Millis,
     planned: Option<(usize, Health, Millis)>,
+    silences: Silences,
 }
 
 impl Raft {
@@ -47,6 +50,7 @@ impl Raft {
             proposed: Vec::new(),
             plan_at: Millis(0),
             planned: None,
+            silences: Silences::default(),
         }
     }
 
@@ -139,6 +143,7 @@ impl World {
         if !able.is_empty() {
             let chosen = able[self.below(able.len() as u64) as usize];
             self.raft.leader = Some(chosen);
+            self.raft.silences = Silences::default();
             self.raft.elect_at = None;
         }
     }
@@ -173,6 +178,7 @@ impl World {
                 None => self.raft.plan_at = now.after(ASK_MS_MAX),
             }
         }
+        self.raft.silences.update(state, &wanted, &mut health, now);
         let index = self.raft.states.len();
         let same = self.raft.planned.as_ref().is_some_and(|(at, before, when)| {
             let same = *at == index && *before == health;
