@@ -32,6 +32,7 @@ pub(crate) fn next_steps(state: &ControlState, health: &Health, group: Group) ->
         return relay(state, health, config, [from, to]).into_iter().collect();
     }
     let superfluous = config.superfluous(state, health);
+    let superfluous = superfluous.filter(|node| !is_needed_copy(state, health, group, *node));
     if !state.is_sync(group) {
         return superfluous.map(Change::RemoveReplica).into_iter().collect();
     }
@@ -50,6 +51,18 @@ pub(crate) fn next_steps(state: &ControlState, health: &Health, group: Group) ->
     let members = config.in_sync.iter().map(|member| member.node).filter(is_usable);
     let is_spare = members.filter(|node| Some(*node) != superfluous).count() >= floor;
     superfluous.filter(|_| is_spare).map(Change::RemoveReplica).into_iter().collect()
+}
+
+/// Whether the group would have too few working replicas without that of `node`. Active nodes that
+/// are down count towards the number that it should have, so a drain waits until they return or
+/// are removed.
+fn is_needed_copy(state: &ControlState, health: &Health, group: Group, node: NodeId) -> bool {
+    let config = state.group(group);
+    let works = |it: &&Member| state.is_current(**it) && health.is_up(it.node);
+    let working = || config.in_sync.iter().filter(works);
+    let active = state.nodes.values().filter(|it| it.takes_copies()).count();
+    working().any(|member| member.node == node)
+        && working().count() <= state.settings.factor_of(group.database()).min(active)
 }
 
 /// The target with an in-sync replica in place of a sidelined primary. That copies nothing, so it

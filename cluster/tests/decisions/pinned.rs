@@ -4,7 +4,7 @@
 use crate::no_records::Nothing;
 use cluster::control::{
     Change, ControlCommand, ControlState, Credential, GroupChange, GroupConfig, Health, Outcome,
-    Position, Rejection, Settings, plan, positions_wanted,
+    POSITION_WAIT_MS, Position, Rejection, Settings, Silences, plan, positions_wanted,
 };
 use cluster::database::{DATABASES_PROTOCOL, Database};
 use cluster::features::PROTOCOLS;
@@ -308,6 +308,64 @@ fn a_failover_after_restarts_waits_for_a_node_that_answers_late() {
         assert_eq!(primaries(&world.state, world.planned()), [late].into());
         world.kill(late);
         assert_eq!(primaries(&world.state, world.planned()), [other].into());
+    }
+}
+
+#[test]
+fn a_failover_waits_for_a_silent_node_only_for_a_while() {
+    for has_restarted in [false, true] {
+        let mut world = World::form(3, 3);
+        for number in (1..=3).filter(|_| has_restarted) {
+            let again = Registration { restored: true, ..registration(number, 2, PROTOCOLS.max) };
+            world.state.apply(&ControlCommand::Register(again));
+        }
+        world.kill(1);
+        let mut silences = Silences::default();
+        // Node 3 answers, and node 2 is either silent or busy.
+        let mut fails_over = |now_ms, is_busy| {
+            let (state, mut health) = (&world.state, world.health.clone());
+            let asked = positions_wanted(state, &health);
+            let all_of = |number| asked[&node(number)].iter().map(move |it| (node(number), *it));
+            health.answered.insert(node(3));
+            health.positions.extend(all_of(3).map(|replica| (replica, Position::default())));
+            health.busy.extend(all_of(2).filter(|_| is_busy));
+            silences.update(state, &asked, &mut health, Millis(now_ms));
+            let mut state = state.clone();
+            plan(&state, &health, Millis(now_ms)).iter().for_each(|it| drop(state.apply(it)));
+            state.topology().owner(group(16)) == Some(node(3))
+        };
+        assert!(!fails_over(1000, false));
+        assert!(!fails_over(999 + POSITION_WAIT_MS, false));
+        assert!(!fails_over(60_000, true), "a busy node has answered");
+        assert!(!fails_over(70_000, false), "the wait begins again");
+        assert!(fails_over(70_000 + POSITION_WAIT_MS, false));
+    }
+}
+
+#[test]
+fn a_drain_keeps_the_copies_that_only_a_lost_node_could_take() {
+    let cases = [(3, 2, Phase::Draining), (3, 2, Phase::Leaving), (4, 3, Phase::Draining)];
+    for ((count, factor, phase), returns) in cases.into_iter().flat_map(|c| [(c, true), (c, false)])
+    {
+        let mut world = World::form(count, factor);
+        let held_by = |world: &World, number| {
+            let groups = world.state.groups_with_pinned();
+            groups.filter(|(_, config)| config.in_sync(node(number)).is_some()).count()
+        };
+        world.kill(count);
+        world.now = Millis(3_600_000);
+        world.settle();
+        let all = world.state.groups_with_pinned().count();
+        assert_eq!(held_by(&world, 1), all);
+        world.set_phase(1, phase);
+        assert_eq!(held_by(&world, 1), all);
+        let has_moved = |config: &GroupConfig| config.primary.is_some_and(|it| it.node != node(1));
+        assert!(world.state.groups_with_pinned().all(|(_, config)| has_moved(config)));
+        match returns {
+            true => world.restart(count, true),
+            false => world.set_phase(count, Phase::Gone),
+        }
+        assert_eq!((held_by(&world, 1), held_by(&world, 2)), (0, all));
     }
 }
 

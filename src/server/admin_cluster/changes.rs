@@ -258,11 +258,9 @@ impl Wish<'_> {
         }
         let heirs = self.state.nodes.iter().filter(|(id, it)| **id != self.id && it.takes_copies());
         let down = BTreeSet::from_iter(heirs.map(|(id, _)| *id).filter(|id| !self.up.contains(id)));
-        let (left, id) = (others - down.len(), self.id.number());
-        if !down.is_empty() && left < factor {
+        if !down.is_empty() && others - down.len() < factor {
             note += &format!(
-                "; warning: with {} down, only {left} of {factor} copies will be on running nodes, \
-                 unless you run `crabcache cluster undrain {id}`",
+                "; warning: with {} down, it keeps the copies that no other running node can take",
                 name_nodes(&down)
             );
         }

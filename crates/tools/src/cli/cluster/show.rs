@@ -256,12 +256,15 @@ fn moves(status: &Status, text: &mut String) {
 }
 
 /// The node that a move waits for: one that should have a replica but is down. Nothing happens
-/// until it returns or counts as lost. Draining nodes receive no replicas, so others take their
-/// place.
+/// until it returns, or counts as lost and another node can take its place. Draining nodes receive
+/// no replicas, so they are never awaited.
 fn waits_for(status: &Status, one: &Move) -> Option<u64> {
-    let is_down =
-        |id: &u64| status.node(*id).is_some_and(|node| !node.up && node.phase == "active");
-    one.target.iter().copied().find(is_down)
+    let active = || status.nodes.iter().filter(|node| node.phase == "active");
+    let has_no_substitute = active().all(|node| !node.up || one.target.contains(&node.id));
+    let is_kept = |id: &u64| !one.target.contains(id) && status.node(*id).is_some_and(|it| it.up);
+    let keeps_replica = has_no_substitute && one.holders.iter().any(is_kept);
+    let mut down = active().filter(|node| !node.up).map(|node| node.id);
+    down.find(|id| keeps_replica || one.target.contains(id))
 }
 
 /// A note about the fault that delays moves and what to do, to append to a progress line; empty if
