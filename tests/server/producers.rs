@@ -102,6 +102,26 @@ fn a_producer_id_that_is_too_long_makes_a_restore_incomplete() {
 }
 
 #[test]
+fn a_producer_id_that_is_too_long_is_reported_if_later_commands_change_its_stream() {
+    let Some(program) = Redis::reference() else { return };
+    let redis = Redis::start_program(&program, "--appendonly yes --appendfsync always");
+    let mut writer = redis.connect();
+    writer.run(["XADD s * a 0", "XCFGSET s IDMP-DURATION 9000"]);
+    writer.run([format!("XADD s IDMP {} 1 * a 1", "p".repeat(257)), "BGREWRITEAOF".into()]);
+    eventually("the end of the rewrite", || {
+        writer.info("aof_rewrite_in_progress") + writer.info("aof_rewrite_scheduled") == 0
+    });
+    writer.run(["XADD s * a 2"]);
+    let (from, to) =
+        (redis.directory().join("appendonlydir"), tempfile::tempdir().expect("a path"));
+    run(&format!("restore --rdb {} --data-dir {}", from.display(), to.path().display()))
+        .expect(1, &["at most 256 bytes"]);
+    let (_node, address, mut server) = start_node(&[]);
+    run(&format!("import {} -a {address}", from.display())).expect(1, &["at most 256 bytes"]);
+    assert_eq!(server.get::<u64>("XLEN s"), 3);
+}
+
+#[test]
 fn producers_reach_a_redis_that_can_load_them_and_their_loss_is_named() {
     let (Some(redis), Some(valkey)) = (Redis::reference(), Redis::valkey()) else { return };
     let directory = tempfile::tempdir().expect("a directory");
@@ -170,6 +190,21 @@ fn follow_sends_producers_again_after_a_refusal() {
     assert!(follow.output().contains("without their IDMP IDs"));
     assert_remembered(&mut server, &ids);
     assert_eq!(server.get::<u64>("XLEN other"), 1);
+}
+
+#[test]
+fn follow_is_incomplete_if_the_target_denies_only_the_settings_of_producers() {
+    let Some(redis) = Redis::reference() else { return };
+    let source = Redis::start_program(&redis, "--repl-diskless-sync-delay 0");
+    let (_node, address, mut server) = start_node(&[]);
+    server.run(["ACL SETUSER default -xcfgset"]);
+    let mut follow = Follow::start(&source.address, &address, &[]);
+    follow.until(&["in sync"]);
+    produce(&mut source.connect());
+    eventually("a note", || follow.output().contains("may not run XCFGSET"));
+    follow.signal("INT");
+    assert_eq!(follow.exit_code(), Some(1));
+    assert!(follow.output().contains("without their IDMP IDs or settings"));
 }
 
 #[test]

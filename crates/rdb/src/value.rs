@@ -115,6 +115,16 @@ impl Idempotence {
         let default = Idempotence::default();
         (self.seconds, self.messages_max) == (default.seconds, default.messages_max)
     }
+
+    /// Whether a copy of the stream is incomplete without this state. Settings count only once a
+    /// producer has used them, because Redis writes its server-wide ones into every stream.
+    pub fn is_needed(&self, now_ms: u64) -> bool {
+        let mut messages = self.producers.iter().flat_map(|producer| &producer.messages);
+        let is_used = self.added > 0 || !self.producers.is_empty();
+        let duration_ms = self.seconds.saturating_mul(1000);
+        is_used && !self.has_default_settings()
+            || messages.any(|(_, id)| id.ms.saturating_add(duration_ms) > now_ms)
+    }
 }
 
 impl Default for Idempotence {

@@ -33,7 +33,7 @@ pub(super) enum Evidence<'a> {
     LostCounter { address: &'a str },
     /// The number of large keys that may have been written to, and could not be compared again.
     Uncompared(u64),
-    /// The target lacks IDMP IDs or settings that [a producer needs](is_needed_by_producers).
+    /// The target lacks IDMP IDs or settings that [a producer needs](rdb::Idempotence::is_needed).
     LostProducers,
 }
 
@@ -153,15 +153,6 @@ pub(super) fn check_source(
         )),
         (gap, _) => Ok(gap),
     }
-}
-
-/// Whether a copy of a stream is incomplete without this state. Settings count only once a producer
-/// has used them, because Redis writes its server-wide ones into every stream.
-pub(super) fn is_needed_by_producers(state: &rdb::Idempotence, now_ms: u64) -> bool {
-    let mut messages = state.producers.iter().flat_map(|producer| &producer.messages);
-    let is_used = state.added > 0 || !state.producers.is_empty();
-    is_used && !state.has_default_settings()
-        || messages.any(|(_, id)| id.ms.saturating_add(state.seconds.saturating_mul(1000)) > now_ms)
 }
 
 fn absent_groups(absent: &GroupSet, chosen: Option<u64>) -> Option<String> {

@@ -4,13 +4,13 @@
 use super::backup::{Progress, describe};
 use super::completeness::{self, Evidence, Policy};
 use super::files::{Output, is_standard, with_input};
-use super::migrate::{FileSource, MigrateError, Outcome, Report, Sink, exit_code, loses_producers};
+use super::migrate::{FileSource, MigrateError, Outcome, Report, Sink, exit_code};
 use super::{Product, SharedCheck};
 use crate::clock;
 use crate::command::types::streams::PRODUCER_ID_TOO_LONG;
 use crate::wal::backup::{
     self, BackupError, DatabaseMap, DirectoryWriter, KeyFile, Renumbering, StoredKey,
-    describe_sources, library_name,
+    describe_sources, library_name, loses_producers,
 };
 use clap::Args;
 use cluster::database::Database;

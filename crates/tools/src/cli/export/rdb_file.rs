@@ -1,6 +1,5 @@
 //! An RDB file as a target. It reports whatever the format cannot hold.
 
-use crate::cli::completeness::is_needed_by_producers;
 use crate::cli::files::Output;
 use crate::cli::migrate::{MigrateError, Outcome, Report, Sink};
 use crate::cli::{Product, SharedCheck};
@@ -108,7 +107,7 @@ impl<'a> RdbFile<'a> {
         if let Value::Stream(rdb::Stream { idempotence: own, .. }) = &value
             && self.flavor != Flavor::Redis86
         {
-            if is_needed_by_producers(own, clock::now().0) {
+            if own.is_needed(clock::now().0) {
                 self.report.fail(name, "IDMP settings and IDs", PRODUCERS);
             } else if !own.has_default_settings() {
                 self.report.note(UNUSED_SETTINGS.to_owned());

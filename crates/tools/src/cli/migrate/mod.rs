@@ -34,7 +34,6 @@ mod writes;
 pub(super) use file::{FileSource, Sink};
 pub(super) use indexes::indexes_left_behind;
 pub(super) use outcome::Outcome;
-pub(super) use producers::loses_producers;
 pub(super) use report::{Report, exit_code};
 
 use super::SharedCheck;

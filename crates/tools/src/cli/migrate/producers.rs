@@ -7,11 +7,10 @@ use super::outcome::Outcome;
 use super::report::Report;
 use super::target::Target;
 use crate::cli::client::Reply;
-use crate::cli::completeness::{Evidence, is_needed_by_producers};
+use crate::cli::completeness::Evidence;
 use crate::command::types::streams::{PRODUCER_ID_TOO_LONG, PRODUCERS_NEED_UPGRADE};
-use crate::limits::{PRODUCER_ID_BYTES_MAX, RESTORE_MEMORY_MAX};
-use crate::wal::backup::StoredKey;
-use rdb::{Idempotence, Part};
+use crate::wal::backup::{StoredKey, has_long_producer_id, idempotence_of};
+use rdb::Idempotence;
 
 const UNUSED_SETTINGS: &str =
     "streams that never had a producer were copied without their IDMP settings";
@@ -60,22 +59,12 @@ pub(super) fn check(
 pub(super) fn compare(target: &mut Target, info: &Reply, sent: &Idempotence) {
     if target.drops_producers()
         || lacks(info, sent)
-        || has_long_id(sent) && target.server.is_crabcache
+        || has_long_producer_id(sent) && target.server.is_crabcache
     {
-        let is_needed = is_needed_by_producers(sent, target.now_ms());
+        let is_needed = sent.is_needed(target.now_ms());
         target.has_lost_producers |= is_needed;
         target.has_lost_unused_settings |= !is_needed && !sent.has_default_settings();
     }
-}
-
-fn has_long_id(state: &Idempotence) -> bool {
-    state.producers.iter().any(|producer| producer.name.len() > PRODUCER_ID_BYTES_MAX)
-}
-
-/// Whether a node that loads this payload drops a producer that is still needed.
-pub(in crate::cli) fn loses_producers(payload: &[u8], now_ms: u64) -> bool {
-    idempotence_of(payload)
-        .is_some_and(|it| has_long_id(&it) && is_needed_by_producers(&it, now_ms))
 }
 
 /// Tells the user if any stream has lost its producers so far.
@@ -86,22 +75,6 @@ pub(super) fn report_loss(writer: &Writer, report: &mut Report) {
     if writer.target.has_lost_unused_settings {
         report.note(UNUSED_SETTINGS.to_owned());
     }
-}
-
-/// The producers and settings in the payload of a stream, unless there are none to lose.
-pub(super) fn idempotence_of(payload: &[u8]) -> Option<Idempotence> {
-    if !rdb::may_have_producers(payload) {
-        return None;
-    }
-    let mut found = None;
-    rdb::load_parts(payload, RESTORE_MEMORY_MAX, &mut |part| {
-        if let Part::StreamEnd(stream) = part {
-            found = Some(stream.idempotence);
-        }
-        Ok(())
-    })
-    .ok()?;
-    found.filter(|it| !it.producers.is_empty() || !it.has_default_settings())
 }
 
 /// Whether a reply to XINFO STREAM shows that the stream did not get `sent`. Messages can expire

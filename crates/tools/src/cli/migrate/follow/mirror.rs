@@ -366,7 +366,10 @@ impl<'a> Mirror<'a> {
         {
             // Later commands are still sent, since an upgrade or a new permission ends the refusal.
             self.loader.report.note(format!("the target does not keep IDMP IDs: {reason}"));
-            self.loader.writer.target.has_lost_producers |= write.name == "XIDMPRECORD";
+            // A target that lacks XCFGSET also refuses the first producer that needs the settings.
+            // One that only denies it would keep that producer's IDs for too short a time.
+            self.loader.writer.target.has_lost_producers |=
+                write.name == "XIDMPRECORD" || text.starts_with("NOPERM");
             return true;
         }
         let keys = self.keys(write, &write.keys);

@@ -10,6 +10,7 @@ use crate::cli::migrate::budget::Window;
 use crate::cli::migrate::outcome::{KeyError, Outcome};
 use crate::cli::migrate::producers;
 use crate::limits::operators::{MIGRATE_PENDING_RESTORED_MAX, MIGRATE_PIECE_ELEMENTS_MAX};
+use crate::wal::backup::idempotence_of;
 use rdb::{Consumer, Group, Idempotence, Pending, Stream, StreamId, Value};
 use std::collections::BTreeMap;
 
@@ -56,7 +57,7 @@ fn read_idempotence(copy: &mut LargeCopy<'_>) -> Result<Idempotence, KeyError> {
     if number("iids-tracked") > Some(0) {
         if copy.size <= copy.budget.dump_bytes
             && let Reply::Bulk(payload) = copy.source.call(&[b"DUMP", copy.key])?
-            && let Some(idempotence) = producers::idempotence_of(&payload)
+            && let Some(idempotence) = idempotence_of(&payload)
         {
             copy.meter.add(payload.len());
             return Ok(idempotence);

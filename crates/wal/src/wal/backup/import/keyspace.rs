@@ -9,6 +9,7 @@
 
 use super::database::{Clocks, Database};
 use super::journal::{Change, Entry, Journal};
+use super::producers::loses_producers;
 use crate::command::reply::Reply;
 use crate::command::types::streams::PRODUCER_ID_TOO_LONG;
 use crate::command::{Arg, Args, Metadata, Time, spec};
@@ -222,6 +223,8 @@ fn apply(values: &Database, name: &[u8], change: &Change, clocks: Clocks, failed
             if let Err(reason) = values.try_restore(name, payload, *deadline, Clocks::EARLY.replay)
             {
                 failed.add(name, &rdb::kind_of(payload), &reason);
+            } else if loses_producers(payload, clocks.now.0) {
+                failed.add(name, "IDMP IDs", PRODUCER_ID_TOO_LONG);
             }
         }
         Change::Command(words, replay) => {
