@@ -13,7 +13,6 @@ use super::wait::{Outlook, Runtime, Wait};
 use super::{connections, handover};
 use crate::clock;
 use crate::limits;
-use crate::peer::Driver;
 use crate::worker::Worker;
 use crate::worker::connection::gate;
 use crate::worker::connection::socket::Ready;
@@ -277,6 +276,7 @@ impl EventLoop {
         self.signals.take(ROUND);
         let lanes = worker.shared.others.lanes.get();
         let _batch = lanes.map(|lanes| lanes.begin_round(worker.index));
+        let bytes_in = worker.metrics().bytes_in.get();
         round(worker, &self.events, &mut self.ahead);
         let mut ready_lanes = 0;
         for event in self.events.iter().filter(|event| event.token().0 >= lanes::FIRST_TOKEN) {
@@ -287,7 +287,8 @@ impl EventLoop {
             }
         }
         if let Some(lanes) = lanes {
-            set_bits(ready_lanes).for_each(|lane| lanes.turn(lane, Driver::Worker));
+            let client_bytes = worker.metrics().bytes_in.get().wrapping_sub(bytes_in) as usize;
+            set_bits(ready_lanes).for_each(|lane| lanes.turn(lane, client_bytes));
             lanes.handle_timeouts(worker.index);
         }
         worker.connections.call_due();

@@ -9,9 +9,15 @@ pub const CHANNEL_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 /// Size of the buffers that short packets, or short outgoing messages, share.
 pub const SHARED_BUFFER_BYTES: usize = 4 * 1024;
 /// Datagrams that are received with one system call.
-pub const RECEIVE_BATCH: usize = 8;
-/// Most such calls in one turn of a lane.
-pub const TURN_RECEIVES_MAX: usize = 4;
+pub const RECEIVE_BATCH: usize = 4;
+/// Most such calls in one turn of a lane. With receive offload, they bring up to 2 MiB.
+pub const TURN_RECEIVES_MAX: usize = 8;
+/// A worker's lane makes no further call in a turn once it has received this much, plus twice
+/// what the worker's clients have sent in that round. Each MiB delays them by several milliseconds.
+pub const TURN_BYTES: usize = 128 * 1024;
+/// A channel copies about this much of an incomplete message before it lets other work run. After a
+/// lost packet, its whole window can become readable at once.
+pub const CHANNEL_READ_BYTES: usize = 512 * 1024;
 /// Most system calls with which one flush sends the packets of a connection.
 pub const FLUSH_SENDS_MAX: usize = 32;
 /// Most packets in one offloaded send.

@@ -129,6 +129,22 @@ fn an_unread_channel_stops_only_its_own_sender() {
 }
 
 #[test]
+fn a_long_message_that_has_arrived_is_read_in_steps() {
+    run(async {
+        let mut pair = Pair::new([1, 1], true).await;
+        let ((bulk, unread), (client, server)) = (pair.connect(0).await, pair.connect(0).await);
+        let message: Bytes = (0..CHANNEL_WINDOW_BYTES / 2).map(|i| (i % 251) as u8).collect();
+        // The second channel sends only once the first has sent everything.
+        bulk.0.set_priority(1);
+        bulk.0.send_shared(std::slice::from_ref(&message)).unwrap();
+        client.0.send(&[b"short"]).unwrap();
+        assert_eq!(server.next().await.unwrap(), "short");
+        assert!(unread.0.next().unwrap().is_none());
+        assert!(unread.next().await.unwrap() == message);
+    });
+}
+
+#[test]
 fn a_sender_stops_waiting_for_space_when_the_receiver_closes() {
     run(async {
         let mut pair = Pair::new([1, 1], true).await;

@@ -5,6 +5,7 @@ use super::links::earliest;
 use super::stream::{Stream, closed};
 use super::{Driver, Lanes};
 use crate::clock;
+use crate::limits::lanes::CHANNEL_READ_BYTES;
 use crate::peer::PeerError;
 use bytes::Bytes;
 use cluster::topology::NodeId;
@@ -78,14 +79,18 @@ impl Channel {
     }
 
     /// Takes the next message, if it has arrived. Unread messages stop the sender, and cause no
-    /// further event. Short messages share their memory, so copy those that are kept for long.
+    /// further event. A long message takes several calls, with an event before each. Short messages
+    /// share their memory, so copy those that are kept for long.
     ///
     /// # Errors
     /// When the channel is closed.
     pub fn next(&self) -> Result<Option<Bytes>, PeerError> {
-        let mut has_credit = false;
+        let (mut has_credit, mut has_paused) = (false, false);
         let next = self.with_link(|link| {
-            let next = link.streams.get_mut(&self.id.stream)?.next(&mut link.quic, &mut has_credit);
+            let bytes_max = if link.is_closed() { usize::MAX } else { CHANNEL_READ_BYTES };
+            let stream = link.streams.get_mut(&self.id.stream)?;
+            let next = stream.next(&mut link.quic, bytes_max, &mut has_credit);
+            has_paused = matches!(next, Ok(None)) && stream.is_readable && stream.id.is_some();
             Some(match (next, &link.phase) {
                 (Ok(None), Phase::Closed(reason)) => Err(PeerError::Lost(reason.clone())),
                 (next, _) => next,
@@ -93,6 +98,9 @@ impl Channel {
         });
         if has_credit {
             self.change(|_| Some(()));
+        }
+        if has_paused {
+            self.wake_after(Duration::ZERO);
         }
         next.unwrap_or_else(|| Err(closed())).inspect_err(|_| self.close())
     }

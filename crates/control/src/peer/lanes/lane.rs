@@ -132,14 +132,15 @@ impl Lane {
         self.arm(watched, clock::instant());
     }
 
-    /// Handles timers, and with `reads` also packets. Returns the number of events. A flush must
-    /// follow.
-    pub(super) fn receive(&self, port: &Port, reads: bool) -> usize {
+    /// Handles timers, and reads packets until it has received at least `bytes`, which may be 0.
+    /// Returns the number of events. A flush must follow.
+    pub(super) fn receive(&self, port: &Port, mut bytes: usize) -> usize {
         let is_due = self.times.lock().take_expiry(clock::instant());
-        let has_more = reads
+        let has_more = bytes > 0
             && self.has_own_socket
             && BUFFERS.with_borrow_mut(|buffers| {
-                (0..TURN_RECEIVES_MAX).all(|_| self.receive_batch(port, buffers))
+                (0..TURN_RECEIVES_MAX)
+                    .all(|_| bytes == 0 || self.receive_batch(port, buffers, &mut bytes))
             });
         let mut links = self.links.lock();
         // QUIC's time must not go back, so it is read under the lock.
@@ -158,8 +159,10 @@ impl Lane {
         links.events.len()
     }
 
-    /// Reads the socket once, and returns whether it may hold more.
-    fn receive_batch(&self, port: &Port, Buffers { datagrams, shared }: &mut Buffers) -> bool {
+    /// Reads the socket once, subtracts what it has received from `budget`, and returns whether the
+    /// socket may hold more.
+    fn receive_batch(&self, port: &Port, buffers: &mut Buffers, budget: &mut usize) -> bool {
+        let Buffers { datagrams, shared } = buffers;
         let mut metas = [RecvMeta::default(); RECEIVE_BATCH];
         let mut buffers = datagrams.chunks_mut(DATAGRAM_BYTES_MAX);
         let mut slices = metas.map(|_| IoSliceMut::new(buffers.next().unwrap_or_default()));
@@ -168,6 +171,7 @@ impl Lane {
             Err(error) => return error.kind() != io::ErrorKind::WouldBlock,
         };
         for (datagram, meta) in slices.iter().zip(&metas[..count]) {
+            *budget = budget.saturating_sub(meta.len);
             for packet in datagram[..meta.len].chunks(meta.stride.max(1)) {
                 if lane_of(packet, port.lanes.len()) == Some(self.index) {
                     let packet = owned(packet, shared);

@@ -119,7 +119,8 @@ impl Link {
             }
             let id = ChannelId { node, link: self.number, stream: number };
             if stream.awaits_kind {
-                let Some(first) = stream.next(&mut self.quic, &mut false).transpose() else {
+                let Some(first) = stream.next(&mut self.quic, usize::MAX, &mut false).transpose()
+                else {
                     continue;
                 };
                 // Kind 0 has no listener, so an invalid channel is refused.

@@ -23,7 +23,7 @@ use super::link::Chain;
 use super::transport::Farewell;
 use super::{EndpointOptions, Handler, PeerError};
 use crate::clock;
-use crate::limits::lanes::{LANES_MAX, TIMEOUT_LATE};
+use crate::limits::lanes::{LANES_MAX, TIMEOUT_LATE, TURN_BYTES};
 use crate::security::{Identity, NodeName};
 use arc_swap::ArcSwapOption;
 use cluster::bits::set_bits;
@@ -371,9 +371,15 @@ impl Lanes {
         self.batch()
     }
 
-    /// Receives a lane's packets and calls the handlers of its channels.
-    pub fn turn(&self, lane: usize, driver: Driver) {
-        self.handle(lane, driver, true);
+    /// Receives a lane's packets for its worker, and calls the handlers of its channels. The turn
+    /// grows with the bytes that the worker's clients have just sent, so that a node keeps up with
+    /// the records of equally busy ones.
+    pub fn turn(&self, lane: usize, client_bytes: usize) {
+        self.handle(
+            lane,
+            Driver::Worker,
+            TURN_BYTES.saturating_add(client_bytes.saturating_mul(2)),
+        );
     }
 
     /// Gives a turn to the lanes for which [`Lanes::timeout_nanos`] has passed.
@@ -383,14 +389,15 @@ impl Lanes {
             if let Some(at) = self.lane(lane).watched().filter(|at| *at <= now) {
                 // A worker that is on time has just seen that no packet waits. One that is late
                 // may not have read the packet that cancels the timeout.
-                self.handle(lane, Driver::Worker, now - at > TIMEOUT_LATE);
+                let bytes = if now - at > TIMEOUT_LATE { TURN_BYTES } else { 0 };
+                self.handle(lane, Driver::Worker, bytes);
             }
         }
     }
 
-    fn handle(&self, lane: usize, driver: Driver, reads: bool) {
+    fn handle(&self, lane: usize, driver: Driver, bytes: usize) {
         let _batch = self.batch();
-        let events = self.lane(lane).receive(&self.0.port, reads);
+        let events = self.lane(lane).receive(&self.0.port, bytes);
         self.flush_soon(lane);
         self.deliver(lane, events, driver);
     }

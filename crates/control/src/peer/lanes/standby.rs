@@ -234,7 +234,7 @@ fn check(lanes: &Lanes, watches: &mut [Watch], last_rounds: &mut [u64]) {
 
 fn drive(lanes: &Lanes, lane: usize) {
     let _batch = lanes.batch();
-    lanes.turn(lane, Driver::Standby);
+    lanes.handle(lane, Driver::Standby, usize::MAX);
     lanes.call_hook();
 }
 

@@ -149,23 +149,29 @@ impl Stream {
         written.bytes > 0
     }
 
-    /// Returns the next complete message. Sets `has_credit` if the sender should be told that it
-    /// may send more.
+    /// Returns the next message if about `bytes_max` further bytes complete it. If the stream has more,
+    /// it stays readable. Sets `has_credit` if the sender should be told that it may send more.
     pub(super) fn next(
         &mut self,
         quic: &mut Connection,
+        mut bytes_max: usize,
         has_credit: &mut bool,
     ) -> Result<Option<Bytes>, PeerError> {
         loop {
             if let message @ Some(_) = self.input.next()? {
                 return Ok(message);
             }
-            let Some(id) = self.id.filter(|_| self.is_readable) else { return Ok(None) };
+            let Some(id) = self.id.filter(|_| self.is_readable && bytes_max > 0) else {
+                return Ok(None);
+            };
             let mut stream = quic.recv_stream(id);
             let mut chunks = stream.read(true).map_err(|_| closed())?;
             for _ in 0..PEER_CHUNKS_PER_READ {
                 match chunks.next(usize::MAX) {
-                    Ok(Some(chunk)) => self.input.push(chunk.bytes),
+                    Ok(Some(chunk)) => {
+                        bytes_max = bytes_max.saturating_sub(chunk.bytes.len());
+                        self.input.push(chunk.bytes);
+                    }
                     end => {
                         // After the end of the stream, the next read fails.
                         self.is_readable = !matches!(end, Err(ReadError::Blocked));
