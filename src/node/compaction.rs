@@ -3,6 +3,7 @@
 
 use super::resident::Resident;
 use crate::clock;
+use crate::dispatch::return_free_memory;
 use crate::engine::Compaction;
 use crate::limits::{COMPACTION_CHECK_MS, COMPACTION_CHECKS, COMPACTION_SLICE_NANOS};
 use crate::vitals::{Fragmentation, Gaps, HeapSample};
@@ -106,7 +107,7 @@ impl Compactor {
             while census.is_none() && clock::monotonic_nanos() - began < COMPACTION_SLICE_NANOS {
                 census = shared.engine.compact_step(&mut compaction);
             }
-            allocator::return_free_memory();
+            return_free_memory();
             let sample = self.sample();
             if let Some(census) = census {
                 meter.moved_bytes.add(census.moved);

@@ -1,8 +1,6 @@
 //! Makes the general allocator, mimalloc, return unused memory to the system.
 
-use libmimalloc_sys::{
-    mi_collect, mi_is_in_heap_region, mi_malloc, mi_option_set_default, mi_option_t,
-};
+use libmimalloc_sys::{mi_is_in_heap_region, mi_malloc, mi_option_set_default, mi_option_t};
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 use std::ops::RangeInclusive;
@@ -94,13 +92,6 @@ pub(crate) fn configure() {
         // SAFETY: this changes a number that the allocator reads.
         unsafe { mi_option_set_default(option, value) };
     }
-}
-
-/// Returns unused memory to the system. By itself the allocator does so only during allocations,
-/// which an idle thread does not make.
-pub(crate) fn return_free_memory() {
-    // SAFETY: this accesses free memory only.
-    unsafe { mi_collect(true) };
 }
 
 /// Whether the process uses this allocator. A program that embeds a node may have another one.

@@ -4,7 +4,7 @@
 //! take further turns, so the thread `results` frees them if they are many. It also frees long
 //! messages, which cannot be freed in parts.
 
-use crate::dispatch::{BufferCharge, NodeContext};
+use crate::dispatch::{BufferCharge, NodeContext, return_free_memory};
 use crate::limits::queries::{
     MESSAGE_FREED_BYTES_MAX, MESSAGES_DISCARDED_BYTES_MAX, RESULTS_DISCARDED_MAX,
     RESULTS_PART_BYTES,
@@ -18,9 +18,6 @@ use std::thread;
 use tokio::sync::oneshot;
 
 const PRESENT: &str = "only `map` and `drop` take the value";
-
-/// A multiple of the page size on all supported systems.
-const PAGE_BYTES_MAX: usize = 64 * 1024;
 
 static DISCARDED: OnceLock<SyncSender<Box<dyn Send>>> = OnceLock::new();
 /// The size of the messages in that queue.
@@ -87,27 +84,17 @@ impl<B: AsRef<[u8]> + Default + Into<Bytes>> Drop for MessageBuffer<B> {
             && DISCARDED_BYTES.load(Relaxed) < MESSAGES_DISCARDED_BYTES_MAX
         {
             DISCARDED_BYTES.fetch_add(len, Relaxed);
-            discard(Box::new(Pages(std::mem::take(&mut self.0).into())));
+            discard(Box::new(QueuedMessage(std::mem::take(&mut self.0).into())));
         }
     }
 }
 
-/// Returns a buffer's pages to the system when it is dropped. The allocator would leave that to the
-/// next thread that uses it, which is usually a worker.
-struct Pages(Bytes);
+/// A message in the queue, which counts in [`DISCARDED_BYTES`].
+struct QueuedMessage(Bytes);
 
-impl Drop for Pages {
+impl Drop for QueuedMessage {
     fn drop(&mut self) {
         DISCARDED_BYTES.fetch_sub(self.0.len(), Relaxed);
-        let Ok(mut buffer) = std::mem::take(&mut self.0).try_into_mut() else { return };
-        let skipped = buffer.as_ptr().align_offset(PAGE_BYTES_MAX).min(buffer.len());
-        let pages = buffer[skipped..].as_chunks_mut::<PAGE_BYTES_MAX>().0;
-        for part in pages.chunks_mut(MESSAGE_FREED_BYTES_MAX / PAGE_BYTES_MAX) {
-            // SAFETY: this only zeroes whole pages within a buffer that has no other owner.
-            unsafe {
-                libc::madvise(part.as_mut_ptr().cast(), size_of_val(part), libc::MADV_DONTNEED)
-            };
-        }
     }
 }
 
@@ -118,7 +105,13 @@ fn discard(value: Box<dyn Send>) {
 
 fn start_thread() -> SyncSender<Box<dyn Send>> {
     let (queue, discarded) = sync_channel(RESULTS_DISCARDED_MAX);
-    let free = move || discarded.into_iter().for_each(drop);
+    let free = move || {
+        for value in discarded {
+            drop(value);
+            // The allocator would leave this to the next thread that uses it, usually a worker.
+            return_free_memory();
+        }
+    };
     if let Err(error) = thread::Builder::new().name("results".into()).spawn(free) {
         tracing::warn!(%error, "cannot start the thread that frees the results of queries");
     }

@@ -2,10 +2,11 @@
 
 use super::sweep::sweep;
 use crate::clock;
+use crate::dispatch::return_free_memory;
 use crate::limits::{self, UPKEEP_MS_MAX, UPKEEP_MS_MIN};
+use crate::worker::Worker;
 use crate::worker::connection::outage::LeaseWatch;
 use crate::worker::latency::Source;
-use crate::worker::{Worker, allocator};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -124,7 +125,7 @@ impl Upkeep {
         self.rest_ms = if rests { self.rest_ms + self.pace_ms } else { 0 };
         self.was_busy |= !rests;
         if self.was_busy && self.rest_ms >= limits::UPKEEP_REST_MS {
-            allocator::return_free_memory();
+            return_free_memory();
             self.was_busy = false;
         }
         self.pace_ms = match (self.has_more, has_worked) {
