@@ -64,8 +64,14 @@ impl StandbyFacts {
         self.is_paired && self.role != "superseded" && self.lag_ms >= STANDBY_LAG_MS_MAX
     }
 
-    /// Adds the report of another node: counts are summed, and of the rest the worst is kept.
+    /// Adds the report of another node: counts are summed, the role is that of the latest term, and
+    /// of the rest the worst is kept.
     pub fn add(&mut self, other: &StandbyFacts) {
+        // A node may not have applied the last change of the role yet.
+        if other.term > self.term {
+            (self.role, self.term, self.is_paired) =
+                (other.role.clone(), other.term, other.is_paired);
+        }
         let (own, theirs) = (&mut self.groups, other.groups);
         own.following += theirs.following;
         own.copying += theirs.copying;
@@ -127,3 +133,17 @@ pub(super) const METRICS: &[Metric] = &[
         .shown_if(|r| r.facts.standby.is_some())
         .whole(|r| of(r, |it| it.copies)),
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::StandbyFacts;
+
+    #[test]
+    fn sum_has_the_role_of_the_latest_term() {
+        let report =
+            |role: &str, term| StandbyFacts { role: role.into(), term, ..StandbyFacts::default() };
+        let (outdated, latest) = (report("active", 0), report("superseded", 1));
+        assert_eq!(StandbyFacts::sum([&outdated, &latest]).as_ref(), Some(&latest));
+        assert_eq!(StandbyFacts::sum([&latest, &outdated]).as_ref(), Some(&latest));
+    }
+}
