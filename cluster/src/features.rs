@@ -67,6 +67,9 @@ pub const FILTERS_PROTOCOL: u16 = 21;
 pub const SEARCH_PROTOCOL: u16 = 22;
 /// Search indexes in other languages than English.
 pub const LANGUAGES_PROTOCOL: u16 = 23;
+/// The IDs of logs in the positions of a standby. They need no new message, but a primary of an
+/// earlier version would not recognise such a position.
+pub const LOG_IDS_PROTOCOL: u16 = 24;
 
 /// The version that another running node must support: that of the previous release.
 pub const OLDEST_PEER_PROTOCOL: u16 = STANDBY_PROTOCOL;
@@ -75,7 +78,7 @@ pub const OLDEST_PEER_RELEASE: &str = "0.1.1";
 
 /// The versions of the clusters in which this release can run. A cluster that an earlier release
 /// has stored keeps its version until all its nodes have started again, so this begins at 1.
-pub const PROTOCOLS: Protocols = Protocols { min: 1, max: LANGUAGES_PROTOCOL };
+pub const PROTOCOLS: Protocols = Protocols { min: 1, max: LOG_IDS_PROTOCOL };
 
 #[cfg(test)]
 mod tests {
@@ -109,6 +112,7 @@ mod tests {
         assert_eq!(super::FILTERS_PROTOCOL, 21);
         assert_eq!(super::SEARCH_PROTOCOL, 22);
         assert_eq!(super::LANGUAGES_PROTOCOL, 23);
-        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 23));
+        assert_eq!(super::LOG_IDS_PROTOCOL, 24);
+        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 24));
     }
 }

@@ -127,6 +127,10 @@ impl Host for Shared {
         clock::now()
     }
 
+    fn random(&self) -> u64 {
+        clock::random_u64()
+    }
+
     fn coarse_nanos(&self) -> u64 {
         clock::tick()
     }

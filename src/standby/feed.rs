@@ -274,8 +274,6 @@ impl Standby {
             is_recreation_accepted: cluster.groups_lost <= standby.pairing.accepted_losses,
             link: cluster.pairing.link,
             switchover: cluster.pairing.role.switchover(),
-            // No node of release 0.1.1 has this message version.
-            has_read_marks: view.protocol() >= FILTERS_PROTOCOL,
         })
     }
 
@@ -307,7 +305,7 @@ impl Standby {
                     to_copy.push_back(group);
                     UNKNOWN
                 }
-                Some(Next::Send(_) | Next::Mark | Next::Behind(_)) | None => UNKNOWN,
+                Some(Next::Send(_) | Next::Behind(_)) | None => UNKNOWN,
             };
             behind.insert(group, lag_ms);
         }
@@ -323,10 +321,6 @@ impl Standby {
         {
             match self.backlog.with(|backlog| subscription.poll(head, backlog, &mut payload)) {
                 Next::Send(step) => feed.send(head.group, step, &payload),
-                Next::Mark => {
-                    self.shared.engine.log_read_mark(head.group, head.position.epoch, head.link);
-                    return Next::Mark;
-                }
                 next => return next,
             }
             payload.clear();

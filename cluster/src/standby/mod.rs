@@ -5,11 +5,13 @@
 //! - [`switchover`] swaps the roles of the two clusters.
 //! - [`Upstream`] is a group's position in the other cluster's log. It is stored with the group's
 //!   data, and in the same record.
+//! - A [`Succession`] may give a group's log a new ID, by which a standby notices a restore.
 //! - [`Backlog`] keeps recent records, and a [`Subscription`] decides which of them a standby gets.
 //! - [`RecordReaders`] tracks which effects the records may contain during an upgrade.
 //! - [`wire`] encodes what the clusters send each other.
 
 mod backlog;
+mod log_ids;
 mod pairing;
 mod readers;
 #[cfg(test)]
@@ -20,6 +22,7 @@ mod upstream;
 pub mod wire;
 
 pub use backlog::Backlog;
+pub use log_ids::Succession;
 pub use pairing::{Change, Pairing, Reaction, Refusal, Role, Side};
 pub use readers::RecordReaders;
 pub use subscription::{Head, Held, Next, Subscription};

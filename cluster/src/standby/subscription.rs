@@ -1,5 +1,6 @@
 //! Decides what a primary of the active cluster sends next about one group.
 
+use super::log_ids::{LogIds, unlabelled};
 use super::{Backlog, Cursor, Step, Upstream};
 use crate::control::Position;
 use crate::discard::{Grounds, may_discard};
@@ -18,7 +19,7 @@ pub struct Head {
     pub group: Group,
     /// Its last record.
     pub position: Position,
-    /// Its seal is in here.
+    /// Its seal and the IDs of its log are in here.
     pub upstream: Upstream,
     /// The last record that all in-sync replicas have. Later ones are not sent, so that a failover
     /// does not leave the standby ahead.
@@ -35,8 +36,6 @@ pub struct Head {
     pub link: u64,
     /// The ID of the switchover in progress.
     pub switchover: Option<u64>,
-    /// Whether all nodes of the cluster log read marks, which those of release 0.1.1 do not.
-    pub has_read_marks: bool,
 }
 
 /// What to do next for a subscription.
@@ -46,8 +45,6 @@ pub enum Next {
     Send(Step),
     /// Copy the group, and then call [`Subscription::after_copy`].
     Copy,
-    /// Log the state that [`Upstream::with_read_mark`] returns, and poll again later.
-    Mark,
     /// The standby has been sent everything.
     Current,
     /// Nothing can be sent now. The standby has been sent all records from before this time.
@@ -68,6 +65,7 @@ pub struct Held {
 /// How far a standby has been sent a group.
 #[derive(Clone, Copy, Debug)]
 pub struct Subscription {
+    /// Its position is labelled with the ID of the log, except while `copied` is set.
     cursor: Cursor,
     /// What the standby has reported, until it is sent a record. Release 0.1.1 reports nothing.
     held: Option<Held>,
@@ -95,19 +93,21 @@ impl Subscription {
         backlog: &Backlog<V>,
         payload: &mut Selection<V>,
     ) -> Next {
-        let from = match self.cursor {
+        let labelled = match self.cursor {
             Cursor::Start => return head.copy_or_wait(),
             Cursor::After(position) => position,
             Cursor::AfterSeal(position) => return self.resume_at_seal(head, position),
         };
+        let from = unlabelled(labelled);
         if let Some(time) = self.copied {
             return self.end_copy(head, from, time);
         }
-        let mark = head.upstream.read_mark(head.link).filter(|_| !Mutant::IgnoredReadMark.is_on());
+        if !head.log_ids().matches(labelled) {
+            return self.replace(head, from, false);
+        }
+        // This notices a restore after which the log has got no new ID, as during an upgrade.
         let held = self.held.filter(|_| !Mutant::IgnoredWriteTime.is_on());
-        if mark.is_some_and(|mark| mark.epoch < from.epoch)
-            || held.is_some_and(|held| backlog.is_later(head.group, from, held.time))
-        {
+        if held.is_some_and(|held| backlog.is_later(head.group, from, held.time)) {
             return self.copy_if(head, false);
         }
         let seal = head.switchover.and_then(|id| head.upstream.seal_of(id));
@@ -116,7 +116,7 @@ impl Subscription {
             return if is_new { Next::Send(Step::Sealed(seal.id)) } else { Next::Current };
         }
         if from == head.position {
-            return head.until_marked().filter(|it| *it == Next::Mark).unwrap_or(Next::Current);
+            return Next::Current;
         }
         let prefers_copy = self.held.is_some_and(|held| held.prefers_copy);
         let Some(records) = backlog.after(head.group, from).filter(|_| !prefers_copy) else {
@@ -127,12 +127,9 @@ impl Subscription {
             return if is_late {
                 Next::Behind(GroupTime(0))
             } else {
-                self.replace(head, from, backlog)
+                self.replace(head, from, head.has_writes(from, backlog))
             };
         };
-        if let Some(next) = head.until_marked() {
-            return next;
-        }
         let last = head.replicated.min(seal.map_or(head.position, |seal| seal.at).seq);
         let mut next = Next::Behind(GroupTime(0));
         for record in records {
@@ -142,10 +139,16 @@ impl Subscription {
                 return if let Next::Send(_) = next { next } else { Next::Behind(record.time) };
             }
             payload.append(&record.payload);
-            (self.cursor, self.held) = (Cursor::After(record.position), None);
-            next = Next::Send(Step::Records(record.position, record.time));
+            next = Next::Send(Step::Records(self.advance(head, record.position), record.time));
         }
         next
+    }
+
+    /// Moves the cursor to a record that is being sent, and returns the position for the standby.
+    fn advance(&mut self, head: &Head, position: Position) -> Position {
+        let labelled = head.log_ids().label(position);
+        (self.cursor, self.held) = (Cursor::After(labelled), None);
+        labelled
     }
 
     /// A copy may contain unreplicated writes, so it counts only once the replicas have them.
@@ -154,30 +157,25 @@ impl Subscription {
             *self = Subscription::new(Cursor::Start, None);
             return head.copy_or_wait();
         }
-        if let Some(next) = head.until_marked() {
-            return next;
-        }
         if head.replicated < position.seq && !Mutant::UnreplicatedCopy.is_on() {
             return Next::Behind(GroupTime(0));
         }
         self.copied = None;
-        Next::Send(Step::CopyEnd(position, time))
+        Next::Send(Step::CopyEnd(self.advance(head, position), time))
     }
 
     fn resume_at_seal(&mut self, head: &Head, position: Position) -> Next {
         // This cluster logs no deletion of a key that it has evicted, so the other would keep it.
         let is_complete = !head.upstream.is_partial || Mutant::ResumePartialGroup.is_on();
+        // A new log ID replaces the position, so a standby that asks only afterwards needs a copy.
         let is_same = head.upstream.position == position || Mutant::AnySealResumes.is_on();
-        // A read mark has replaced the position, so a standby that asks again needs a copy.
-        let is_known = head.upstream.read_mark(head.link).is_none();
         match head.upstream.seal_of(head.link) {
-            Some(seal) if is_complete && is_known && is_same => {
+            Some(seal) if is_complete && is_same => {
                 // A seal that arrived twice was logged again, and a failover can lose that record.
                 if head.replicated < seal.at.seq && !Mutant::ResumeAtUnreplicatedSeal.is_on() {
                     return Next::Behind(GroupTime(0));
                 }
-                (self.cursor, self.held) = (Cursor::After(seal.at), None);
-                Next::Send(Step::Records(seal.at, GroupTime(0)))
+                Next::Send(Step::Records(self.advance(head, seal.at), GroupTime(0)))
             }
             Some(_) => head.copy_or_wait(),
             // A later switchover has replaced the seal, unless the group has lost it with its data.
@@ -189,19 +187,7 @@ impl Subscription {
     }
 
     /// Decides on a standby that has the group up to `from`, but cannot continue from there.
-    fn replace<V: Clone + AsRef<[u8]>>(
-        &self,
-        head: &Head,
-        from: Position,
-        backlog: &Backlog<V>,
-    ) -> Next {
-        let is_continuous =
-            head.continuous_since <= from.epoch || Mutant::UnknownHistoryIsCopied.is_on();
-        let has_writes = match from {
-            _ if from > head.position || from.seq > head.position.seq => false,
-            _ if from.epoch == head.position.epoch => true,
-            _ => backlog.contains(head.group, from).unwrap_or(is_continuous),
-        };
+    fn replace(&self, head: &Head, from: Position, has_writes: bool) -> Next {
         let is_accepted = head.is_recreation_accepted || self.is_standby_empty();
         self.copy_if(head, has_writes || is_accepted && head.recreated > from.epoch)
     }
@@ -222,16 +208,18 @@ impl Subscription {
 }
 
 impl Head {
-    /// What has to happen before the standby may get a position of this epoch: no failover may
-    /// bring back an earlier read mark. A seal removes the mark, which has the same effect.
-    fn until_marked(&self) -> Option<Next> {
-        let seal = self.switchover.and_then(|id| self.upstream.seal_of(id));
-        let mark = self.upstream.read_mark(self.link).filter(|it| it.epoch == self.position.epoch);
-        match mark.or(seal.map(|seal| seal.at)) {
-            _ if !self.has_read_marks => None,
-            Some(_) if Mutant::UnreplicatedReadMark.is_on() => None,
-            Some(at) => (self.replicated < at.seq).then_some(Next::Behind(GroupTime(0))),
-            None => Some(Next::Mark),
+    fn log_ids(&self) -> LogIds {
+        self.upstream.log_ids().unwrap_or_default()
+    }
+
+    /// Whether the group is known to have all writes up to a position with the ID of its log.
+    fn has_writes<V: Clone + AsRef<[u8]>>(&self, from: Position, backlog: &Backlog<V>) -> bool {
+        let is_continuous =
+            self.continuous_since <= from.epoch || Mutant::UnknownHistoryIsCopied.is_on();
+        match from {
+            _ if from > self.position || from.seq > self.position.seq => false,
+            _ if from.epoch == self.position.epoch => true,
+            _ => backlog.contains(self.group, from).unwrap_or(is_continuous),
         }
     }
 
@@ -246,24 +234,31 @@ impl Head {
 #[cfg(test)]
 mod tests {
     use super::{Backlog, Cursor, Head, Held, Next, Position, Step, Subscription, Upstream};
+    use crate::control::HistoryId;
     use crate::mutant::{ACTIVE, Mutant};
     use crate::record::select::Selection;
     use crate::record::{Epoch, GroupTime, Header, Kind, Seq};
     use crate::slot::Group;
+    use crate::standby::{Pairing, Succession};
     use crate::time::Millis;
 
-    /// The step for a standby that had the group's last position at `time`. The active cluster has
-    /// no read marks, and has reached that position at time 20.
-    fn first_step(time: u64) -> Next {
-        let (group, epoch, seq) = (Group::new(0).unwrap(), Epoch(2), Seq(5));
-        let (position, mut backlog) = (Position { epoch, seq }, Backlog::<Vec<u8>>::new(10_000));
+    fn at(epoch: u64, seq: u64) -> Position {
+        Position { epoch: Epoch(epoch), seq: Seq(seq) }
+    }
+
+    /// The first step for a standby that had the position `from` at `time`. The primary has loaded
+    /// its log up to record 4 of epoch 2, and has written one record of epoch 3 at time 20.
+    fn first_step(upstream: Upstream, from: Position, time: u64) -> Next {
+        let (group, position) = (Group::new(0).unwrap(), at(3, 5));
+        let (Position { epoch, seq }, mut backlog) = (position, Backlog::<Vec<u8>>::new(10_000));
         let payload = |bytes| Selection { bytes, values: Vec::new() };
         let header = Header { kind: Kind::Effects, group, epoch, seq, time: GroupTime(20) };
+        backlog.seed(group, at(2, 4));
         backlog.push(&header, payload(vec![0]), Millis(0));
         let head = Head {
             group,
             position,
-            upstream: Upstream::default(),
+            upstream,
             replicated: seq,
             is_empty: false,
             continuous_since: epoch,
@@ -271,17 +266,34 @@ mod tests {
             is_recreation_accepted: false,
             link: 1,
             switchover: None,
-            has_read_marks: false,
         };
         let held = Held { time: GroupTime(time), is_empty: false, prefers_copy: false };
-        let mut subscription = Subscription::new(Cursor::After(position), Some(held));
+        let mut subscription = Subscription::new(Cursor::After(from), Some(held));
         subscription.poll(&head, &backlog, &mut payload(Vec::new()))
     }
 
     #[test]
     fn a_repeated_position_is_recognised_by_its_time() {
-        assert_eq!([19, 20].map(first_step), [Next::Send(Step::Diverged), Next::Current]);
+        let step = |time| first_step(Upstream::default(), at(3, 5), time);
+        assert_eq!([19, 20].map(step), [Next::Send(Step::Diverged), Next::Current]);
         ACTIVE.set(Some(Mutant::IgnoredWriteTime));
-        assert_eq!(first_step(19), Next::Current);
+        assert_eq!(step(19), Next::Current);
+    }
+
+    #[test]
+    fn only_a_standby_of_the_same_log_follows_across_a_restart() {
+        let pairing = Pairing { peer: Some(HistoryId::from_random(9)), ..Pairing::default() };
+        let restart = |upstream: Upstream, last, random| {
+            let succession = Succession { continuous_since: Epoch(last + 1), random };
+            upstream.with_new_log_id(&pairing, Epoch(last), succession).unwrap()
+        };
+        let upstream = restart(restart(Upstream::default(), 1, 7), 2, 8);
+        let step =
+            |(id, epoch, seq): (u64, _, _)| first_step(upstream, at(id << 32 | epoch, seq), 20);
+        let records = Next::Send(Step::Records(at(8 << 32 | 3, 5), GroupTime(20)));
+        let same = [(7, 2, 3), (7, 2, 4), (8, 3, 5)];
+        assert_eq!(same.map(step), [Next::Copy, records, Next::Current]);
+        let other = [(0, 2, 3), (6, 2, 4), (7, 2, 5), (7, 3, 5)];
+        assert_eq!(other.map(step), [Next::Send(Step::Diverged); 4]);
     }
 }

@@ -1,5 +1,6 @@
 //! Where a group stands relative to the other cluster's log, and how each step changes that.
 
+use super::log_ids::{LogIds, Succession};
 use super::wire::{put_number, put_position, take_position};
 use super::{Pairing, Role};
 use crate::control::Position;
@@ -11,7 +12,7 @@ use crate::slot::Group;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Upstream {
     /// The [`Pairing::link`] under which the group has received `position`; 0 for its own log,
-    /// and the link's complement for a [read mark](Upstream::read_mark).
+    /// and `u64::MAX` if `position` holds the [IDs of that log](Upstream::with_new_log_id) instead.
     pub link: u64,
     /// The last record that the group contains. If the group has diverged, the epoch is 0, which no
     /// record has, and the sequence number is the [`Pairing::version`] of that time.
@@ -73,6 +74,9 @@ pub struct Settlement {
     pub upstream: Upstream,
 }
 
+/// The value of [`Upstream::link`] in a group that stores the IDs of its own log.
+const LOG_IDS_LINK: u64 = u64::MAX;
+
 const COPYING: u8 = 1;
 const PARTIAL: u8 = 2;
 const SEALED: u8 = 4;
@@ -93,7 +97,9 @@ impl Upstream {
         match self.seal {
             _ if self.is_copying || link == 0 => Cursor::Start,
             _ if self.link == link => Cursor::After(self.position),
-            Some(seal) if seal.id == link => Cursor::AfterSeal(self.position),
+            Some(seal) if seal.id == link => {
+                Cursor::AfterSeal(self.log_ids().map_or(self.position, |ids| ids.label(seal.at)))
+            }
             _ => Cursor::Start,
         }
     }
@@ -120,18 +126,22 @@ impl Upstream {
         self.seal.filter(|seal| seal.id == switchover)
     }
 
-    /// On the active cluster, a record of the last epoch in which the standby of this link was
-    /// served. A cluster that is restored from files repeats its epochs, but cannot repeat their
-    /// marks without the standby. A standby with a later epoch therefore has another log.
-    pub fn read_mark(&self, link: u64) -> Option<Position> {
-        (self.link == !link).then_some(self.position)
+    pub(super) fn log_ids(&self) -> Option<LogIds> {
+        (self.link == LOG_IDS_LINK).then(|| LogIds::unpack(self.position))
     }
 
-    /// The state after a read mark that is logged as the record `own`; `None` if the group must not
-    /// get one. Release 0.1.1 takes it for a position under another link, and ignores it.
-    pub fn with_read_mark(self, pairing: &Pairing, own: Position) -> Option<Upstream> {
-        let marked = Upstream { link: !pairing.link, position: own, ..self };
-        (pairing.role == Role::Active).then_some(marked)
+    /// The state that a new primary must log, if its log needs a new ID. `last` is the epoch of the
+    /// last record before its own epoch. The state must be in the same frame as the start of that
+    /// epoch, because a replica that took over with only the start would keep the old ID.
+    pub fn with_new_log_id(
+        self,
+        pairing: &Pairing,
+        last: Epoch,
+        succession: Succession,
+    ) -> Option<Upstream> {
+        let ids = self.log_ids().unwrap_or_default().renewed(last, succession)?;
+        let has_standby = pairing.role.is_source() && pairing.peer.is_some();
+        has_standby.then_some(Upstream { link: LOG_IDS_LINK, position: ids.pack(), ..self })
     }
 
     /// The state after a step that is logged as the record `own`; `None` if the step cannot follow.
@@ -170,7 +180,9 @@ impl Upstream {
         let flushes = self.is_copying || is_usable && pairing.flush.contains(group.database());
         let upstream = match pairing.role.switchover() {
             Some(id) if self.seal_of(id).is_none() => {
-                Upstream { position: own, seal: Some(Seal { id, at: own }), ..Upstream::default() }
+                let ids = self.log_ids().filter(|_| !Mutant::SealDropsLogIds.is_on());
+                let (link, position) = ids.map_or((0, own), |ids| (LOG_IDS_LINK, ids.pack()));
+                Upstream { link, position, seal: Some(Seal { id, at: own }), ..Upstream::default() }
             }
             _ if flushes => Upstream::default(),
             _ => return None,
@@ -207,7 +219,8 @@ impl Upstream {
 
 #[cfg(test)]
 mod tests {
-    use super::{Cursor, Pairing, Position, Seal, Upstream};
+    use super::{Cursor, Pairing, Position, Seal, Succession, Upstream};
+    use crate::control::HistoryId;
     use crate::record::{Epoch, Seq};
 
     #[test]
@@ -226,13 +239,18 @@ mod tests {
     }
 
     #[test]
-    fn read_mark_is_stored_as_a_position_under_another_link() {
-        let (link, at) = (!7, Position { epoch: Epoch(2), seq: Seq(3) });
-        let marked =
-            Upstream::default().with_read_mark(&Pairing { link, ..Pairing::default() }, at);
-        let stored = Upstream::decode(&[0, 7, 2, 3]).unwrap();
-        assert_eq!(marked, Some(stored));
-        assert_eq!((stored.read_mark(link), stored.cursor(link)), (Some(at), Cursor::Start));
-        assert_eq!((stored.read_mark(7), stored.cursor(7)), (None, Cursor::After(at)));
+    fn log_ids_are_stored_as_a_position_under_a_reserved_link() {
+        let at = |epoch, seq| Position { epoch: Epoch(epoch), seq: Seq(seq) };
+        let pairing = Pairing { peer: Some(HistoryId::from_random(9)), ..Pairing::default() };
+        let restart = |upstream: Upstream, last, random| {
+            let succession = Succession { continuous_since: Epoch(last + 1), random };
+            upstream.with_new_log_id(&pairing, Epoch(last), succession).unwrap()
+        };
+        let upstream = restart(restart(Upstream::default(), 1, 5), 3, 6);
+        let stored = [&[0][..], &[0xff; 9], &[1, 4, 0x85, 0x80, 0x80, 0x80, 0x60]].concat();
+        assert_eq!(Upstream::decode(&stored), Some(upstream));
+        assert_eq!((upstream.cursor(7), upstream.is_diverged()), (Cursor::Start, false));
+        let labelled = [at(3, 8), at(4, 9)].map(|it| upstream.log_ids().unwrap().label(it));
+        assert_eq!(labelled, [at(0x5_0000_0003, 8), at(0x6_0000_0004, 9)]);
     }
 }

@@ -115,6 +115,26 @@ fn a_restored_directory_does_not_replace_the_standby_when_it_reuses_its_position
 }
 
 #[test]
+fn a_standby_follows_across_restarts_and_both_clusters_resume_after_a_switchover() {
+    let mut pair = Pair::following(single(&["wal.policy=sync"]), single(&["wal.policy=sync"]));
+    // Each restart gives the logs a new ID, and the standby lacks the last writes before it.
+    for round in 0..2 {
+        pair.assert_equal(WEST);
+        pair.link.set_up(false);
+        write(&pair.regions[EAST], round);
+        pair.regions[EAST].nodes.stop(1);
+        pair.start_node(EAST, 1, &[]);
+        pair.regions[EAST].nodes.until_well();
+        pair.link.set_up(true);
+    }
+    pair.assert_equal(WEST);
+    pair.switch_to(WEST);
+    write(&pair.regions[WEST], 2);
+    pair.assert_equal(EAST);
+    assert_eq!(pair.regions[EAST].status()["copies"], 0);
+}
+
+#[test]
 fn a_standby_that_has_missed_a_failover_and_the_backlog_follows_by_itself() {
     let mut pair = Pair::following(Region::new(3, 3, &["standby.backlog=1MiB"]), single(&[]));
     write(&pair.regions[EAST], 0);

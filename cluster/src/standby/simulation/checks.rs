@@ -3,7 +3,7 @@
 use super::group::{Data, Items, live};
 use super::world::{Cluster, GROUPS};
 use crate::control::{HistoryId, Position};
-use crate::record::{Epoch, Seq};
+use crate::standby::log_ids::unlabelled;
 use crate::standby::{Cursor, Head, Role, Side};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -23,9 +23,6 @@ pub(super) struct Checks {
     past: BTreeMap<RecordId, Items>,
     /// The records that were lost when a group returned to a snapshot.
     rolled_back: BTreeSet<RecordId>,
-    /// Those whose epochs a restored cluster uses again, and whether it has sent a copy since.
-    repeated: BTreeMap<RecordId, bool>,
-    has_undetectable_restore: bool,
     /// The pairings, by cluster and version, that `standby follow --discard` has proposed.
     discards: BTreeSet<(u64, u64)>,
     /// Whether both clusters may write, because of a promotion or because they are not paired.
@@ -44,8 +41,6 @@ impl Checks {
         Checks {
             past: BTreeMap::new(),
             rolled_back: BTreeSet::new(),
-            repeated: BTreeMap::new(),
-            has_undetectable_restore: false,
             discards: BTreeSet::new(),
             may_be_split: true,
             losses: 0,
@@ -61,7 +56,7 @@ impl Checks {
 
     /// The record that had this position at this time.
     fn find(&self, history: HistoryId, group: usize, at: Position, time: u64) -> Option<&RecordId> {
-        let id = |time| (history.number(), group, at, time);
+        let id = |time| (history.number(), group, unlabelled(at), time);
         self.past.range(id(0)..=id(time)).next_back().map(|(record, _)| record)
     }
 
@@ -79,43 +74,6 @@ impl Checks {
         self.note_loss(Some(group));
         let lost = records_from(history, group, saved.next_position());
         self.rolled_back.extend(self.past.range(lost).map(|(record, _)| *record));
-    }
-
-    /// Notes that a group has returned to `saved`, and uses the epochs from `epoch` on again.
-    pub(super) fn note_restore(
-        &mut self,
-        history: HistoryId,
-        group: usize,
-        saved: &Data,
-        epoch: Epoch,
-    ) {
-        self.note_rollback(history, group, saved);
-        let repeated = records_from(history, group, Position { epoch, seq: Seq(0) });
-        self.repeated.extend(self.past.range(repeated).map(|(record, _)| (*record, false)));
-    }
-
-    pub(super) fn note_copy(&mut self, source: HistoryId, group: usize) {
-        let all = records_from(source, group, Position::default());
-        self.repeated.range_mut(all).for_each(|(_, is_replaced)| *is_replaced = true);
-    }
-
-    /// A standby subscribes with a position that was sent at this time.
-    pub(super) fn note_request(&mut self, source: &Cluster, group: usize, from: Cursor, time: u64) {
-        let side = source.seen_by(group);
-        if let Cursor::After(position) = from
-            && let Some(record) = self.find(side.history, group, position, time)
-            && let Some(&is_replaced) = self.repeated.get(record)
-        {
-            let mark = source.groups[group].primary.data.upstream.read_mark(side.pairing.link);
-            self.has_undetectable_restore |= is_replaced || mark.is_none();
-        }
-    }
-
-    /// Whether the standby has requested a repeated position that read marks do not cover: the
-    /// group has no mark, or the standby has lost the copy that replaced the position. Decision
-    /// 0071 states these limits, and nothing is checked afterwards.
-    pub(super) fn has_undetectable_restore(&self) -> bool {
-        self.has_undetectable_restore
     }
 
     pub(super) fn note_discard(&mut self, standby: &Side) {
@@ -158,6 +116,25 @@ impl Checks {
         if has_data && is_unaccepted { Err("a loss reaches the standby") } else { Ok(()) }
     }
 
+    /// The source is about to report that a standby's data has diverged.
+    pub(super) fn check_diverged(
+        &self,
+        data: &Data,
+        (standby, source): (&Side, &Side),
+        head: &Head,
+    ) -> Result<(), Violation> {
+        let Cursor::After(position) = data.upstream.cursor(standby.pairing.link) else {
+            return Ok(());
+        };
+        let record = self.find(source.history, head.group.number().into(), position, data.sent_at);
+        let is_kept = record.is_some_and(|record| !self.rolled_back.contains(record));
+        if is_kept && head.continuous_since <= unlabelled(position).epoch {
+            Err("the standby has diverged although nothing was lost since its position")
+        } else {
+            Ok(())
+        }
+    }
+
     /// The source is about to replace a standby's data with a copy.
     pub(super) fn check_replaced(
         &self,
@@ -177,7 +154,7 @@ impl Checks {
                 self.find(source.history, head.group.number().into(), position, data.sent_at);
             let is_accepted = head.is_recreation_accepted || !data.has_keys();
             record.is_some_and(|record| self.rolled_back.contains(record))
-                && !(is_accepted && head.recreated > position.epoch)
+                && !(is_accepted && head.recreated > unlabelled(position).epoch)
         };
         if is_better && (data.has_keys() || !head.is_empty) {
             Err("the better copy is given up")

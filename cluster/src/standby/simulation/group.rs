@@ -46,6 +46,8 @@ pub(super) struct Record {
     upstream: Upstream,
     origin: u64,
     sent_at: u64,
+    /// Whether the next record is in the same frame, so that a node has both or neither.
+    is_joined: bool,
 }
 
 pub(super) struct Node {
@@ -177,26 +179,32 @@ impl SimulatedGroup {
         let data = &mut self.primary.data;
         let (seq, time) = (data.position.seq.next(), data.time.max(time));
         let header = Header { kind, group: self.group, epoch, seq, time };
-        let record =
-            Record { header, payload, upstream, origin: data.origin, sent_at: data.sent_at };
+        let Data { origin, sent_at, .. } = *data;
+        let record = Record { header, payload, upstream, origin, sent_at, is_joined: false };
         data.apply(&record);
         self.uncollected.push_back(record);
     }
 
-    /// Passes the next record to the primary's backlog, and returns whether there was one.
-    pub(super) fn collect(&mut self) -> bool {
-        let Some(record) = self.uncollected.pop_front() else { return false };
-        self.primary.keep(&record);
-        self.unreplicated.push_back(record);
-        true
+    /// Puts the records that have not been collected into one frame.
+    pub(super) fn join_records(&mut self) {
+        self.uncollected.iter_mut().rev().skip(1).for_each(|record| record.is_joined = true);
     }
 
-    /// Passes the next record to the replica, and returns whether there was one.
+    /// Passes the next frame to the primary's backlog, and returns whether there was one.
+    pub(super) fn collect(&mut self) -> bool {
+        let Some(record) = self.uncollected.pop_front() else { return false };
+        let is_joined = record.is_joined;
+        self.primary.keep(&record);
+        self.unreplicated.push_back(record);
+        !is_joined || self.collect()
+    }
+
+    /// Passes the next frame to the replica, and returns whether there was one.
     pub(super) fn replicate(&mut self) -> bool {
         let Some(record) = self.unreplicated.pop_front() else { return false };
         self.replica.data.apply(&record);
         self.replica.keep(&record);
-        true
+        !record.is_joined || self.replicate()
     }
 
     /// Both nodes crash, and start from the last snapshot.

@@ -23,6 +23,7 @@ enum Bug {
     LocalExpiry,
     UnreplicatedSeal,
     UnmarkedEviction,
+    LogIdInLaterFrame,
 }
 
 #[cfg(test)]
@@ -35,19 +36,15 @@ mod tests {
     #[test]
     fn no_invariant_is_violated() {
         let (first, count) = (number("SEED").unwrap_or(0), number("SEEDS").unwrap_or(scaled(2000)));
-        let mut totals = [0; 6];
+        let mut totals = [0; 5];
         for seed in first..first + count {
             let mut world = World::new(seed, None);
             assert_eq!(world.run(), Ok(()), "SEED={seed} at {} ms", world.now);
             let World { switchovers, promotions, failures, copies, restores, .. } = world;
-            let is_cut_short = world.checks.has_undetectable_restore();
-            let counts = [switchovers, promotions, failures, copies, restores, is_cut_short.into()];
+            let counts = [switchovers, promotions, failures, copies, restores];
             totals.iter_mut().zip(counts).for_each(|(total, count)| *total += count);
         }
-        let [totals @ .., cut_short] = totals;
-        println!("{count} seeds, of which {cut_short} ended at an undetectable restore");
         println!("switchovers, promotions, failures, copies and restores: {totals:?}");
-        assert!(count < 100 || cut_short < count / 50);
         assert!(count < 100 || totals.iter().all(|total| *total > count / 8));
     }
 
@@ -58,14 +55,18 @@ mod tests {
         (Bug::LocalExpiry, 21),
         (Bug::UnreplicatedSeal, 82),
         (Bug::UnmarkedEviction, 6),
+        (Bug::LogIdInLaterFrame, 428),
         (Bug::Core(Mutant::ActivateBeforeYield), 5),
         (Bug::Core(Mutant::ResumePartialGroup), 6),
         (Bug::Core(Mutant::IgnoredHistory), 0),
         (Bug::Core(Mutant::IgnoredRollback), 1),
-        (Bug::Core(Mutant::UnknownHistoryIsCopied), 4),
+        (Bug::Core(Mutant::UnknownHistoryIsCopied), 265),
         (Bug::Core(Mutant::DivergenceIsForgotten), 4),
-        (Bug::Core(Mutant::IgnoredReadMark), 3639),
-        (Bug::Core(Mutant::UnreplicatedReadMark), 29),
+        (Bug::Core(Mutant::IgnoredLogId), 4),
+        (Bug::Core(Mutant::IgnoredPreviousLogId), 428),
+        (Bug::Core(Mutant::SkippedEpochKeepsLogId), 378),
+        (Bug::Core(Mutant::FailoverRenewsLogId), 17),
+        (Bug::Core(Mutant::SealDropsLogIds), 8),
         (Bug::Core(Mutant::UnreplicatedCopy), 231),
         (Bug::Core(Mutant::FenceOnlyByPolling), 122),
         (Bug::Core(Mutant::GuardIgnoresDetached), 396),

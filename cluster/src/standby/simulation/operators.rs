@@ -137,7 +137,7 @@ impl World {
     }
 
     fn begin_switchover(&mut self, cluster: usize, side: Side, peer: Side) {
-        if side.pairing.role.is_source() || self.now < self.link_down_until {
+        if side.pairing.role.is_source() {
             return;
         }
         let mut groups = Groups::default();
@@ -256,7 +256,9 @@ impl World {
         let (own, source) = (&self.clusters[standby], &self.clusters[1 - standby]);
         let is_current = own.groups.iter().zip(&source.groups).all(|(group, of_source)| {
             let cursor = group.primary.data.upstream.cursor(own.latest().pairing.link);
-            cursor == Cursor::After(of_source.primary.data.position)
+            let data = of_source.primary.data;
+            cursor
+                == Cursor::After(data.upstream.log_ids().unwrap_or_default().label(data.position))
         });
         is_current.then_some(()).ok_or("the standby does not catch up")
     }

@@ -34,9 +34,7 @@ impl World {
             group.saved = group.replica.data;
             (group.saved, group.primary.data.position.epoch)
         });
-        let has_marks =
-            groups.iter().all(|(data, _)| data.upstream.read_mark(side.pairing.link).is_some());
-        self.backup = has_marks.then_some(Backup { side, groups });
+        self.backup = Some(Backup { side, groups });
     }
 
     fn restore(&mut self, cluster: usize, backup: &Backup) {
@@ -50,10 +48,8 @@ impl World {
             let (group, next) = (&mut self.clusters[cluster].groups[index], Epoch(epoch.0 + 1));
             (group.saved, group.continuous_since) = (data, next);
             group.roll_back();
-            group.begin_epoch(next);
-            self.checks.note_restore(backup.side.history, index, &data, next);
-            self.remember(cluster, index);
-            self.catch_up(cluster, index);
+            self.checks.note_rollback(backup.side.history, index, &data);
+            self.lead(cluster, index, next);
         }
     }
 }

@@ -9,7 +9,9 @@ use crate::control::HistoryId;
 use crate::record::select::Selection;
 use crate::record::{Epoch, GroupTime, Seq};
 use crate::slot::Group;
-use crate::standby::{Head, Held, Next, Pairing, Role, Side, Step, Subscription, Upstream};
+use crate::standby::{
+    Head, Held, Next, Pairing, Role, Side, Step, Subscription, Succession, Upstream,
+};
 use crate::sync_simulation::Random;
 use std::collections::VecDeque;
 
@@ -51,7 +53,10 @@ pub(super) struct World {
     /// Whether records are sent before the replica has them, as when a learner is promoted.
     pub(super) sends_unreplicated: bool,
     /// False for clusters whose upgrade is unfinished.
-    has_read_marks: bool,
+    has_log_ids: bool,
+    /// Whether the standby reports the time of its last record. Without it, as with a wrong clock,
+    /// only the IDs of logs reveal a restore.
+    reports_time: bool,
     /// Whether the faults include restores.
     has_backups: bool,
     pub(super) backup: Option<Backup>,
@@ -109,8 +114,9 @@ impl World {
             fault_interval: [10, 40, 200][random.below(3) as usize],
             sends_unreplicated: random.one_in(3),
             locked_out: Some(random.below(4) as usize).filter(|cluster| *cluster < 2),
-            has_read_marks: seed % 5 > 2,
-            has_backups: seed % 5 == 4,
+            has_log_ids: !seed.is_multiple_of(5),
+            reports_time: seed % 5 != 4,
+            has_backups: seed % 5 > 2,
             backup: None,
             link_down_until: 0,
             random,
@@ -140,13 +146,9 @@ impl World {
                 true => self.fail(cluster, group),
                 false => self.step(cluster, group)?,
             }
-            if self.checks.has_undetectable_restore() {
-                return Ok(());
-            }
             self.checks.check(&self.clusters, self.now)?;
         }
-        let result = self.converge();
-        if self.checks.has_undetectable_restore() { Ok(()) } else { result }
+        self.converge()
     }
 
     pub(super) fn pick(&mut self, count: usize) -> usize {
@@ -206,9 +208,27 @@ impl World {
                 return (0..GROUPS).for_each(|group| self.remember(cluster, group));
             }
         }
-        own.groups[group].begin_epoch(epoch);
+        self.lead(cluster, group, epoch);
+    }
+
+    /// The group's new primary begins an epoch.
+    pub(super) fn lead(&mut self, cluster: usize, group: usize, epoch: Epoch) {
+        let own = &mut self.clusters[cluster].groups[group];
+        let (last, continuous_since) = (own.primary.data.position.epoch, own.continuous_since);
+        own.begin_epoch(epoch);
         self.remember(cluster, group);
         self.catch_up(cluster, group);
+        // The simulated time never repeats, so it serves as the random number.
+        let succession = Succession { continuous_since, random: self.now as u32 };
+        let own = &self.clusters[cluster];
+        let (upstream, pairing) = (own.groups[group].primary.data.upstream, own.latest().pairing);
+        let renewed = upstream.with_new_log_id(&pairing, last, succession);
+        if let Some(upstream) = renewed.filter(|_| self.has_log_ids) {
+            self.log((cluster, group), Vec::new(), upstream, 0);
+            if self.bug != Some(Bug::LogIdInLaterFrame) {
+                self.clusters[cluster].groups[group].join_records();
+            }
+        }
     }
 
     fn log(&mut self, at: (usize, usize), payload: Vec<u8>, upstream: Upstream, time: u64) {
@@ -216,14 +236,14 @@ impl World {
         self.remember(at.0, at.1);
     }
 
-    pub(super) fn remember(&mut self, cluster: usize, group: usize) {
+    fn remember(&mut self, cluster: usize, group: usize) {
         let cluster = &self.clusters[cluster];
         let data = &cluster.groups[group].primary.data;
         self.checks.remember(cluster.latest().history, group, data, self.now);
     }
 
     /// The primary applies the rest of its cluster's Raft log.
-    pub(super) fn catch_up(&mut self, cluster: usize, group: usize) {
+    fn catch_up(&mut self, cluster: usize, group: usize) {
         let own = &mut self.clusters[cluster];
         own.groups[group].applied = own.states.len() - 1;
         let (data, pairing) = (own.groups[group].primary.data, own.latest().pairing);
@@ -284,9 +304,9 @@ impl World {
             && side.pairing.role == Role::Standby
             && let Some(cursor) = data.upstream.request(&side.pairing)
         {
-            self.checks.note_request(source, group, cursor, data.sent_at);
             let prefers_copy = std::mem::take(&mut own.is_full[group]);
-            let held = Held { time: data.time, is_empty: !data.has_keys(), prefers_copy };
+            let time = if self.reports_time { data.time } else { GroupTime(u64::MAX) };
+            let held = Held { time, is_empty: !data.has_keys(), prefers_copy };
             let subscription = Some(Subscription::new(cursor, Some(held)));
             let (epoch, in_flight) = (data.position.epoch, VecDeque::new());
             own.links[group] = Some(Link { epoch, side, subscription, in_flight });
@@ -308,7 +328,6 @@ impl World {
             is_recreation_accepted: seen.losses <= link.side.pairing.accepted_losses,
             link: seen.pairing.link,
             switchover: seen.pairing.role.switchover(),
-            has_read_marks: self.has_read_marks,
         };
         let mut payload = Selection::default();
         let is_first = link.in_flight.is_empty();
@@ -319,28 +338,25 @@ impl World {
                 if is_current && !self.checks.has_seen_loss() && !self.sends_unreplicated {
                     return Err("the standby has diverged after an ordinary failover");
                 }
+                if is_first && is_current && !self.sends_unreplicated {
+                    let kept = &own.groups[group].primary.data;
+                    self.checks.check_diverged(kept, (&link.side, &seen), &head)?;
+                }
                 send(Step::Diverged, Vec::new());
                 link.subscription = None;
             }
             Next::Send(step) => send(step, payload.bytes),
             Next::Copy => {
                 let kept = &own.groups[group].primary.data;
-                if is_first && is_current && !self.checks.has_undetectable_restore() {
+                if is_first && is_current {
                     self.checks.check_replaced(kept, (&link.side, &seen), &head)?;
                 }
-                self.checks.note_copy(seen.history, group);
                 send(Step::CopyBegin, Vec::new());
                 for (key, item) in data.items.into_iter().enumerate() {
                     item.inspect(|item| send(Step::CopyPart, encode(&[Effect::Set(key, *item)])));
                 }
                 *subscription = Subscription::after_copy(data.position, data.time);
                 self.copies += 1;
-            }
-            Next::Mark => {
-                if let Some(new) = data.upstream.with_read_mark(&seen.pairing, data.next_position())
-                {
-                    self.log((1 - standby, group), Vec::new(), new, 0);
-                }
             }
             Next::Current | Next::Behind(_) => {}
         }

@@ -93,14 +93,7 @@ impl Engine {
     /// Makes this node primary of a group with its present content, and records the start of the
     /// epoch.
     pub fn become_primary(&self, group: Group, epoch: Epoch, now: Time) {
-        let mut guard = self.lock(self.shard_of_group(group));
-        let store = guard.store();
-        store.set_role(group, Role::Primary);
-        if let Some(journal) = store.journal() {
-            journal.begin(now);
-            journal.begin_epoch(group, epoch);
-        }
-        self.settle(store, group, now);
+        self.succeed_primary(group, epoch, None, now);
     }
 
     /// Turns the present content of a group into a replica.

@@ -14,7 +14,7 @@ use cluster::control::Position;
 use cluster::group_set::GroupSet;
 use cluster::record::{Epoch, GroupTime};
 use cluster::slot::Group;
-use cluster::standby::{self, Pairing, Step, Upstream};
+use cluster::standby::{self, Pairing, Step, Succession, Upstream};
 use std::sync::atomic::Ordering;
 
 /// Most steps of cleaning before a record is refused. The next attempt continues the work.
@@ -121,16 +121,28 @@ impl Engine {
         Err(StepError::Outdated)
     }
 
-    /// Logs that the standby of `link` reads the group, if this node still leads it in `epoch`.
-    pub fn log_read_mark(&self, group: Group, epoch: Epoch, link: u64) {
+    /// Like [`Engine::become_primary`], and gives the group's log a new ID if a standby has to tell
+    /// it from an earlier one. Both records are written under one lock, and so share a frame.
+    pub fn succeed_primary(
+        &self,
+        group: Group,
+        epoch: Epoch,
+        succession: Option<Succession>,
+        now: Time,
+    ) {
         let mut guard = self.lock(self.shard_of_group(group));
         let store = guard.store();
-        if let Some(state) = state_of(store, group).filter(|_| store.serves(group))
-            && (state.position.epoch, state.pairing.link) == (epoch, link)
-            && let Some(marked) = state.upstream.with_read_mark(&state.pairing, next(&state))
-            && let Some(journal) = store.journal()
+        store.set_role(group, Role::Primary);
+        let Some(journal) = store.journal() else { return };
+        let (last, ..) = journal.position(group);
+        journal.begin(now);
+        journal.begin_epoch(group, epoch);
+        self.settle(store, group, now);
+        let pairing = store.pairing();
+        if let Some((journal, succession)) = store.journal().zip(succession)
+            && let Some(new) = journal.upstream(group).with_new_log_id(&pairing, last, succession)
         {
-            journal.append_upstream(group, &Bytes::new(), marked, GroupTime(0));
+            journal.append_upstream(group, &Bytes::new(), new, GroupTime(0));
         }
     }
 

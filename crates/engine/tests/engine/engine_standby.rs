@@ -5,9 +5,10 @@ use crate::engine_ops::generate::{self, START_MS, steps};
 use crate::engine_ops::{run, stored, words};
 use crate::engine_replica::{config, engine, taken};
 use bytes::Bytes;
-use cluster::control::Position;
+use cluster::control::{HistoryId, Position};
+use cluster::record::{Epoch, Kind};
 use cluster::slot::Group;
-use cluster::standby::{Cursor, Pairing, Role, Step, Upstream};
+use cluster::standby::{Cursor, Pairing, Role, Step, Succession, Upstream};
 use crabcache_engine::engine::{Engine, EngineOptions, Followed, Policy};
 use crabcache_protocol::command::Time;
 use crabcache_protocol::command::reply::Reply;
@@ -117,6 +118,29 @@ fn a_standby_and_its_replica_apply_records_that_refer_to_stored_data() {
         }
     }
     assert!(chain.standby.has_short_effects() && chain.replica.has_short_effects());
+}
+
+#[test]
+fn a_log_gets_a_new_id_after_a_restart_and_keeps_it_in_a_failover() {
+    let [primary, replica] = [1, 2].map(|shards| engine(shards, &EngineOptions::default()));
+    let (group, now) = (Group::new(0).expect("a group"), Time(START_MS));
+    let peer = Some(HistoryId::from_random(9));
+    let pairing = Pairing { peer, link: LINK, ..Pairing::default() };
+    for engine in [&primary, &replica] {
+        engine.all_shards().for_each(|shard| engine.set_pairing(shard, pairing, now));
+    }
+    replica.become_replica(group);
+    let succession = |random| Some(Succession { continuous_since: Epoch(2), random });
+    primary.succeed_primary(group, Epoch(2), succession(5), now);
+    let records = taken(&primary);
+    let kinds: Vec<Kind> = records.iter().map(|(header, _)| header.kind).collect();
+    assert_eq!(kinds, [Kind::EpochStart, Kind::Effects]);
+    for (header, payload) in &records {
+        assert_eq!(replica.follow(header, payload), Ok(Followed::Applied));
+    }
+    replica.succeed_primary(group, Epoch(3), succession(6), now);
+    assert_ne!(upstream(&primary, group), Upstream::default());
+    assert_eq!(upstream(&replica, group), upstream(&primary, group));
 }
 
 #[test]

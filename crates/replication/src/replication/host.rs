@@ -53,6 +53,9 @@ pub trait Host: Sized {
     /// The time by the clock of expiry.
     fn wall_time(&self) -> Time;
 
+    /// A random number, which must not repeat when a node starts again from the same files.
+    fn random(&self) -> u64;
+
     /// A monotonic time in nanoseconds, which may be several milliseconds late.
     fn coarse_nanos(&self) -> u64;
 

@@ -18,7 +18,7 @@ impl<H: Host> Driver<H> {
         }
         note_acked(self.shared(), [group].into_iter());
         self.prepare_lead(group, epoch);
-        self.engine.become_primary(group, epoch, self.host.wall_time());
+        self.engine.succeed_primary(group, epoch, self.succession(group), self.host.wall_time());
         self.set_role(group, Role::Primary);
     }
 

@@ -6,11 +6,12 @@ use crate::engine::{Engine, LogPiece};
 use crate::limits::{POPS_GRACE_MS, SHARED_PAYLOAD_BYTES_MIN};
 use bytes::Bytes;
 use cluster::control::Position;
+use cluster::features::LOG_IDS_PROTOCOL;
 use cluster::record::Epoch;
 use cluster::record::select::Selection;
 use cluster::replication::Piece;
 use cluster::slot::Group;
-use cluster::standby::{Backlog, Pairing};
+use cluster::standby::{Backlog, Pairing, Succession};
 use cluster::time::Millis;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -115,6 +116,16 @@ impl<H: Host> Driver<H> {
             let are_evictable = self.engine.database(group.database()).evicts_all();
             self.shared().standby.records.lock().break_before(group, epoch, are_evictable);
         }
+    }
+
+    /// What decides on a new ID for the log of a group that this node begins to lead; `None` if the
+    /// cluster has no peer, or still has nodes that do not know such IDs.
+    pub(super) fn succession(&self, group: Group) -> Option<Succession> {
+        let state = &self.world.as_ref()?.state;
+        (state.pairing.peer.is_some() && state.protocol >= LOG_IDS_PROTOCOL).then(|| Succession {
+            continuous_since: state.group(group).continuous_since(),
+            random: self.host.random() as u32,
+        })
     }
 
     fn apply_pairing(&mut self, pairing: Pairing) {

@@ -153,6 +153,11 @@ impl Host for SimHost {
         WALL_TIME
     }
 
+    /// Only a cluster with a standby uses this, and the simulated one has none.
+    fn random(&self) -> u64 {
+        0
+    }
+
     fn coarse_nanos(&self) -> u64 {
         self.now().0 * 1_000_000
     }
