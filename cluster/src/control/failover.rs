@@ -15,7 +15,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long the failover of a synchronous group waits for a late position. That replica has no
-/// further acknowledged writes, but would need a resync if it had more records than the new primary.
+/// further acknowledged writes, but needs a resync if it has more records than the new primary.
 const SYNC_WAIT_MS: u64 = 200;
 
 /// For each node, the groups whose positions it must be asked for before [`super::plan`] can choose
@@ -187,7 +187,7 @@ impl ControlState {
     }
 
     /// Whether a running node that may have the longest log has yet to report its position. That
-    /// includes restarted nodes: after a restart of all nodes, only the last to register is in sync.
+    /// includes restarted nodes: after all have restarted, only the last to register is in sync.
     fn awaits_position(&self, group: Group, health: &Health, now: Millis) -> bool {
         if self.is_sync(group) && !Mutant::BusyReplicaBlocksSync.is_on() {
             let primary = self.group(group).primary;

@@ -28,7 +28,7 @@ pub struct Health {
     pub down_since: BTreeMap<NodeId, Millis>,
     /// Nodes whose newest incarnation has reported the positions of its complete replicas.
     pub answered: BTreeSet<NodeId>,
-    /// Nodes that are up, but have not answered for so long that failovers proceed without them.
+    /// Nodes that are up, but have not answered for so long that failovers may pass them over.
     pub unresponsive: BTreeSet<NodeId>,
     /// Replicas whose positions their nodes cannot read now, because a long command holds them.
     pub busy: BTreeSet<(NodeId, Group)>,

@@ -7,8 +7,9 @@ use crate::slot::Group;
 use crate::time::Millis;
 use std::collections::BTreeMap;
 
-/// How long a failover waits for the position of a node that is up but does not answer, as when its
-/// link to the leader is broken. A node that answers that it is busy is awaited without a limit.
+/// How long a failover that has an in-sync candidate waits for the position of a node that is up
+/// but does not answer, as when its link to the leader is broken. A node that answers that it is
+/// busy is awaited without a limit.
 pub const POSITION_WAIT_MS: u64 = 3000;
 
 /// For each process that the leader asks in vain, the time of the first unanswered request.

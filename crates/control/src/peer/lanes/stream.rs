@@ -149,8 +149,8 @@ impl Stream {
         written.bytes > 0
     }
 
-    /// Returns the next message if about `bytes_max` further bytes complete it. If the stream has more,
-    /// it stays readable. Sets `has_credit` if the sender should be told that it may send more.
+    /// Returns the next message if about `bytes_max` further bytes complete it. The stream stays
+    /// readable if it has more. Sets `has_credit` if the sender should learn that it may send more.
     pub(super) fn next(
         &mut self,
         quic: &mut Connection,
