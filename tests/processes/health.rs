@@ -139,12 +139,21 @@ fn waiting_client_is_reported_although_no_cause_is_detected() {
 }
 
 #[test]
-fn drain_warns_if_too_few_nodes_are_up_for_all_copies() {
+fn drain_keeps_its_copies_until_enough_nodes_are_up() {
     let mut nodes = Nodes::start(3, &[]);
+    nodes.operate(1, &["config", "set", "down_to_lost=5s"]);
     nodes.kill(3);
     eventually("the warning", || {
         nodes.try_operate(1, &["undrain", "2", "--no-wait"]);
         let told = nodes.try_operate(1, &["drain", "2", "--no-wait"]).stdout;
-        String::from_utf8_lossy(&told).contains("with node 3 down, only 1 of 2 copies")
+        String::from_utf8_lossy(&told).contains("with node 3 down, too few nodes can take")
     });
+    eventually("the wait for the lost node", || {
+        let waited = nodes.try_operate(1, &["drain", "2", "--timeout", "1"]);
+        assert!(!waited.status.success(), "the drain has finished with one copy");
+        let text = String::from_utf8_lossy(&[waited.stdout, waited.stderr].concat()).into_owned();
+        text.contains("fewer copies with `forget 3`")
+    });
+    nodes.start_one(3);
+    nodes.operate(1, &["drain", "2"]);
 }

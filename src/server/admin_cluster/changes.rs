@@ -260,7 +260,8 @@ impl Wish<'_> {
         let down = BTreeSet::from_iter(heirs.map(|(id, _)| *id).filter(|id| !self.up.contains(id)));
         if !down.is_empty() && others - down.len() < factor {
             note += &format!(
-                "; warning: with {} down, it keeps the copies that no other running node can take",
+                "; warning: with {} down, too few nodes can take its replicas, so it keeps some \
+                 until enough are up",
                 name_nodes(&down)
             );
         }

@@ -259,12 +259,18 @@ fn moves(status: &Status, text: &mut String) {
 /// until it returns, or counts as lost and another node can take its place. Draining nodes receive
 /// no replicas, so they are never awaited.
 fn waits_for(status: &Status, one: &Move) -> Option<u64> {
-    let active = || status.nodes.iter().filter(|node| node.phase == "active");
-    let has_no_substitute = active().all(|node| !node.up || one.target.contains(&node.id));
+    let is_down = |node: &&Node| !node.up && node.phase == "active";
+    let mut down = status.nodes.iter().filter(is_down).map(|node| node.id);
+    down.find(|id| one.target.contains(id) || keeps_last_replicas(status, one))
+}
+
+/// Whether a move has only a replica left to remove, for which no running node can substitute.
+fn keeps_last_replicas(status: &Status, one: &Move) -> bool {
     let is_kept = |id: &u64| !one.target.contains(id) && status.node(*id).is_some_and(|it| it.up);
-    let keeps_replica = has_no_substitute && one.holders.iter().any(is_kept);
-    let mut down = active().filter(|node| !node.up).map(|node| node.id);
-    down.find(|id| keeps_replica || one.target.contains(id))
+    let mut able = status.nodes.iter().filter(|node| node.up && node.phase == "active");
+    one.target.iter().all(|id| one.holders.contains(id))
+        && one.holders.iter().any(is_kept)
+        && able.all(|node| one.target.contains(&node.id))
 }
 
 /// A note about the fault that delays moves and what to do, to append to a progress line; empty if
@@ -275,9 +281,16 @@ pub(super) fn waits(status: &Status) -> String {
     if let Some(finding) = status.findings().into_iter().find(is_fault) {
         return format!("; {}", finding.line());
     }
-    let Some(node) = status.all_moves().find_map(|one| waits_for(status, one)) else {
+    let Some((one, node)) = status.all_moves().find_map(|it| Some((it, waits_for(status, it)?)))
+    else {
         return String::new();
     };
+    if keeps_last_replicas(status, one) {
+        return format!(
+            "; waiting for node {node}, which is down, to take the last replicas: start it, run \
+             `crabcache cluster replace {node}`, or accept fewer copies with `forget {node}`"
+        );
+    }
     format!(
         "; waiting for node {node}, which is down: `crabcache cluster remove {node}` continues \
          without it, if it cannot be started again, and `replace {node}` also adds a successor"
