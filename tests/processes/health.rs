@@ -141,7 +141,7 @@ fn waiting_client_is_reported_although_no_cause_is_detected() {
 #[test]
 fn drain_keeps_its_copies_until_enough_nodes_are_up() {
     let mut nodes = Nodes::start(3, &[]);
-    nodes.operate(1, &["config", "set", "down_to_lost=5s"]);
+    nodes.operate(1, &["config", "set", "down_to_lost=10s"]);
     nodes.kill(3);
     eventually("the warning", || {
         nodes.try_operate(1, &["undrain", "2", "--no-wait"]);
