@@ -49,6 +49,9 @@ pub enum Mutant {
     AnySealResumes,
     ResumeAtUnreplicatedSeal,
     CopyWhileDraining,
+    NoExtraMemoryForStandby,
+    NoOverdraftForStandby,
+    FullStandbyIsNotCopied,
     NoRecordsForSuccessor,
     NoAsyncCatchUp,
     PlacementIgnoresLinks,
@@ -69,8 +72,9 @@ thread_local! {
 }
 
 impl Mutant {
+    /// Whether a test has turned this bug on.
     #[inline(always)]
-    pub(crate) fn is_on(self) -> bool {
+    pub fn is_on(self) -> bool {
         cfg!(any(test, debug_assertions)) && ACTIVE.get() == Some(self)
     }
 }

@@ -118,7 +118,8 @@ impl Subscription {
         if from == head.position {
             return Next::Current;
         }
-        let prefers_copy = self.held.is_some_and(|held| held.prefers_copy);
+        let prefers_copy = self.held.is_some_and(|held| held.prefers_copy)
+            && !Mutant::FullStandbyIsNotCopied.is_on();
         let Some(records) = backlog.after(head.group, from).filter(|_| !prefers_copy) else {
             // The backlog receives records a moment after they were executed.
             let newest = backlog.newest(head.group).unwrap_or_default();
@@ -249,6 +250,11 @@ mod tests {
     /// The first step for a standby that had the position `from` at `time`. The primary has loaded
     /// its log up to record 4 of epoch 2, and has written one record of epoch 3 at time 20.
     fn first_step(upstream: Upstream, from: Position, time: u64) -> Next {
+        let held = Held { time: GroupTime(time), is_empty: false, prefers_copy: false };
+        first_step_with(upstream, from, held)
+    }
+
+    fn first_step_with(upstream: Upstream, from: Position, held: Held) -> Next {
         let (group, position) = (Group::new(0).unwrap(), at(3, 5));
         let (Position { epoch, seq }, mut backlog) = (position, Backlog::<Vec<u8>>::new(10_000));
         let payload = |bytes| Selection { bytes, values: Vec::new() };
@@ -267,7 +273,6 @@ mod tests {
             link: 1,
             switchover: None,
         };
-        let held = Held { time: GroupTime(time), is_empty: false, prefers_copy: false };
         let mut subscription = Subscription::new(Cursor::After(from), Some(held));
         subscription.poll(&head, &backlog, &mut payload(Vec::new()))
     }
@@ -278,6 +283,15 @@ mod tests {
         assert_eq!([19, 20].map(step), [Next::Send(Step::Diverged), Next::Current]);
         ACTIVE.set(Some(Mutant::IgnoredWriteTime));
         assert_eq!(step(19), Next::Current);
+    }
+
+    #[test]
+    fn a_full_standby_gets_a_copy_instead_of_the_records_that_do_not_fit() {
+        let held = Held { time: GroupTime(20), is_empty: false, prefers_copy: true };
+        let step = || first_step_with(Upstream::default(), at(2, 4), held);
+        assert_eq!(step(), Next::Copy);
+        ACTIVE.set(Some(Mutant::FullStandbyIsNotCopied));
+        assert_eq!(step(), Next::Send(Step::Records(at(3, 5), GroupTime(20))));
     }
 
     #[test]

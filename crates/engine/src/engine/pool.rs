@@ -15,6 +15,7 @@ use crate::limits::{
     SPREAD_MIN_PART_MAX, STANDBY_EXTRA_PART,
 };
 use cluster::database::{DATABASES, Database};
+use cluster::mutant::Mutant;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -303,7 +304,8 @@ impl Pool {
     #[inline]
     fn for_shards(&self) -> i64 {
         let limit = self.limit();
-        let extra = if self.is_standby() { limit / STANDBY_EXTRA_PART } else { 0 };
+        let has_extra = self.is_standby() && !Mutant::NoExtraMemoryForStandby.is_on();
+        let extra = if has_extra { limit / STANDBY_EXTRA_PART } else { 0 };
         signed(limit.saturating_add(extra)) + signed(self.borrowed()) - signed(self.outside_bytes())
     }
 

@@ -12,6 +12,7 @@ use crate::limits::OVERDRAFT_PART;
 use bytes::Bytes;
 use cluster::control::Position;
 use cluster::group_set::GroupSet;
+use cluster::mutant::Mutant;
 use cluster::record::{Epoch, GroupTime};
 use cluster::slot::Group;
 use cluster::standby::{self, Pairing, Step, Succession, Upstream};
@@ -171,8 +172,9 @@ impl Engine {
         };
         if !store.policy().evicts_all() {
             // The active cluster's transactions and scripts may have used its overdraft.
-            let fits =
-                fits || signed(bytes) <= store.obtainable_bytes() + signed(store.overdraft_max());
+            let fits = fits
+                || signed(bytes) <= store.obtainable_bytes() + signed(store.overdraft_max())
+                    && !Mutant::NoOverdraftForStandby.is_on();
             let items = store.unevictable_item_use();
             let has_items = items.held.saturating_sub(items.limit) <= items.limit / OVERDRAFT_PART;
             return (fits && has_items).then_some(None).ok_or(StepError::Full);

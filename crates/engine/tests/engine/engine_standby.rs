@@ -6,6 +6,7 @@ use crate::engine_ops::{run, stored, words};
 use crate::engine_replica::{config, engine, taken};
 use bytes::Bytes;
 use cluster::control::{HistoryId, Position};
+use cluster::mutant::{ACTIVE, Mutant};
 use cluster::record::{Epoch, Kind};
 use cluster::slot::Group;
 use cluster::standby::{Cursor, Pairing, Role, Step, Succession, Upstream};
@@ -141,6 +142,38 @@ fn a_log_gets_a_new_id_after_a_restart_and_keeps_it_in_a_failover() {
     replica.succeed_primary(group, Epoch(3), succession(6), now);
     assert_ne!(upstream(&primary, group), Upstream::default());
     assert_eq!(upstream(&replica, group), upstream(&primary, group));
+}
+
+#[test]
+fn a_standby_takes_what_an_equal_cluster_can_hold_with_its_overdraft() {
+    let (policy, max_memory) = (Policy::NoEviction, Some(32 << 20));
+    let options = EngineOptions { policy, max_memory, ..EngineOptions::default() };
+    let set = |engine: &Engine, key: usize| {
+        let command = format!("SET {key} {}", "v".repeat(2000));
+        let is_stored = !matches!(run(engine, &words(&command), Time(START_MS)), Reply::Error(_));
+        (is_stored, taken(engine))
+    };
+    let equal = engine(1, &options);
+    let plain = (0..100_000).position(|key| !set(&equal, key).0).expect("a full engine");
+    // Transactions can add an eighth, and the same keys may take 2 % more memory elsewhere.
+    let wanted = plain + plain / 8 + plain / 50;
+    for mutant in [None, Some(Mutant::NoExtraMemoryForStandby), Some(Mutant::NoOverdraftForStandby)]
+    {
+        ACTIVE.set(mutant);
+        let Chain { active, standby, .. } = Chain::new(&options);
+        let is_refused = |key| {
+            taken(&standby);
+            set(&active, key).1.iter().any(|(header, payload)| {
+                let position = Position { epoch: header.epoch, seq: header.seq };
+                let at = (header.group, standby.log_position(header.group).0, LINK);
+                standby
+                    .apply_step(at, Step::Records(position, header.time), payload, AHEAD)
+                    .is_err()
+            })
+        };
+        let held = (0..100_000).position(is_refused).expect("a full standby");
+        assert_eq!(held >= wanted, mutant.is_none(), "{mutant:?}: {held} keys for {plain}");
+    }
 }
 
 #[test]
