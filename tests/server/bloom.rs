@@ -100,7 +100,7 @@ fn filters_are_migrated_exported_and_imported() {
     for flavor in ["any", "valkey"] {
         run(&format!("{export} --for {flavor}")).expect(1, &["2 (MBbloom--)", "--for redis"]);
     }
-    run(&format!("{export} --for redis")).expect(0, &["2 keys"]);
+    run(&format!("{export} --for redis")).expect(0, &["2 keys", "needs RedisBloom"]);
     copy.run(["FLUSHALL"]);
     run(&format!("import {} -a {target}", file.display())).expect(0, &["2 keys"]);
     assert!(payloads(&mut copy) == expected);

@@ -16,6 +16,8 @@ const DOCUMENTS: &str = "a server without the JSON module refuses a file with do
      has it, add --for redis or --for valkey";
 const FILTERS: &str = "a server without RedisBloom refuses a file with Bloom filters; if yours has \
      it, use --for redis";
+const HAS_DOCUMENTS: &str = "the file has JSON documents, so its server needs the JSON module";
+const HAS_FILTERS: &str = "the file has Bloom filters, so its server needs RedisBloom";
 const PRODUCERS: &str = "the entries were exported without them, because only Redis 8.6 and later \
     can load them: add --for redis-8.6";
 const UNUSED_SETTINGS: &str = "streams that never had a producer were exported without their IDMP \
@@ -82,6 +84,8 @@ impl<'a> RdbFile<'a> {
             (Flavor::Any | Flavor::Valkey, rdb::BLOOM_TYPE) => {
                 return Ok(Outcome::Failed(FILTERS.into()));
             }
+            (_, rdb::JSON_TYPE) => self.report.note(HAS_DOCUMENTS.to_owned()),
+            (_, rdb::BLOOM_TYPE) => self.report.note(HAS_FILTERS.to_owned()),
             _ => {}
         }
         if metadata.flags != 0 {
