@@ -135,6 +135,7 @@ fn a_hundred_nodes_plan_a_failover_within_half_a_second() {
         health.up.remove(&victim);
         health.down_since.insert(victim, network.now);
         for (id, groups) in positions_wanted(&state, &health) {
+            health.answered.insert(id);
             health.positions.extend(groups.iter().map(|it| ((id, *it), Position::default())));
         }
         state.apply(&plan(&state, &health, network.now)[0]);
