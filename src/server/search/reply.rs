@@ -5,7 +5,7 @@ use super::Outcome;
 use super::cursors::Cursor;
 use crate::command::reply::ReplyWriter;
 use crate::dispatch::{Answer, Charged, Pace};
-use crate::limits::queries::RESULTS_PART_BYTES;
+use crate::limits::queries::{REPLY_PART_BYTES, RESULTS_PART_BYTES};
 use crate::resp::Version;
 use crate::worker::{Pause, Session};
 use futures_util::future::ready;
@@ -79,7 +79,7 @@ impl Rows {
 
     fn write_part(mut self: Box<Rows>, out: &mut Answer<'_>) -> Option<Box<Rows>> {
         let results = &mut self.found;
-        let end = out.output().len() + RESULTS_PART_BYTES;
+        let end = out.output().len() + REPLY_PART_BYTES;
         if !std::mem::replace(&mut self.has_begun, true) {
             if self.cursor.is_some() {
                 out.array(2);

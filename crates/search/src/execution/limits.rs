@@ -28,5 +28,6 @@ pub(super) const EXPANSIONS_MAX: usize = 1024;
 pub(super) const SHORTLIST_ROWS_MAX: usize = 2048;
 /// Most vectors whose exact distances are postponed. Further ones are calculated at once.
 pub(super) const POSTPONED_MAX: usize = 16 << 10;
-/// Most rows that one step moves into the result.
-pub(super) const DRAIN_ROWS_MAX: usize = 256;
+/// Most rows that one step moves into the result. They are not in the order of their allocation, so
+/// each of the last ones can empty a page, which costs the allocator a system call.
+pub(super) const DRAIN_ROWS_MAX: usize = 64;
