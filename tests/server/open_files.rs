@@ -64,11 +64,13 @@ fn clients_get_the_files_that_the_rest_does_not_need() {
         let sets = [&[&*http_set, &data][..], &more].concat();
         let node = Node::run(program(files, files), None, &sets);
         node.logged(&format!("the open file limit of {files} is enough"));
-        node.until("it has its data", |client| {
-            client.send_command(&["DBSIZE"]);
-            client.line().starts_with(':')
-        });
+        // The lowest limit has so few places that an earlier connection, which the node has not
+        // closed yet, could take that of this one.
         let mut first = node.connect();
+        eventually("it has its data", || {
+            first.send_command(&["DBSIZE"]);
+            first.line().starts_with(':')
+        });
         let most = config(&mut first, "maxclients");
         assert!(most > 0 && most < files as usize, "{files}: {most}");
         eventually("only the first is there", || {
