@@ -10,6 +10,7 @@ use crate::limits::queries::{
     RESULTS_PART_BYTES,
 };
 use bytes::Bytes;
+use std::any::Any;
 use std::ops::{Deref, DerefMut};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -19,7 +20,9 @@ use tokio::sync::oneshot;
 
 const PRESENT: &str = "only `map` and `drop` take the value";
 
-static DISCARDED: OnceLock<SyncSender<Box<dyn Send>>> = OnceLock::new();
+type Queue = SyncSender<Box<dyn Any + Send>>;
+
+static DISCARDED: OnceLock<Queue> = OnceLock::new();
 /// The size of the messages in that queue.
 static DISCARDED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
@@ -98,18 +101,21 @@ impl Drop for QueuedMessage {
     }
 }
 
-fn discard(value: Box<dyn Send>) {
+fn discard(value: Box<dyn Any + Send>) {
     // If the queue is full or its thread could not start, the value is freed here.
     drop(DISCARDED.get_or_init(start_thread).try_send(value));
 }
 
-fn start_thread() -> SyncSender<Box<dyn Send>> {
-    let (queue, discarded) = sync_channel(RESULTS_DISCARDED_MAX);
+fn start_thread() -> Queue {
+    let (queue, discarded): (Queue, _) = sync_channel(RESULTS_DISCARDED_MAX);
     let free = move || {
         for value in discarded {
+            let is_marker = value.is::<oneshot::Sender<()>>();
             drop(value);
             // The allocator would leave this to the next thread that uses it, usually a worker.
-            return_free_memory();
+            if !is_marker {
+                return_free_memory();
+            }
         }
     };
     if let Err(error) = thread::Builder::new().name("results".into()).spawn(free) {
@@ -125,5 +131,57 @@ pub(crate) async fn results_freed() {
         let (marker, dropped) = oneshot::channel::<()>();
         drop(queue.try_send(Box::new(marker)));
         let _ = dropped.await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc::{Receiver, Sender, channel};
+
+    /// Occupies the thread that drops it until the sender is gone.
+    struct Obstacle(Receiver<()>);
+
+    impl Drop for Obstacle {
+        fn drop(&mut self) {
+            let _ = self.0.recv();
+        }
+    }
+
+    /// A message that reports when it is freed.
+    struct Reporting(Vec<u8>, Sender<()>);
+
+    impl AsRef<[u8]> for Reporting {
+        fn as_ref(&self) -> &[u8] {
+            &self.0
+        }
+    }
+
+    impl Drop for Reporting {
+        fn drop(&mut self) {
+            let _ = self.1.send(());
+        }
+    }
+
+    #[tokio::test]
+    async fn only_long_messages_wait_to_be_freed_and_only_up_to_the_limit() {
+        let (report, freed) = channel();
+        let is_freed_at_once = |len: usize| {
+            drop(MessageBuffer(Bytes::from_owner(Reporting(vec![0; len], report.clone()))));
+            freed.try_recv().is_ok()
+        };
+        // The second round finds the room that the first one has given back.
+        for count in [4, 2] {
+            let (release, obstacle) = channel();
+            discard(Box::new(Obstacle(obstacle)));
+            assert!(is_freed_at_once(MESSAGE_FREED_BYTES_MAX));
+            for _ in 0..count {
+                assert!(!is_freed_at_once(MESSAGES_DISCARDED_BYTES_MAX / count));
+            }
+            assert!(is_freed_at_once(MESSAGE_FREED_BYTES_MAX + 1));
+            drop(release);
+            results_freed().await;
+            assert_eq!(freed.try_iter().count(), count);
+        }
     }
 }
