@@ -30,6 +30,25 @@ fn passwords_rotate_and_show_their_last_use() {
 }
 
 #[test]
+fn the_read_only_user_of_the_manual_reads_and_changes_nothing() {
+    let page = include_str!("../../docs/security/users.md");
+    let (_, example) = page.split_once("ACL SETUSER reader on '>SECRET'").unwrap();
+    let rules = example.split_once("```").unwrap().0.replace(['\'', '\\'], "");
+    let (_node, mut admin, mut reader) =
+        with_app(&Vec::from_iter(rules.split_whitespace()).join(" "));
+    ok(&mut admin, "SET app:greeting hello");
+    assert_eq!(ask(&mut reader, "GET app:greeting"), "hello");
+    for command in
+        ["PING", "HELLO 3", "COMMAND", "CLUSTER SLOTS", "CLUSTER SHARDS", "CLUSTER NODES"]
+    {
+        ok(&mut admin, &format!("ACL DRYRUN app {command}"));
+    }
+    for command in ["GET other", "DEL app:greeting", "FLUSHALL", "KEYS *", "CLIENT PAUSE 1"] {
+        assert!(ask(&mut reader, command).starts_with("-NOPERM"), "{command}");
+    }
+}
+
+#[test]
 fn an_invalid_rule_changes_nothing() {
     let (_node, mut admin, _) = with_app("~a +get");
     let before = ask(&mut admin, "ACL LIST");
