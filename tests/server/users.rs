@@ -30,7 +30,7 @@ fn passwords_rotate_and_show_their_last_use() {
 }
 
 #[test]
-fn the_read_only_user_of_the_manual_reads_and_changes_nothing() {
+fn the_read_only_user_of_the_manual_can_read_but_not_write() {
     let page = include_str!("../../docs/security/users.md");
     let (_, example) = page.split_once("ACL SETUSER reader on '>SECRET'").unwrap();
     let rules = example.split_once("```").unwrap().0.replace(['\'', '\\'], "");

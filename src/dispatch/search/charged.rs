@@ -163,6 +163,7 @@ mod tests {
         }
     }
 
+    /// The queue is shared by the whole process, so no other unit test may drop a long message.
     #[tokio::test]
     async fn only_long_messages_wait_to_be_freed_and_only_up_to_the_limit() {
         let (report, freed) = channel();
