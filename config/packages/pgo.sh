@@ -37,7 +37,9 @@ build() {
 binary=$out/$host/$profile/crabcache
 
 rm -f "$out/crabcache"
-build -Cprofile-generate
+# With counters, rustc links unused functions too. Some of those in `nix` refer to versioned symbols,
+# which a static glibc lacks.
+build '-Cprofile-generate -Clink-arg=-Wl,--gc-sections'
 LLVM_PROFILE_FILE=$work/counts/%m.profraw "$root/config/packages/train.sh" "$binary"
 "$profdata" merge -o "$work/crabcache.profdata" "$work/counts"
 build "-Cprofile-use=$work/crabcache.profdata"
