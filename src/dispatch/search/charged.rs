@@ -10,7 +10,6 @@ use crate::limits::queries::{
     RESULTS_PART_BYTES,
 };
 use bytes::Bytes;
-use std::any::Any;
 use std::ops::{Deref, DerefMut};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -20,7 +19,14 @@ use tokio::sync::oneshot;
 
 const PRESENT: &str = "only `map` and `drop` take the value";
 
-type Queue = SyncSender<Box<dyn Any + Send>>;
+/// An entry in the queue of the thread `results`.
+enum Discarded {
+    Value(Box<dyn Send>),
+    /// Dropping it tells its receiver that the earlier values are freed.
+    Marker(oneshot::Sender<()>),
+}
+
+type Queue = SyncSender<Discarded>;
 
 static DISCARDED: OnceLock<Queue> = OnceLock::new();
 /// The size of the messages in that queue.
@@ -101,20 +107,22 @@ impl Drop for QueuedMessage {
     }
 }
 
-fn discard(value: Box<dyn Any + Send>) {
+fn discard(value: Box<dyn Send>) {
     // If the queue is full or its thread could not start, the value is freed here.
-    drop(DISCARDED.get_or_init(start_thread).try_send(value));
+    drop(DISCARDED.get_or_init(start_thread).try_send(Discarded::Value(value)));
 }
 
 fn start_thread() -> Queue {
     let (queue, discarded): (Queue, _) = sync_channel(RESULTS_DISCARDED_MAX);
     let free = move || {
-        for value in discarded {
-            let is_marker = value.is::<oneshot::Sender<()>>();
-            drop(value);
-            // The allocator would leave this to the next thread that uses it, usually a worker.
-            if !is_marker {
-                return_free_memory();
+        for entry in discarded {
+            match entry {
+                Discarded::Value(value) => {
+                    drop(value);
+                    // The allocator would leave this to its next user, usually a worker.
+                    return_free_memory();
+                }
+                Discarded::Marker(marker) => drop(marker),
             }
         }
     };
@@ -129,7 +137,7 @@ fn start_thread() -> Queue {
 pub(crate) async fn results_freed() {
     if let Some(queue) = DISCARDED.get() {
         let (marker, dropped) = oneshot::channel::<()>();
-        drop(queue.try_send(Box::new(marker)));
+        drop(queue.try_send(Discarded::Marker(marker)));
         let _ = dropped.await;
     }
 }
