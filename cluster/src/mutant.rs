@@ -1,5 +1,5 @@
-//! Deliberate bugs, one for each rule of replication, failure handling and standby clusters. The
-//! simulations turn them on to show that they would notice. Release builds leave them out.
+//! Deliberate bugs, one for each rule of replication, failure handling and standby clusters. Tests
+//! turn them on to show that they would notice. Release builds leave them out.
 
 /// A way to break a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +64,9 @@ pub enum Mutant {
     LeaselessIsGone,
     CaughtUpIsIgnored,
     BusyReplicaBlocksSync,
+    LatePositionIsIgnored,
+    SilentReplicaBlocksFailover,
+    DrainDropsNeededCopy,
 }
 
 thread_local! {

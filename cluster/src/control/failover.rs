@@ -45,7 +45,7 @@ pub(crate) fn fail_over(
     if !state.needs_successor(group, config, health) {
         return None;
     }
-    if state.awaits_position(group, health, now) {
+    if state.awaits_position(group, health, now) && !Mutant::LatePositionIsIgnored.is_on() {
         return None;
     }
     let copies = state.successors(group, health).filter_map(|member| {
@@ -196,8 +196,10 @@ impl ControlState {
                 return false;
             }
         }
-        let is_late =
-            |node| !health.has_answered(node, group) && !health.unresponsive.contains(&node);
+        let is_given_up = |node| {
+            health.unresponsive.contains(&node) && !Mutant::SilentReplicaBlocksFailover.is_on()
+        };
+        let is_late = |node| !health.has_answered(node, group) && !is_given_up(node);
         let mut late = self.successors(group, health).filter(|member| is_late(member.node));
         late.any(|member| self.latest_holders(group).any(|holder| holder == member))
     }

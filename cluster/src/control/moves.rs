@@ -9,6 +9,7 @@ use super::placement::Candidate;
 use super::state::{ControlState, GroupConfig};
 use super::successors::{Tolerance, spread};
 use crate::database::Database;
+use crate::mutant::Mutant;
 use crate::node::{Member, Node, NodeId};
 use crate::slot::Group;
 use crate::time::Millis;
@@ -63,6 +64,7 @@ fn is_needed_copy(state: &ControlState, health: &Health, group: Group, node: Nod
     let active = state.nodes.values().filter(|it| it.takes_copies()).count();
     working().any(|member| member.node == node)
         && working().count() <= state.settings.factor_of(group.database()).min(active)
+        && !Mutant::DrainDropsNeededCopy.is_on()
 }
 
 /// The target with an in-sync replica in place of a sidelined primary. That copies nothing, so it
