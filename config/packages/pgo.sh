@@ -37,8 +37,7 @@ build() {
 binary=$out/$host/$profile/crabcache
 
 rm -f "$out/crabcache"
-# With counters, rustc links unused functions too. Some of those in `nix` refer to versioned symbols,
-# which a static glibc lacks.
+# With counters, rustc keeps unused functions. Some in `nix` need symbols that only a shared glibc has.
 build '-Cprofile-generate -Clink-arg=-Wl,--gc-sections'
 LLVM_PROFILE_FILE=$work/counts/%m.profraw "$root/config/packages/train.sh" "$binary"
 "$profdata" merge -o "$work/crabcache.profdata" "$work/counts"
