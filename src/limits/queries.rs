@@ -31,7 +31,7 @@ pub const RESULTS_BYTES_MAX: usize = 256 * 1024 * 1024;
 pub const RESULTS_PART_BYTES: usize = 64 * 1024;
 /// The size of each part of a long reply. Freeing sorted rows can empty a page for every other row,
 /// and the allocator returns each with a system call.
-pub const REPLY_PART_BYTES: usize = 24 * 1024;
+pub const REPLY_PART_BYTES: usize = 12 * 1024;
 /// The longest message between nodes that a worker frees itself.
 pub const MESSAGE_FREED_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// While longer ones of this total size wait for the thread `results`, workers free those too.

@@ -119,7 +119,7 @@ fn start_thread() -> Queue {
             match entry {
                 Discarded::Value(value) => {
                     drop(value);
-                    // The allocator would leave this to its next user, usually a worker.
+                    // The allocator would leave this to the next thread that allocates.
                     return_free_memory();
                 }
                 Discarded::Marker(marker) => drop(marker),

@@ -2,7 +2,7 @@
 
 use super::{MessageBuffer, QUERY_TIMED_OUT};
 use crate::clock;
-use crate::dispatch::NodeContext;
+use crate::dispatch::{NodeContext, return_free_memory};
 use crate::limits::queries::{
     QUERY_GRACE_MS, QUERY_MS_DEFAULT, QUERY_MS_MAX, QUERY_QUEUE_PERCENT, QUERY_RETRY_MS,
     QUERY_TURN_NANOS, RESULTS_PART_BYTES,
@@ -46,8 +46,15 @@ impl Pace {
 
     /// Lets the thread's other work run, and fails with `error` if the time is up afterwards.
     pub(super) async fn end_turn(&mut self, error: &'static str) -> Result<(), &'static str> {
-        Pace::yield_turn().await;
+        Pace::purge_and_yield().await;
         self.begin_turn(error)
+    }
+
+    /// Ends a turn that may have freed rows. The allocator would otherwise return the pages that
+    /// several turns have emptied in one long pause.
+    pub(crate) async fn purge_and_yield() {
+        return_free_memory();
+        Pace::yield_turn().await;
     }
 
     /// Appends encoded results to a buffer, in turns if they are long. Both copies count among the
