@@ -26,6 +26,8 @@ class Release(Case):
         self.assertIn(LICENSES, run("rpm", "--query", "--list", "--package", *out.glob("*.rpm")))
 
         version = run(BINARY, "--version").split()[1]
+        chart = run("helm", "show", "chart", out / f"crabcache-{version}.tgz")
+        self.assertIn(f"appVersion: {version}\n", chart)
         run("tar", "-xzf", out / f"crabcache-{version}.tgz", "-C", self.dir)
         manifests = run("helm", "template", "crabcache", "crabcache", "-f", "crabcache/values-prod.yaml", cwd=self.dir)
         self.assertIn(f"crabcache:{version}", manifests)
