@@ -29,6 +29,8 @@ pub const RESULTS_BYTES_MIN: usize = 32 * 1024;
 pub const RESULTS_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Long results are copied and freed in parts of about this size.
 pub const RESULTS_PART_BYTES: usize = 64 * 1024;
+/// A query whose rows have reached this size returns freed memory to the system after each turn.
+pub const RESULTS_PURGED_BYTES_MIN: usize = 1024 * 1024;
 /// The size of each part of a long reply. Freeing sorted rows can empty a page for every other row,
 /// and the allocator returns each with a system call.
 pub const REPLY_PART_BYTES: usize = 12 * 1024;

@@ -4,10 +4,11 @@
 //! take further turns, so the thread `results` frees them if they are many. It also frees long
 //! messages, which cannot be freed in parts.
 
+use super::{Pace, QUERY_TIMED_OUT};
 use crate::dispatch::{BufferCharge, NodeContext, return_free_memory};
 use crate::limits::queries::{
     MESSAGE_FREED_BYTES_MAX, MESSAGES_DISCARDED_BYTES_MAX, RESULTS_DISCARDED_MAX,
-    RESULTS_PART_BYTES,
+    RESULTS_PART_BYTES, RESULTS_PURGED_BYTES_MIN,
 };
 use bytes::Bytes;
 use std::ops::{Deref, DerefMut};
@@ -33,16 +34,20 @@ static DISCARDED: OnceLock<Queue> = OnceLock::new();
 static DISCARDED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// A value with rows, and the charge for their memory.
-pub(crate) struct Charged<T: Send + 'static>(Option<(T, BufferCharge)>);
+pub(crate) struct Charged<T: Send + 'static> {
+    rows: Option<(T, BufferCharge)>,
+    /// The largest size that was measured, in this phase of the query or an earlier one.
+    peak_bytes: usize,
+}
 
 impl<T: Send + 'static> Charged<T> {
     /// Begins with an empty charge.
     pub(crate) fn new(node: &NodeContext, value: T) -> Charged<T> {
-        Charged(Some((value, node.buffers.charge())))
+        Charged { rows: Some((value, node.buffers.charge())), peak_bytes: 0 }
     }
 
     pub(crate) fn charge(&mut self) -> &mut BufferCharge {
-        &mut self.0.as_mut().expect(PRESENT).1
+        &mut self.rows.as_mut().expect(PRESENT).1
     }
 
     /// Updates the charge, and fails if it has grown too large.
@@ -51,13 +56,34 @@ impl<T: Send + 'static> Charged<T> {
         node: &NodeContext,
         bytes: impl FnOnce(&T) -> usize,
     ) -> Result<(), String> {
-        let (value, charge) = self.0.as_mut().expect(PRESENT);
-        node.charge_results(charge, bytes(value))
+        let (value, charge) = self.rows.as_mut().expect(PRESENT);
+        let bytes = bytes(value);
+        self.peak_bytes = self.peak_bytes.max(bytes);
+        node.charge_results(charge, bytes)
+    }
+
+    /// Returns the pages of freed rows to the system; call it after each turn. The allocator would
+    /// otherwise return those of several turns in one long pause. It visits all of the thread's
+    /// pages for this, so a query that never had many rows skips it.
+    pub(crate) fn purge(&self) {
+        if self.peak_bytes >= RESULTS_PURGED_BYTES_MIN {
+            return_free_memory();
+        }
+    }
+
+    /// Lets the thread's other work run if the query's turn is over.
+    pub(crate) async fn end_step(&mut self, pace: &mut Pace) -> Result<(), &'static str> {
+        if !pace.is_turn_over() {
+            return Ok(());
+        }
+        self.purge();
+        pace.end_turn(QUERY_TIMED_OUT).await
     }
 
     /// Passes the rows and their charge to the next phase of the query.
     pub(crate) fn map<U: Send + 'static>(mut self, next: impl FnOnce(T) -> U) -> Charged<U> {
-        Charged(self.0.take().map(|(value, charge)| (next(value), charge)))
+        let rows = self.rows.take().map(|(value, charge)| (next(value), charge));
+        Charged { rows, peak_bytes: self.peak_bytes }
     }
 }
 
@@ -65,19 +91,19 @@ impl<T: Send + 'static> Deref for Charged<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        &self.0.as_ref().expect(PRESENT).0
+        &self.rows.as_ref().expect(PRESENT).0
     }
 }
 
 impl<T: Send + 'static> DerefMut for Charged<T> {
     fn deref_mut(&mut self) -> &mut T {
-        &mut self.0.as_mut().expect(PRESENT).0
+        &mut self.rows.as_mut().expect(PRESENT).0
     }
 }
 
 impl<T: Send + 'static> Drop for Charged<T> {
     fn drop(&mut self) {
-        if let Some(large) = self.0.take_if(|(_, charge)| charge.bytes() > RESULTS_PART_BYTES) {
+        if let Some(large) = self.rows.take_if(|(_, charge)| charge.bytes() > RESULTS_PART_BYTES) {
             discard(Box::new(large));
         }
     }

@@ -140,6 +140,7 @@ impl NodeContext {
             } else if pace.is_turn_over() && query.next_shard().is_some() {
                 let error = if query.is_building { BUILDING } else { QUERY_TIMED_OUT };
                 slot = slot.or_else(|| slots.try_acquire().ok());
+                query.purge();
                 match slot {
                     Some(_) => pace.end_turn(error).await?,
                     None => query = start()?,

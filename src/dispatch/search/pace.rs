@@ -2,7 +2,7 @@
 
 use super::{MessageBuffer, QUERY_TIMED_OUT};
 use crate::clock;
-use crate::dispatch::{NodeContext, return_free_memory};
+use crate::dispatch::NodeContext;
 use crate::limits::queries::{
     QUERY_GRACE_MS, QUERY_MS_DEFAULT, QUERY_MS_MAX, QUERY_QUEUE_PERCENT, QUERY_RETRY_MS,
     QUERY_TURN_NANOS, RESULTS_PART_BYTES,
@@ -39,22 +39,10 @@ impl Pace {
         clock::monotonic_nanos().saturating_sub(self.turn_began) >= QUERY_TURN_NANOS
     }
 
-    /// Lets the thread's other work run if the turn is over.
-    pub(crate) async fn end_step(&mut self) -> Result<(), &'static str> {
-        if self.is_turn_over() { self.end_turn(QUERY_TIMED_OUT).await } else { Ok(()) }
-    }
-
     /// Lets the thread's other work run, and fails with `error` if the time is up afterwards.
     pub(super) async fn end_turn(&mut self, error: &'static str) -> Result<(), &'static str> {
-        Pace::purge_and_yield().await;
-        self.begin_turn(error)
-    }
-
-    /// Ends a turn that may have freed rows. The allocator would otherwise return the pages that
-    /// several turns have emptied in one long pause.
-    pub(crate) async fn purge_and_yield() {
-        return_free_memory();
         Pace::yield_turn().await;
+        self.begin_turn(error)
     }
 
     /// Appends encoded results to a buffer, in turns if they are long. Both copies count among the
@@ -66,8 +54,10 @@ impl Pace {
         out.reserve(results.0.len());
         for piece in results.0.chunks(RESULTS_PART_BYTES) {
             out.extend_from_slice(piece);
-            // The caller's own clock decides whether the query has timed out.
-            let _ = pace.end_step().await;
+            if pace.is_turn_over() {
+                // The caller's own clock decides whether the query has timed out.
+                let _ = pace.end_turn(QUERY_TIMED_OUT).await;
+            }
         }
     }
 

@@ -61,7 +61,7 @@ pub(crate) async fn decode_parts(
         while has_more {
             has_more = decoder.step(&mut results.partials[at]).map_err(|it| it.to_string())?;
             results.measure(node, bytes)?;
-            pace.end_step().await?;
+            results.end_step(pace).await?;
         }
     }
     if results.partials.is_empty() { Err(INVALID.into()) } else { Ok(results) }
@@ -86,10 +86,10 @@ async fn encode_part(
     let head = |len: usize| format!("${len:010}\r\n").into_bytes();
     let mut buffer = MessageBuffer(head(0));
     let (from, reply) = (buffer.0.len(), &mut buffer.0);
-    for partial in &mut results.partials {
-        partial.begin_encoding(reply);
-        while partial.encode_step(reply) {
-            pace.end_step().await?;
+    for at in 0..results.partials.len() {
+        results.partials[at].begin_encoding(reply);
+        while results.partials[at].encode_step(reply) {
+            results.end_step(pace).await?;
         }
     }
     results.charge().set(0);

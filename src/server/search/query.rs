@@ -118,7 +118,7 @@ impl ClientQuery {
                 return Ok((found, counts_accesses));
             }
             merge.measure(node, Merge::bytes)?;
-            pace.end_step().await?;
+            merge.end_step(&mut pace).await?;
         }
     }
 

@@ -51,7 +51,10 @@ pub(super) fn send(
     let parts = stream::unfold(Some(outcome), move |outcome| async move {
         let (reply, mut rest) = (outcome?.await, None);
         let part = Answer::encode(version, |out| rest = write_part(reply, out));
-        Some((part, rest.map(|rest| Pace::purge_and_yield().map(|()| Ok(rest)).boxed())))
+        if let Some(Reply::Rows(rows)) = &rest {
+            rows.found.purge();
+        }
+        Some((part, rest.map(|rest| Pace::yield_turn().map(|()| Ok(rest)).boxed())))
     });
     // An empty part would mean that the rest of the reply is lost.
     session.answer_in_parts(Vec::new(), parts.filter(|part| ready(!part.is_empty())).boxed());
