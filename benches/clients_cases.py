@@ -13,6 +13,8 @@ from compare_servers import OURS, Server, call, wait_until
 
 # How often an operation on a single client is repeated.
 REPEATS = 2000
+# The same for a reader that leaves. With fewer, single rounds differ by a third.
+LEAVES = 10_000
 # How many clients are served in all by an operation that affects each of them.
 DELIVERIES = 24_000
 PIPELINE = 50
@@ -145,8 +147,8 @@ def reader_leaves(crowd: Crowd) -> None:
     """One of the readers of a stream is served by a second stream."""
     leaving = crowd.clients.pop()
     crowd.block(XREAD)
-    with crowd.timed(REPEATS // 10):
-        for entry in range(REPEATS // 10):
+    with crowd.timed(LEAVES):
+        for entry in range(LEAVES):
             leaving.sendall(encode("XREAD", "BLOCK", "0", "STREAMS", "stream", "own", "$", f"0-{entry}"))
             crowd.act(encode("PING"))
             crowd.act(encode("XADD", "own", f"0-{entry + 1}", "field", "job"), f"0-{entry + 1}\r\n".encode())
@@ -159,8 +161,8 @@ def reader_is_unblocked(crowd: Crowd) -> None:
     leaving.sendall(encode("CLIENT", "ID"))
     unblock = encode("CLIENT", "UNBLOCK", leaving.recv(64)[1:-2])
     crowd.block(XREAD)
-    with crowd.timed(REPEATS):
-        for _ in range(REPEATS):
+    with crowd.timed(LEAVES):
+        for _ in range(LEAVES):
             leaving.sendall(XREAD)
             while not crowd.readable.poll(0):
                 crowd.act(unblock)

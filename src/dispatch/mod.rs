@@ -88,8 +88,8 @@ pub(crate) use stats::{Tally, command_index, uses_database};
 pub(crate) use transaction::{EXEC, ExecFailure, WOULD_WAIT, exec_aborted};
 pub use view::{ClusterView, Entrance, Lease, Reached, TopologyAnswer, ViewParts, Views};
 pub use waiters::Waiters;
-pub(crate) use waiters::{Client as Waiter, Ticket, Unblocked, WaitKeys, Wants};
-pub(crate) use wakeup::{Serving, Wakeup, WakeupBudget, has_woken_clients};
+pub(crate) use waiters::{Client as Waiter, Recheck, Ticket, Unblocked, WaitKeys, Wants};
+pub(crate) use wakeup::{Wakeup, WakeupBudget, has_woken_clients};
 pub use watch_tickets::WatchTickets;
 
 use crate::acl::User;

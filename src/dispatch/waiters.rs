@@ -4,9 +4,10 @@
 mod queue;
 mod ticket;
 
-pub(crate) use ticket::{Client, Ticket, Unblocked, WaitKeys, Wants};
+pub(crate) use ticket::{Client, Recheck, Ticket, Unblocked, WaitKeys, Wants};
 
 use super::{Buffers, wakeup};
+use crate::clock;
 use crate::engine::{Change, ClientMemory, ClientTable, Engine, Listener};
 use crate::limits::waiters::QUEUE_BYTES;
 use cluster::database::Database;
@@ -15,7 +16,7 @@ use parking_lot::Mutex;
 use queue::{Counts, Queue};
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// All clients that are blocked on keys of this node, and those of this node that are blocked
 /// elsewhere.
@@ -24,6 +25,8 @@ pub struct Waiters {
     queues: Mutex<Queues>,
     /// For each group, whether it has queues. Changes of other groups need no lock.
     has_queues: Box<[AtomicBool]>,
+    /// The monotonic time of the last change that may have added to a key with a queue.
+    pushed_nanos: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -41,7 +44,7 @@ struct Queues {
 impl Default for Waiters {
     fn default() -> Waiters {
         let has_queues = Group::with_pinned().map(|_| AtomicBool::new(false)).collect();
-        Waiters { queues: Mutex::default(), has_queues }
+        Waiters { queues: Mutex::default(), has_queues, pushed_nanos: AtomicU64::new(0) }
     }
 }
 
@@ -143,6 +146,11 @@ impl Waiters {
             entry.remove();
         }
         self.dequeue(&mut queues, engine, ticket);
+    }
+
+    /// A monotonic time since which no element was added to the keys of a waiting client.
+    pub(crate) fn last_push_nanos(&self, ticket: &Ticket) -> u64 {
+        self.pushed_nanos.load(Ordering::Relaxed).max(ticket.joined_nanos)
     }
 
     /// Stops listening to the engine if nobody waits. Call it regularly. It is not done when the
@@ -256,6 +264,9 @@ impl Listener for Waiters {
             && let Some(queue) = by_key.get_mut(&group).and_then(|it| it.get_mut(key))
             && queue.counts().places > 0
         {
+            if !queue.is_serving_first() {
+                self.pushed_nanos.store(clock::monotonic_nanos(), Ordering::Relaxed);
+            }
             wakeup::begin();
             queue.wake_next(change == Change::Deleted, *last_number);
         }

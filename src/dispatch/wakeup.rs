@@ -123,7 +123,7 @@ impl Wakers {
 
 /// A woken client that is being served on this thread.
 #[must_use]
-pub(crate) struct Serving {
+pub(super) struct Serving {
     /// The number of tokens that the thread had before; `None` if the client brought none.
     before: Option<usize>,
 }

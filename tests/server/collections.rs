@@ -3,7 +3,7 @@
 
 use std::path::Path;
 use std::thread;
-use testkit::{Client, Node, eventually};
+use testkit::{Client, Node, eventually, raise_descriptor_limit};
 
 fn start(folder: &Path) -> Node {
     let node = Node::start(&[&format!("data.dir={}", folder.display()), "wal.policy=async"]);
@@ -128,6 +128,31 @@ fn a_long_pipeline_behind_a_waiting_command_hides_no_hang_up() {
     client.expect_end();
     writer.check(&["RPUSH", "q", "job"], ":1\r\n");
     writer.check(&["LLEN", "q"], ":1\r\n");
+}
+
+#[test]
+fn clients_that_hang_up_in_a_long_queue_take_nothing() {
+    const PAIRS: usize = 600;
+    raise_descriptor_limit(4 * PAIRS as u64);
+    let node = Node::start(&["server.workers=1"]);
+    let mut writer = node.connect();
+    let wait = || {
+        let mut client = node.connect();
+        client.send_command(&["BLPOP", "q", "0"]);
+        client
+    };
+    let (mut staying, mut leaving): (Vec<_>, Vec<_>) = (0..PAIRS).map(|_| (wait(), wait())).unzip();
+    blocked(&node, 2 * PAIRS);
+    // The events of the first clients come last, and do not fit into the first two rounds.
+    node.pause();
+    let push = [&["RPUSH", "q"][..], &["job"; 2 * PAIRS]].concat();
+    writer.send_command(&push);
+    leaving.iter_mut().rev().for_each(Client::finish);
+    node.signal("CONT");
+    writer.expect(format!(":{}\r\n", 2 * PAIRS));
+    staying.iter_mut().for_each(|client| client.expect("*2\r\n$1\r\nq\r\n$3\r\njob\r\n"));
+    blocked(&node, 0);
+    writer.check(&["LLEN", "q"], &format!(":{PAIRS}\r\n"));
 }
 
 #[test]

@@ -115,6 +115,12 @@ impl Node {
         assert!(sent.success());
     }
 
+    /// Stops the process until it gets SIGCONT.
+    pub fn pause(&self) {
+        self.signal("STOP");
+        until_stopped(self.child.id());
+    }
+
     /// Waits for its end.
     pub fn ended(&mut self) -> ExitStatus {
         eventually("the end of the node", || self.child.try_wait().expect("a child").is_some());
@@ -142,5 +148,16 @@ fn collect(pipe: impl Read + Send + 'static, log: Arc<Log>) {
             log.lines.lock().expect("the log").push(line);
             log.more.notify_all();
         }
+    });
+}
+
+/// Waits until the signal STOP has reached all threads of a process.
+pub(crate) fn until_stopped(process: u32) {
+    eventually("a stopped process", || {
+        let threads = std::fs::read_dir(format!("/proc/{process}/task")).expect("its threads");
+        threads.flatten().all(|thread| {
+            let state = std::fs::read_to_string(thread.path().join("stat"));
+            state.is_ok_and(|state| state.contains(") T "))
+        })
     });
 }

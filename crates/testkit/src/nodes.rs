@@ -338,16 +338,7 @@ impl Nodes {
     /// Lets a node do nothing from now on until it gets the signal CONT.
     pub fn pause(&self, number: u16) {
         self.signal(number, "STOP");
-        let child = self.running[usize::from(number) - 1].as_ref().expect("it runs");
-        let threads = PathBuf::from(format!("/proc/{}/task", child.id()));
-        // The signal comes to one thread after another.
-        eventually("a node that stands still", || {
-            let threads = std::fs::read_dir(&threads).expect("its threads");
-            threads.flatten().all(|thread| {
-                let state = std::fs::read_to_string(thread.path().join("stat"));
-                state.is_ok_and(|state| state.contains(") T "))
-            })
-        });
+        crate::node::until_stopped(self.process(number));
     }
 
     /// The process ID of a running node.

@@ -82,6 +82,11 @@ impl Queue {
         self.changed_at < number
     }
 
+    /// Whether the running command is that of the first client, which only takes from the key.
+    pub(super) fn is_serving_first(&self) -> bool {
+        self.tickets.first_key_value().is_some_and(|(_, first)| first.is_rechecking())
+    }
+
     pub(super) fn counts(&self) -> Counts {
         Counts {
             places: self.tickets.len(),

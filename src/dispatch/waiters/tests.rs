@@ -1,6 +1,7 @@
 //! Which blocked clients are woken, and what the queues count.
 
 use super::{Client, Ticket, Unblocked, WaitKeys, Waiters, Wants};
+use crate::clock;
 use crate::engine::{Change, Engine, EngineOptions, Listener};
 use cluster::database::Database;
 use std::sync::Arc;
@@ -43,6 +44,29 @@ fn first_come_first_served() {
     waiters.rest(&engine);
     assert!(!engine.has_listeners());
     assert_eq!(engine.client_memory().total(), 0);
+}
+
+#[test]
+fn every_change_counts_as_a_push_except_the_pop_of_the_first_client() {
+    let (engine, waiters, [first, second]) = waiting([Wants::Values; 2]);
+    let join = |id| waiters.join(&engine, Client::Local(id), keys(&["other"], Wants::Values));
+    let _other = join(8);
+    let is_push = |key: &[u8]| {
+        let before = waiters.last_push_nanos(&second);
+        while clock::monotonic_nanos() <= before {}
+        waiters.changed(key, Change::Value);
+        waiters.last_push_nanos(&second) > before
+    };
+    assert!(is_push(b"k") && is_push(b"other") && !is_push(b"no queue"));
+    let recheck = first.begin_look();
+    // The second key stands for the destination of BLMOVE.
+    assert!(!is_push(b"k") && is_push(b"other"));
+    assert!(std::thread::scope(|threads| threads.spawn(|| is_push(b"k")).join().unwrap()));
+    drop(recheck);
+    assert!(is_push(b"k"));
+    // Pushes to a key without a queue are not recorded, so a new client counts from its arrival.
+    let now = clock::monotonic_nanos();
+    assert!(waiters.last_push_nanos(&join(9)) >= now);
 }
 
 #[test]

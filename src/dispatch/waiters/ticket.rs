@@ -1,15 +1,34 @@
 //! A blocked client's place in the queues: what it waits for, and whether it has been woken.
 
+use crate::clock;
 use crate::dispatch::remote_waiters::RemoteClient;
 use crate::dispatch::wakeup::{Serving, Wakers};
 use crate::engine::Charge;
 use crate::limits::waiters::{TICKET_BYTES, TICKET_KEY_BYTES};
 use cluster::database::Database;
 use futures_util::task::AtomicWaker;
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, Waker};
+
+thread_local! {
+    /// The number of the ticket whose command this thread is repeating.
+    static RECHECKING: Cell<Option<u64>> = const { Cell::new(None) };
+}
+
+/// Marks the running command as the repetition of a blocked one, until it is dropped.
+#[must_use]
+pub(crate) struct Recheck {
+    _serving: Serving,
+}
+
+impl Drop for Recheck {
+    fn drop(&mut self) {
+        RECHECKING.set(None);
+    }
+}
 
 /// A client's place in the queues of its keys.
 #[derive(Debug)]
@@ -17,6 +36,8 @@ pub(crate) struct Ticket {
     pub(super) client: Client,
     /// Tickets are numbered in the order of their arrival.
     pub(crate) number: u64,
+    /// The monotonic time of its arrival.
+    pub(super) joined_nanos: u64,
     /// Its distinct keys.
     pub(super) keys: WaitKeys,
     /// Whether it has been taken out of its queues.
@@ -90,6 +111,7 @@ impl Ticket {
         Ticket {
             client,
             number,
+            joined_nanos: clock::monotonic_nanos(),
             keys,
             is_suspended,
             woken,
@@ -118,10 +140,16 @@ impl Ticket {
 
     /// Marks the client as checking its keys, until the result is dropped. Any later change wakes
     /// it again.
-    pub(crate) fn begin_look(&self) -> Serving {
+    pub(crate) fn begin_look(&self) -> Recheck {
         // In this order, so that a waker that is added later also wakes the client again.
         self.woken.store(false, Ordering::Release);
-        self.wakers.serve()
+        RECHECKING.set(Some(self.number));
+        Recheck { _serving: self.wakers.serve() }
+    }
+
+    /// Whether this thread is repeating the client's command.
+    pub(super) fn is_rechecking(&self) -> bool {
+        RECHECKING.get() == Some(self.number)
     }
 
     /// Why the wait has ended before its time, if it has.

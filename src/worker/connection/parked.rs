@@ -129,8 +129,12 @@ impl Connection {
         let Ok(has_input) = self.read_early(&mut desk.read) else { return Break(Pause::Gone) };
         let Some(blocked) = self.blocked() else { return Continue(()) };
         let is_woken = blocked.is_woken(&self.waker());
-        // What a client that has hung up takes would be lost, and the event may not be here yet.
-        let must_check = is_woken && !has_just_checked && blocked.takes();
+        // What a client that has hung up takes would be lost. Its event may still be missing,
+        // unless the worker has polled since the push, as it has for most clients of a long queue.
+        let must_check = is_woken
+            && !has_just_checked
+            && blocked.takes()
+            && !worker.connections.has_polled_since(blocked.last_push_nanos());
         if self.socket.is_ended() || must_check && self.socket.has_ended_by_now() {
             Break(Pause::Gone)
         } else if is_woken || timed_out {

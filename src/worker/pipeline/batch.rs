@@ -264,11 +264,11 @@ fn resume(
     if postponed.rest.is_some() {
         return long::go_on(worker, tools, state, postponed, out);
     }
-    let _serving = match postponed.blocked.take() {
+    let _recheck = match postponed.blocked.take() {
         Some(blocked) => {
-            let serving = blocked.look_again(worker, state, out)?;
+            let recheck = blocked.look_again(worker, state, out)?;
             tools.blocked = Some(blocked);
-            Some(serving)
+            Some(recheck)
         }
         None => None,
     };

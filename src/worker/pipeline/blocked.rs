@@ -7,7 +7,7 @@ use super::wait_keys::Wait;
 use crate::clock;
 use crate::command::Arg;
 use crate::command::reply::ReplyWriter;
-use crate::dispatch::{Answer, Serving, Ticket, Unblocked, WaitKeys, Waiter, Wants, encoded};
+use crate::dispatch::{Answer, Recheck, Ticket, Unblocked, WaitKeys, Waiter, Wants, encoded};
 use crate::engine::Waits;
 use crate::resp::{Output, Version};
 use crate::worker::Worker;
@@ -67,6 +67,11 @@ impl Blocked {
     /// Whether its command takes something that other clients then do not get.
     pub(crate) fn takes(&self) -> bool {
         self.ticket.keys().wants != Wants::Entries
+    }
+
+    /// A monotonic time since which no element was added to its keys.
+    pub(crate) fn last_push_nanos(&self) -> u64 {
+        self.shared.waiters.last_push_nanos(&self.ticket)
     }
 
     /// Waits for so long at most, and not beyond the end of the wait.
@@ -145,7 +150,7 @@ impl Blocked {
         worker: &Worker,
         state: &ConnectionState,
         out: &mut Output,
-    ) -> Option<Serving> {
+    ) -> Option<Recheck> {
         let unblocked = self.ticket.unblocked();
         if unblocked.is_none() && !self.has_ended() {
             self.shared.waiters.resume(&self.shared.engine, &self.ticket);

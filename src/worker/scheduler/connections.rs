@@ -16,7 +16,7 @@ use futures_util::future::AbortHandle;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use parking_lot::Mutex;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;
@@ -36,6 +36,8 @@ pub(crate) struct Connections {
     /// Waits of connections that are away.
     waiting_tasks: WaitingTasks,
     pub(super) timers: Timers,
+    /// All socket events before this monotonic time have been delivered.
+    pub(super) polled_nanos: Cell<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -152,6 +154,7 @@ impl Connections {
             called: Arc::default(),
             waiting_tasks: WaitingTasks::default(),
             timers: Timers::default(),
+            polled_nanos: Cell::new(0),
         })
     }
 
@@ -210,6 +213,11 @@ impl Connections {
         !self.waiting_tasks.is_empty()
     }
 
+    /// Whether all socket events up to this monotonic time have been delivered.
+    pub(crate) fn has_polled_since(&self, nanos: u64) -> bool {
+        self.polled_nanos.get() > nanos
+    }
+
     pub(crate) fn movable_bell(&self) -> Arc<MovableBell> {
         Arc::new(MovableBell { called: self.called.clone(), index: AtomicUsize::new(0) })
     }
@@ -219,6 +227,12 @@ impl Connections {
     pub(crate) fn has_woken(&self) -> bool {
         let table = self.table.borrow();
         !table.again.is_empty() || !table.called.is_empty()
+    }
+
+    /// Whether connections were called and have not had their turn.
+    #[inline]
+    pub(super) fn has_calls(&self) -> bool {
+        !self.table.borrow().called.is_empty()
     }
 
     /// Exchanges the list of connections that get a turn without an event for an empty one.

@@ -166,11 +166,14 @@ impl EventLoop {
         let (mut now, mut is_frequent) = (began, false);
         let mut runtime = self.runtime(worker, now);
         for rounds in 1.. {
-            match self.outlook(worker, runtime, is_frequent, now).wait() {
+            let has_polled = match self.outlook(worker, runtime, is_frequent, now).wait() {
                 Wait::InEpoll(millis) => self.wait_in_epoll(worker, millis),
-                Wait::InRuntime(millis) => ready!(self.wait_in_runtime(worker, millis, cx))?,
-            }
-            self.run_round(worker);
+                Wait::InRuntime(millis) => {
+                    ready!(self.wait_in_runtime(worker, millis, cx))?;
+                    false
+                }
+            };
+            self.run_round(worker, has_polled.then_some(now));
             now = clock::monotonic_nanos();
             let has_events = !self.events.is_empty();
             is_frequent = now - self.last_event_nanos < limits::ROUNDS_NANOS_MAX;
@@ -220,19 +223,23 @@ impl EventLoop {
             self.upkeep.has_more().then_some(of_upkeep),
         ];
         let timeout_nanos = timeouts.into_iter().flatten().min().unwrap_or(u64::MAX);
-        Outlook { runtime, is_frequent, timeout_nanos, upkeep_nanos }
+        let has_calls = worker.connections.has_calls();
+        Outlook { runtime, is_frequent, has_calls, timeout_nanos, upkeep_nanos }
     }
 
     fn may_wait(&self, worker: &Worker, wait: Activity) -> bool {
         !worker.connections.has_woken() && self.signals.begin_wait(wait)
     }
 
-    fn wait_in_epoll(&mut self, worker: &Worker, millis: u64) {
+    /// Returns whether it has fetched all pending events.
+    fn wait_in_epoll(&mut self, worker: &Worker, millis: u64) -> bool {
         let millis = if self.may_wait(worker, Activity::WaitingInEpoll) { millis } else { 0 };
         worker.shared.others.lanes.get().inspect(|lanes| lanes.begin_wait(worker.index));
         // An interrupted wait has no events.
-        let _ = self.poll.get_mut().poll(&mut self.events, Some(Duration::from_millis(millis)));
+        let polled =
+            self.poll.get_mut().poll(&mut self.events, Some(Duration::from_millis(millis)));
         self.signals.end_wait();
+        polled.is_ok() && self.events.iter().count() < limits::ROUND_EVENTS_MAX
     }
 
     fn wait_in_runtime(
@@ -272,12 +279,16 @@ impl EventLoop {
     }
 
     /// Handles the events and what follows from them. All messages to other nodes leave at the end.
-    fn run_round(&mut self, worker: &Rc<Worker>) {
+    /// No event from before `polled_nanos` is missing.
+    fn run_round(&mut self, worker: &Rc<Worker>, polled_nanos: Option<u64>) {
         self.signals.take(ROUND);
         let lanes = worker.shared.others.lanes.get();
         let _batch = lanes.map(|lanes| lanes.begin_round(worker.index));
         let bytes_in = worker.metrics().bytes_in.get();
         round(worker, &self.events, &mut self.ahead);
+        if let Some(nanos) = polled_nanos {
+            worker.connections.polled_nanos.set(nanos);
+        }
         let mut ready_lanes = 0;
         for event in self.events.iter().filter(|event| event.token().0 >= lanes::FIRST_TOKEN) {
             ready_lanes |= lanes::bit_of(event.token());

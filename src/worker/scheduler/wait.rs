@@ -29,6 +29,8 @@ pub(super) struct Outlook {
     pub(super) runtime: Runtime,
     /// Whether the last events came in quick succession.
     pub(super) is_frequent: bool,
+    /// Whether the last round has left called connections without a turn.
+    pub(super) has_calls: bool,
     /// Nanoseconds until the first timeout that must be kept.
     pub(super) timeout_nanos: u64,
     /// Nanoseconds until maintenance is due.
@@ -44,6 +46,8 @@ impl Outlook {
         // A wait that ends before the kernel's next tick has to reprogram a timer. Between frequent
         // events, maintenance is not worth that.
         match (self.runtime, self.is_frequent) {
+            // One poll saves each of the woken clients its own check for a hang-up.
+            _ if self.has_calls => Wait::InEpoll(0),
             (Runtime::Idle, false) => Wait::InEpoll(first_ms),
             (Runtime::Idle, true) => {
                 Wait::InEpoll(timeout_ms.min(upkeep_ms.max(EPOLL_WAIT_MS_MAX)))
@@ -63,9 +67,17 @@ mod tests {
     use super::Runtime::{self, Awaited, Busy, Idle, Ready};
     use super::Wait::{self, InEpoll, InRuntime};
 
+    const CALM: Outlook = Outlook {
+        runtime: Idle,
+        is_frequent: false,
+        has_calls: false,
+        timeout_nanos: u64::MAX,
+        upkeep_nanos: u64::MAX,
+    };
+
     fn wait(runtime: Runtime, is_frequent: bool, timeout_ms: u64, upkeep_ms: u64) -> Wait {
         let (timeout_nanos, upkeep_nanos) = (timeout_ms * 1_000_000, upkeep_ms * 1_000_000);
-        Outlook { runtime, is_frequent, timeout_nanos, upkeep_nanos }.wait()
+        Outlook { runtime, is_frequent, has_calls: false, timeout_nanos, upkeep_nanos }.wait()
     }
 
     #[test]
@@ -92,8 +104,13 @@ mod tests {
 
     #[test]
     fn a_part_of_a_millisecond_is_waited_for_instead_of_spinning() {
-        let outlook =
-            Outlook { runtime: Idle, is_frequent: false, timeout_nanos: 1, upkeep_nanos: u64::MAX };
-        assert_eq!(outlook.wait(), InEpoll(1));
+        assert_eq!(Outlook { timeout_nanos: 1, ..CALM }.wait(), InEpoll(1));
+    }
+
+    #[test]
+    fn remaining_calls_follow_a_poll_without_a_wait() {
+        for runtime in [Idle, Busy, Awaited, Ready] {
+            assert_eq!(Outlook { runtime, has_calls: true, ..CALM }.wait(), InEpoll(0));
+        }
     }
 }
