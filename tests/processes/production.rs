@@ -182,6 +182,8 @@ fn init_leads_to_a_cluster_that_keeps_its_jobs() {
     };
     let primary = status["nodes"].as_array().expect("nodes").iter().position(is_primary);
     let primary = primary.expect("a primary");
+    // A new node may get its first lease a heartbeat after it has joined.
+    eventually("the added node serves", || length(&app, base + 404) == Ok(1));
     let mut queue = site.connect(&app, base + 404).expect("a connection");
     assert_eq!(queue.rpush("jobs", "second"), Ok(2));
     drop(nodes.remove(primary));
