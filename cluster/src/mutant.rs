@@ -67,6 +67,14 @@ pub enum Mutant {
     LatePositionIsIgnored,
     SilentReplicaBlocksFailover,
     DrainDropsNeededCopy,
+    UnheardVotersRefuse,
+    WithdrawnSuspectsSilent,
+    LeaselessRemovesReplicas,
+    PartitionedRemovesReplicas,
+    FailedLogRemovesReplicas,
+    FailingPrimaryStays,
+    SidelinedPrimaryWaits,
+    RepairsComeFirst,
 }
 
 thread_local! {

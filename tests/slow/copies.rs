@@ -1,6 +1,8 @@
 //! Copies on other nodes as clients and operators meet them: WAIT, a copy that answers nothing, a
 //! disk that is damaged. Real nodes as processes.
 
+use crate::stalls::move_databases;
+use crate::synchronous::select;
 use std::path::{Path, PathBuf};
 use testkit::mount::Mount;
 use testkit::nodes::{Nodes, answered, check_answered};
@@ -241,7 +243,7 @@ fn a_node_that_is_emptied_gives_up_nothing_for_a_group_larger_than_the_others() 
 
 /// Starts three nodes, of which node 3 has a file system of its own. Its Raft store is there too,
 /// unless another directory is given.
-fn start_with_small_disk(raft_store: Option<&Path>) -> Option<(Mount, Nodes)> {
+fn start_with_small_disk(raft_store: Option<&Path>, more: &[&str]) -> Option<(Mount, Nodes)> {
     // Without the ballast, it must hold all the records that the node has missed.
     let mount = Mount::new("size=96m")?;
     let sets = ["wal.policy=async", "wal.segment_bytes=1MiB", "wal.buffer_bytes=1MiB"];
@@ -250,7 +252,7 @@ fn start_with_small_disk(raft_store: Option<&Path>) -> Option<(Mount, Nodes)> {
         std::fs::create_dir(mount.path().join("data")).expect("a directory");
         std::os::unix::fs::symlink(dir, mount.path().join("data/control")).expect("a link");
     }
-    let nodes = Nodes::start_with(3, &sets, (3, &folder));
+    let nodes = Nodes::start_with(3, &[&sets, more].concat(), (3, &folder));
     Some((mount, nodes))
 }
 
@@ -274,10 +276,35 @@ fn raft_store_failures(nodes: &Nodes) -> usize {
 }
 
 #[test]
+fn a_replicated_database_leaves_a_full_node_that_must_keep_its_other_groups() {
+    let raft_store = tempfile::tempdir().expect("a directory");
+    let sets = ["cluster.replication_factor=1", "cluster.sync_databases=16"];
+    let Some((mount, nodes)) = start_with_small_disk(Some(raft_store.path()), &sets) else {
+        return;
+    };
+    nodes.hurry();
+    move_databases(&nodes, 3);
+    let (mut client, value) = (select(&nodes, 1, "16"), "v".repeat(50_000));
+    write(&mut nodes.plain(1), 100, "before");
+    let _ballast = fill(&mount);
+    let mut increments = 0;
+    eventually("a write through another primary", || {
+        let line = answered(&mut client, &["SET", "large", &value]);
+        let is_counted = answered(&mut client, &["INCR", "counter"]).starts_with(':');
+        increments += u64::from(is_counted);
+        let status = nodes.status(1).unwrap_or_default();
+        let led = status["nodes"][2]["primary_of_databases"].as_array();
+        line == "+OK" && is_counted && led.is_some_and(|led| !led.contains(&16.into()))
+    });
+    assert!(client.number(&["INCR", "counter"]) > increments);
+    read(&mut nodes.plain(1), 100, "before");
+}
+
+#[test]
 fn a_node_whose_wal_is_full_is_failed_over_until_it_has_space() {
     const MIB: u64 = 1024 * 1024;
     let raft_store = tempfile::tempdir().expect("a directory");
-    let Some((mount, nodes)) = start_with_small_disk(Some(raft_store.path())) else { return };
+    let Some((mount, nodes)) = start_with_small_disk(Some(raft_store.path()), &[]) else { return };
     let ballast = fill(&mount);
     let (mut client, value) = (nodes.plain(1), "v".repeat(50_000));
     for i in 0..1000 {
@@ -304,7 +331,7 @@ fn a_node_whose_wal_is_full_is_failed_over_until_it_has_space() {
 
 #[test]
 fn a_node_that_cannot_write_its_raft_log_is_failed_over_until_it_has_space() {
-    let Some((mount, nodes)) = start_with_small_disk(None) else { return };
+    let Some((mount, nodes)) = start_with_small_disk(None, &[]) else { return };
     let mut client = nodes.plain(1);
     write_copied(&mut client, 100, "before", 1);
     let ballast = fill(&mount);

@@ -1,5 +1,6 @@
-//! Plans the failover of groups whose primary is dead or cut off: promotes a complete replica or
-//! recreates the group. Knows neither how failures are detected nor what a replica contains.
+//! Plans the failover of groups whose primary is dead, cut off or failing: promotes a complete
+//! replica or recreates the group. Knows neither how failures are detected nor what a replica
+//! contains.
 
 use super::command::Change;
 use super::departures::data_wait_ms;
@@ -34,7 +35,7 @@ pub fn positions_wanted(state: &ControlState, health: &Health) -> BTreeMap<NodeI
     wanted
 }
 
-/// The change to propose for the group, if its primary is dead or cut off.
+/// The change to propose for the group, if its primary is dead, cut off or failing.
 pub(crate) fn fail_over(
     state: &ControlState,
     health: &Health,
@@ -214,8 +215,17 @@ impl ControlState {
 
     fn needs_successor(&self, group: Group, config: &GroupConfig, health: &Health) -> bool {
         self.has_dead_primary(config, health)
-            || self.has_cut_off_primary(group, health)
+            || (self.has_cut_off_primary(group, health) || self.has_failing_primary(group, health))
                 && self.successors(group, health).next().is_some()
+    }
+
+    /// Whether the primary cannot write its log, and enough nodes can serve without it.
+    fn has_failing_primary(&self, group: Group, health: &Health) -> bool {
+        let view = &health.reachability;
+        self.group(group).primary.is_some_and(|primary| view.failing.contains(&primary.node))
+            && health.up.iter().filter(|node| view.is_sound(**node)).count()
+                >= self.settings.floor(group.database())
+            && !Mutant::FailingPrimaryStays.is_on()
     }
 
     /// Whether the primary is sidelined, and reaches too few nodes to hand the group over.
@@ -231,13 +241,13 @@ impl ControlState {
     }
 
     /// Live members that may have a complete replica: those in sync and, in asynchronous mode,
-    /// learners. A primary that is up is replaced only by an in-sync member that is not sidelined.
+    /// learners. A primary that is up is replaced only by an in-sync member that is neither
+    /// sidelined nor faulty.
     fn successors(&self, group: Group, health: &Health) -> impl Iterator<Item = Member> {
         let config = self.group(group);
         let is_dead = self.has_dead_primary(config, health);
         let in_sync = config.in_sync.iter().copied().filter(move |member| {
-            self.is_current(*member)
-                && (is_dead || !health.reachability.sidelined.contains(&member.node))
+            self.is_current(*member) && (is_dead || health.reachability.is_sound(member.node))
         });
         let recovers = self.recovers_by_itself(group);
         // The last member to restart is no learner, but its log may be the longest.

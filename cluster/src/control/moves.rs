@@ -67,11 +67,17 @@ fn is_needed_copy(state: &ControlState, health: &Health, group: Group, node: Nod
         && !Mutant::DrainDropsNeededCopy.is_on()
 }
 
-/// The target with an in-sync replica in place of a sidelined primary. That copies nothing, so it
-/// does not wait for other moves.
+/// The target with an in-sync replica in place of a sidelined primary, or of its successor that is
+/// down. That copies nothing, so it does not wait for other moves.
 fn relieved_target(health: &Health, config: &GroupConfig) -> Option<Vec<NodeId>> {
     let sidelined = &health.reachability.sidelined;
-    config.target.first().filter(|first| sidelined.contains(first))?;
+    let first = config.target.first()?;
+    let is_stuck = config.has_sidelined_primary(health)
+        && !health.is_up(*first)
+        && !Mutant::SidelinedPrimaryWaits.is_on();
+    if !sidelined.contains(first) && !is_stuck {
+        return None;
+    }
     let can_lead = |node: &NodeId| {
         config.can_rely_on(*node, health)
             && !sidelined.contains(node)
@@ -158,11 +164,13 @@ pub(super) fn next_targets(
     differ.retain(|(_, now, then)| {
         then.len() >= factor || !gives_up_replica(now, then, &candidates, health)
     });
-    // Groups that lack a primary or a replica take priority over balancing.
+    // Groups that some nodes cannot reach come first, then those that lack a replica.
     differ.sort_by_key(|(group, now, then)| {
         let kept = now.iter().filter(|node| candidates.iter().any(|one| one.id == **node));
         let is_repair = kept.count() < then.len();
-        (!is_repair, if is_repair { state.group(*group).in_sync.len() } else { 0 })
+        let config = state.group(*group);
+        let is_urgent = config.has_sidelined_primary(health) && !Mutant::RepairsComeFirst.is_on();
+        (!is_urgent, !is_repair, if is_repair { config.in_sync.len() } else { 0 })
     });
     differ.retain(|(_, _, then)| !then.is_empty());
     // Nothing can be copied from a group that waits for its nodes.
@@ -282,14 +290,20 @@ impl ControlState {
 }
 
 impl GroupConfig {
+    fn has_sidelined_primary(&self, health: &Health) -> bool {
+        self.primary.is_some_and(|primary| health.reachability.sidelined.contains(&primary.node))
+    }
+
     /// Whether the primary's data link to the node works.
     fn reaches(&self, node: NodeId, health: &Health) -> bool {
         self.primary.is_none_or(|primary| health.reachability.connects(primary.node, node))
     }
 
-    /// Whether the node is up, is not shutting down, and is reached by the primary.
+    /// Whether the node is up, is not shutting down, can write its log, and is reached by the
+    /// primary.
     fn can_rely_on(&self, node: NodeId, health: &Health) -> bool {
-        health.may_vote(node) && self.reaches(node, health)
+        let is_failing = health.reachability.failing.contains(&node);
+        health.may_vote(node) && !is_failing && self.reaches(node, health)
     }
 
     /// A replica that is neither in the target nor needed. An in-sync one stays until all target

@@ -1,6 +1,7 @@
 //! What nodes report about faults that their heartbeats do not show. The reports are datagrams of
 //! the control plane, so they need neither the data port nor a disk.
 
+use super::reachability::CONFIRM_HEARTBEATS;
 use crate::control::ControlState;
 use crate::node::{Member, NodeId};
 use crate::time::Millis;
@@ -10,6 +11,8 @@ use std::collections::BTreeMap;
 const REPEAT_HEARTBEATS: u64 = 2;
 /// A report expires if it is not repeated for this many heartbeats.
 const EXPIRY_HEARTBEATS: u64 = 30;
+/// See [`Impairment::keeps_failing`].
+const FAILING_HEARTBEATS: u64 = 2 * CONFIRM_HEARTBEATS;
 /// Shorter heartbeats count as this long, because they do not speed up disks or reconnections.
 const HEARTBEAT_MS_MIN: u64 = 100;
 
@@ -72,6 +75,9 @@ pub struct Impairment {
     /// The nodes that are up but to which the data link is broken, and for how many milliseconds
     /// that has been known.
     pub broken_links: Vec<(NodeId, u64)>,
+    /// Whether its log has been failing for so long that it would have withdrawn if it could. This
+    /// is not sent; [`ImpairmentReports::current`] sets it.
+    pub keeps_failing: bool,
 }
 
 /// The reports of the nodes on which something is wrong.
@@ -84,6 +90,7 @@ pub struct ImpairmentReports {
     pub own: Impairment,
     sent: (Impairment, Millis),
     received: BTreeMap<NodeId, (Member, Impairment, Millis)>,
+    failing_since: BTreeMap<NodeId, Millis>,
 }
 
 impl ImpairmentReports {
@@ -112,7 +119,16 @@ impl ImpairmentReports {
         });
         let others = self.received.iter().map(|(node, (_, report, _))| (*node, report));
         let impaired = others.chain([(me, &self.own)]).filter(|it| *it.1 != Impairment::default());
-        impaired.map(|(node, report)| (node, report.clone())).collect()
+        let before = std::mem::take(&mut self.failing_since);
+        let aged = impaired.map(|(node, report)| {
+            let since = (report.fitness.fault() == Some(Fault::LogFailing))
+                .then(|| before.get(&node).copied().unwrap_or(now));
+            self.failing_since.extend(since.map(|since| (node, since)));
+            let keeps_failing =
+                since.is_some_and(|at| now.since(at) >= FAILING_HEARTBEATS * heartbeat_ms(state));
+            (node, Impairment { keeps_failing, ..report.clone() })
+        });
+        aged.collect()
     }
 }
 

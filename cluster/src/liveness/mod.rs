@@ -248,7 +248,7 @@ impl Liveness {
 
     /// Whether the node is alive, as far as this one can judge. A node is dead if it keeps
     /// reporting that it has no lease, or if it is silent here and another reachable node finds it
-    /// silent or without a lease, unless most voters still hear it. This node decides alone if
+    /// silent or without a lease, unless most voters may still hear it. This node decides alone if
     /// there is no third node, or if it is the only voter and reaches no other node, since then no
     /// other can have a lease.
     pub fn is_up(&self, node: NodeId, now: Millis) -> bool {
@@ -276,7 +276,7 @@ impl Liveness {
         if peer.down.is_some() && witnesses().all(is_new) {
             return false;
         }
-        !witnesses().any(|other| other.silent.contains(&node)) || self.has_majority(node, now)
+        !witnesses().any(|other| other.silent.contains(&node)) || self.may_have_lease(node, now)
     }
 
     /// Every node of the cluster with the time it went down, or `None` if it is up, for the

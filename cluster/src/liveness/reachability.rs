@@ -1,7 +1,7 @@
 //! One view of which nodes run and which of them reach each other. Failover, placement, the choice
 //! of the leader, readiness and findings all read it.
 
-use super::impairment::{Impairments, heartbeat_ms};
+use super::impairment::{Impairment, Impairments, heartbeat_ms};
 use crate::control::ControlState;
 use crate::database::Database;
 use crate::mutant::Mutant;
@@ -79,6 +79,13 @@ pub struct Reachability {
     /// The fewest nodes without which all others have working data links. They give up their
     /// groups. It is empty if the others would be no majority.
     pub sidelined: BTreeSet<NodeId>,
+    /// The nodes that cannot write their logs, but keep their leases for groups that no other node
+    /// can serve. Their other groups fail over one by one.
+    pub failing: BTreeSet<NodeId>,
+    /// The nodes that report any fault of their own.
+    pub faulty: BTreeSet<NodeId>,
+    /// Whether no majority of the voters has answered this node's last heartbeats.
+    pub is_unanswered: bool,
 }
 
 impl Reachability {
@@ -87,17 +94,27 @@ impl Reachability {
         let data = Links::reported(reports).among(|node| up.contains(&node));
         let confirm_ms = CONFIRM_HEARTBEATS * heartbeat_ms(state);
         let reports = reports.iter().filter(|(node, _)| up.contains(node));
+        let reporting = |holds: fn(&Impairment) -> bool| {
+            reports.clone().filter(|(_, report)| holds(report)).map(|(node, _)| *node).collect()
+        };
+        let failing = reporting(|report| report.keeps_failing);
+        let faulty: BTreeSet<NodeId> = reporting(|report| report.fitness.fault().is_some());
         let mut links = reports.flat_map(|(_, report)| &report.broken_links);
         let is_confirmed = links.any(|(node, ms)| up.contains(node) && *ms >= confirm_ms)
             && !Mutant::PlacementIgnoresLinks.is_on();
-        let sidelined = is_confirmed.then(|| fewest_to_sideline(state, &data));
+        let sidelined = is_confirmed.then(|| fewest_to_sideline(state, &data, &faulty));
         let sidelined = sidelined.filter(|nodes| 2 * nodes.len() < up.len()).unwrap_or_default();
-        Reachability { data, sidelined, ..Reachability::default() }
+        Reachability { data, sidelined, failing, faulty, ..Reachability::default() }
     }
 
     /// Whether no broken data link is known between these nodes.
     pub fn connects(&self, a: NodeId, b: NodeId) -> bool {
         !self.data.contains(a, b)
+    }
+
+    /// Whether the node is neither sidelined nor faulty.
+    pub fn is_sound(&self, node: NodeId) -> bool {
+        !self.sidelined.contains(&node) && !self.faulty.contains(&node)
     }
 
     /// Whether clients should be sent to this node. It cannot forward commands to a primary that
@@ -114,6 +131,13 @@ impl Reachability {
             || Mutant::ReadyWithBrokenLink.is_on()
     }
 
+    /// Whether broken control links may cost this node its lease: it may reach too few voters, or
+    /// the leader may be replaced by one that does not reach it.
+    pub fn threatens_lease(&self, cluster: &Published) -> bool {
+        let mut nodes = cluster.me.map(|me| me.node).into_iter().chain(cluster.leader);
+        self.is_unanswered || nodes.any(|node| self.control.count_at(node) > 1)
+    }
+
     /// The voter that should lead instead of `leader`, because it reaches more nodes. A node that
     /// the leader does not reach cannot follow the control log, and so loses its lease.
     pub fn better_leader(&self, cluster: &Published, leader: NodeId) -> Option<NodeId> {
@@ -128,9 +152,14 @@ impl Reachability {
     }
 }
 
-/// The fewest nodes that include one end of each link. Ties go to nodes that are being emptied
-/// anyway, and spare the primary of database 16, whose clients would have to reconnect.
-fn fewest_to_sideline(state: &ControlState, links: &Links) -> BTreeSet<NodeId> {
+/// The fewest nodes that include one end of each link. Ties go to nodes that are faulty or
+/// being emptied anyway, and spare the primary of database 16, whose clients would have to
+/// reconnect.
+fn fewest_to_sideline(
+    state: &ControlState,
+    links: &Links,
+    faulty: &BTreeSet<NodeId>,
+) -> BTreeSet<NodeId> {
     let (mut chosen, mut links) = (BTreeSet::new(), links.clone());
     while links.ends().len() > SEARCHED_NODES_MAX
         && let Some(worst) = links.ends().into_iter().max_by_key(|node| links.count_at(*node))
@@ -140,8 +169,9 @@ fn fewest_to_sideline(state: &ControlState, links: &Links) -> BTreeSet<NodeId> {
     }
     let standalone = Database::STANDALONE.group().and_then(|group| state.group(group).primary);
     let cost = |nodes: &BTreeSet<NodeId>| {
-        let active =
-            nodes.iter().filter(|it| state.nodes.get(it).is_some_and(|n| n.takes_copies()));
+        let active = nodes
+            .difference(faulty)
+            .filter(|it| state.nodes.get(it).is_some_and(|n| n.takes_copies()));
         (nodes.len(), active.count(), standalone.is_some_and(|it| nodes.contains(&it.node)))
     };
     let ends = links.ends();
@@ -217,7 +247,7 @@ mod tests {
         for bits in 0..1 << 10 {
             let broken =
                 links((0..).zip(pairs()).filter(|(i, _)| bits >> i & 1 == 1).map(|it| it.1));
-            let sidelined = fewest_to_sideline(&ControlState::blank(), &broken);
+            let sidelined = fewest_to_sideline(&ControlState::blank(), &broken, &BTreeSet::new());
             assert!(broken.among(|node| !sidelined.contains(&node)).is_empty());
             let suffice = |(a, b)| broken.among(|it| ![a, b].contains(&it.number())).is_empty();
             assert_eq!(sidelined.len() <= 2, pairs().any(suffice), "{broken:?}");
@@ -226,7 +256,8 @@ mod tests {
 
     #[test]
     fn a_node_with_many_broken_links_is_sidelined_alone() {
-        let sidelined = fewest_to_sideline(&ControlState::blank(), &links((2..40).map(|b| (1, b))));
+        let broken = links((2..40).map(|b| (1, b)));
+        let sidelined = fewest_to_sideline(&ControlState::blank(), &broken, &BTreeSet::new());
         assert_eq!(sidelined, BTreeSet::from_iter(NodeId::new(1)));
     }
 }

@@ -4,7 +4,7 @@
 
 use super::data_links::DataLinks;
 use super::impairment::{Fault, Fitness, Impairment, Impairments, heartbeat_ms};
-use super::reachability::CONFIRM_HEARTBEATS;
+use super::reachability::{CONFIRM_HEARTBEATS, Reachability};
 use crate::control::{CHANGES_MAX, Change, GroupChange, GroupConfig};
 use crate::mutant::Mutant;
 use crate::node::{Member, NodeId};
@@ -16,10 +16,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long a node waits for the failover. The others may be unable to decide one, so it then
 /// requests its lease again. It gets none if there was a failover that it could not apply.
 const ATTEMPT_HEARTBEATS: u64 = 50;
+/// How long the others need to choose a leader, and to fail over the groups of a node that is cut
+/// off.
+const DECISION_HEARTBEATS: u64 = 3 * CONFIRM_HEARTBEATS;
 /// The time from one attempt to the next.
 const RETRY_HEARTBEATS: u64 = 600;
-/// How long a node must work before it gets its groups back: after its first withdrawal, its
-/// second, and so on.
+/// How long a node must work before it gets its groups back: after the first fault for which it
+/// withdrew, the second, and so on.
 const RECOVERY_HEARTBEATS: [u64; 4] = [10, 50, 200, 600];
 /// Earlier withdrawals no longer count after this long without a fault.
 const FORGET_HEARTBEATS: u64 = 6000;
@@ -28,7 +31,7 @@ const FORGET_HEARTBEATS: u64 = 6000;
 ///
 /// Pass every new view to [`Withdrawal::follow`], and the node's proposals to
 /// [`Withdrawal::hold_back`]. At least once per heartbeat, call [`Withdrawal::probes`],
-/// [`Withdrawal::update`] and [`Withdrawal::release`].
+/// [`Withdrawal::update`], [`Withdrawal::watch_lease`] and [`Withdrawal::release`].
 #[derive(Clone, Debug, Default)]
 pub struct Withdrawal {
     links: DataLinks,
@@ -38,8 +41,16 @@ pub struct Withdrawal {
     /// Whether the node has a fault, and has to keep its groups nevertheless.
     must_stay: bool,
     last_fault: Millis,
+    /// How many recent faults have made the node withdraw, and whether the present one has.
     recent_withdrawals: usize,
-    /// Proposals that wait for proof that this node's data port works.
+    has_withdrawn: bool,
+    /// Since when broken control links have threatened the node's lease.
+    threatened_since: Option<Millis>,
+    /// Whether the node has no lease, or may be about to lose it.
+    may_be_replaced: bool,
+    /// While this node's log does not work, the nodes that are up and have no fault.
+    healthier: BTreeSet<NodeId>,
+    /// Proposals that wait until it is clear that this node stays the primary.
     held: BTreeMap<Group, GroupChange>,
 }
 
@@ -73,16 +84,20 @@ impl Withdrawal {
         cluster: &Published,
         now: Millis,
     ) -> Impairment {
+        self.healthier.clear();
+        if log_fault.is_some() && !Mutant::FailedLogRemovesReplicas.is_on() {
+            let nodes = cluster.state.nodes.keys();
+            self.healthier.extend(nodes.filter(|node| is_healthy(**node, reports, cluster)));
+        }
         let fault = log_fault.or(self.links.isolated_since().map(|_| Fault::DataPortCut));
         let fitness = match fault.zip(cluster.me) {
             Some((fault, me)) => self.with_fault(fault, me, reports, cluster, now),
             None => self.without_fault(now.since(self.last_fault) / heartbeat_ms(&cluster.state)),
         };
-        if fitness.is_withdrawn() && !self.fitness.is_withdrawn() {
-            self.recent_withdrawals += 1;
-        }
+        self.recent_withdrawals += usize::from(fitness.is_withdrawn() && !self.has_withdrawn);
+        self.has_withdrawn = fitness.is_withdrawn() || self.has_withdrawn && fault.is_some();
         self.fitness = fitness;
-        Impairment { fitness, broken_links: self.links.broken(now) }
+        Impairment { fitness, broken_links: self.links.broken(now), keeps_failing: false }
     }
 
     fn with_fault(
@@ -118,8 +133,29 @@ impl Withdrawal {
         if waits.any(|wait| heartbeats < *wait) { Fitness::Recovering } else { Fitness::Fit }
     }
 
-    /// Holds back the proposals that remove a live node from an in-sync set, and returns the rest.
-    /// A primary whose own data port is cut would otherwise remove all its replicas, and then none
+    /// Takes the state of the node's lease and of the control links.
+    pub fn watch_lease(
+        &mut self,
+        has_lease: bool,
+        view: &Reachability,
+        cluster: &Published,
+        now: Millis,
+    ) {
+        let since = self.threatened_since.unwrap_or(now);
+        self.threatened_since = view.threatens_lease(cluster).then_some(since);
+        let is_undecided = self.threatened_since.is_some()
+            && now.since(since) < DECISION_HEARTBEATS * heartbeat_ms(&cluster.state);
+        self.may_be_replaced = !has_lease && !Mutant::LeaselessRemovesReplicas.is_on()
+            || is_undecided && !Mutant::PartitionedRemovesReplicas.is_on();
+    }
+
+    /// Whether the node's replicas have to stay in sync, because they may soon take over.
+    fn is_successor(&self, node: NodeId) -> bool {
+        self.may_be_replaced || self.healthier.contains(&node)
+    }
+
+    /// Holds back the proposals that remove a possible successor from an in-sync set, and returns
+    /// the rest. A primary that is cut off would otherwise remove all its replicas, and then none
     /// of them could take over.
     pub fn hold_back(
         &mut self,
@@ -129,9 +165,12 @@ impl Withdrawal {
         if !self.is_holding() {
             self.links.begin_proof();
         }
-        for change in changes.extract_if(.., |change| removes_live_replica(change, cluster)) {
-            self.held.insert(change.group, change);
-        }
+        let waits = |change: &mut GroupChange| {
+            removed_replica(change, cluster)
+                .is_some_and(|it| self.is_successor(it) || is_live(it, cluster))
+        };
+        let waiting: Vec<_> = changes.extract_if(.., waits).collect();
+        self.held.extend(waiting.into_iter().map(|change| (change.group, change)));
         changes
     }
 
@@ -143,7 +182,7 @@ impl Withdrawal {
     /// How many links must be proven to work before a live replica is removed.
     fn proofs_needed(&self, cluster: &Published, now: Millis) -> usize {
         // The leader first gets time to fail over the groups of a node that is cut off.
-        let wait_ms = 3 * CONFIRM_HEARTBEATS * heartbeat_ms(&cluster.state);
+        let wait_ms = DECISION_HEARTBEATS * heartbeat_ms(&cluster.state);
         let broken = self.links.broken(now);
         let has_waited = broken.iter().all(|(_, ms)| *ms >= wait_ms);
         if !self.links.can_locate_fault() || self.must_stay && has_waited {
@@ -159,31 +198,41 @@ impl Withdrawal {
     /// since, or because it would keep its groups in any case.
     pub fn release(&mut self, cluster: &Published, now: Millis) -> Vec<GroupChange> {
         let lacks_proof = self.links.proven() < self.proofs_needed(cluster, now);
-        let mut released = Vec::new();
-        self.held.retain(|group, change| {
+        let (mut held, mut released) = (std::mem::take(&mut self.held), Vec::new());
+        let must_keep = |node| self.is_successor(node) || lacks_proof && is_live(node, cluster);
+        held.retain(|group, change| {
             let waits = released.len() == CHANGES_MAX
-                || lacks_proof && removes_live_replica(change, cluster);
+                || removed_replica(change, cluster).is_some_and(must_keep);
             let is_current = change.version == cluster.state.group(*group).version;
             if is_current && !waits {
                 released.push(change.clone());
             }
             is_current && waits
         });
+        self.held = held;
         released
     }
 }
 
-fn removes_live_replica(proposal: &GroupChange, cluster: &Published) -> bool {
-    let Change::Shrink { remove, .. } = proposal.change else { return false };
-    !cluster.down.contains(&remove) && cluster.state.group(proposal.group).in_sync(remove).is_some()
+/// The node that the proposal removes from an in-sync set.
+fn removed_replica(proposal: &GroupChange, cluster: &Published) -> Option<NodeId> {
+    let Change::Shrink { remove, .. } = proposal.change else { return None };
+    cluster.state.group(proposal.group).in_sync(remove).map(|member| member.node)
+}
+
+fn is_live(node: NodeId, cluster: &Published) -> bool {
+    !cluster.down.contains(&node)
+}
+
+fn is_healthy(node: NodeId, reports: &Impairments, cluster: &Published) -> bool {
+    is_live(node, cluster) && reports.get(&node).is_none_or(|it| it.fitness.fault().is_none())
 }
 
 /// Whether the nodes without a fault have a majority, and enough in-sync replicas of all groups of
 /// `me`.
 fn is_replaceable(me: Member, reports: &Impairments, cluster: &Published) -> bool {
-    let Published { state, voters, down, .. } = cluster;
-    let has_fault = |node| reports.get(&node).is_some_and(|it| it.fitness.fault().is_some());
-    let remains = |node: NodeId| node != me.node && !down.contains(&node) && !has_fault(node);
+    let Published { state, voters, .. } = cluster;
+    let remains = |node: NodeId| node != me.node && is_healthy(node, reports, cluster);
     let is_covered = |(group, config): (Group, &GroupConfig)| {
         let others = config.in_sync.iter().filter(|it| remains(it.node) && state.is_current(**it));
         !config.in_sync.contains(&me) || others.count() >= state.settings.floor(group.database())

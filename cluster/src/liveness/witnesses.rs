@@ -6,6 +6,7 @@ use super::{
     UNHEARD_HEARTBEATS,
 };
 use crate::control::{ControlState, Health};
+use crate::mutant::Mutant;
 use crate::node::NodeId;
 use crate::time::Millis;
 use std::collections::BTreeSet;
@@ -35,7 +36,23 @@ impl Liveness {
         // A node that sends no heartbeats at all has another fault than its links.
         let runs = |node: &NodeId| up.contains(node) || self.is_heard(*node, now);
         let control: Links = own.chain(reported).filter(|(_, node)| runs(node)).collect();
-        Reachability { control, running, ..Reachability::of_data(state, &up, reports) }
+        let is_unanswered = self.is_unanswered(now);
+        Reachability {
+            control,
+            running,
+            is_unanswered,
+            ..Reachability::of_data(state, &up, reports)
+        }
+    }
+
+    /// This turns true before any node counts as silent, so that a node that is cut off does not
+    /// mistake the first silent one for the only one.
+    fn is_unanswered(&self, now: Millis) -> bool {
+        let has_answered = |voter: &&NodeId| {
+            let at = self.peers.get(voter).and_then(|peer| peer.answered);
+            **voter == self.me.node || at.is_some_and(|at| now.since(at) < self.silent_ms() / 2)
+        };
+        2 * self.voters.iter().filter(has_answered).count() <= self.voters.len()
     }
 
     /// What heartbeats tell the planner.
@@ -65,13 +82,39 @@ impl Liveness {
             || self.witnesses_of(node, now).any(|(_, witness)| !witness.unheard.contains(&node))
     }
 
-    /// Whether a node that is silent here has its lease from the other voters.
-    pub(super) fn has_majority(&self, node: NodeId, now: Millis) -> bool {
+    /// Whether a node that is silent here may have its lease from the other voters. If one of them
+    /// vouches for it, those that are silent here count in its favour. Any two nodes with leases
+    /// share a voter, so they count each other as up, and watch the data link between them.
+    pub(super) fn may_have_lease(&self, node: NodeId, now: Millis) -> bool {
         let grants = |(id, witness): &(NodeId, &PeerHealth)| {
             self.voters.contains(id) && !witness.silent.contains(&node)
         };
-        let own = usize::from(self.voters.contains(&node));
-        2 * (own + self.witnesses_of(node, now).filter(grants).count()) > self.voters.len()
+        let grants = self.witnesses_of(node, now).filter(grants).count();
+        let counts = |id: &NodeId| *id == node || !Mutant::UnheardVotersRefuse.is_on();
+        let unheard = self.silent(now).filter(|id| self.voters.contains(id)).filter(counts);
+        grants > 0 && 2 * (grants + unheard.count()) > self.voters.len()
+    }
+
+    /// Whether this node hears a majority of the voters, which may include itself.
+    pub fn hears_majority(&self, now: Millis) -> bool {
+        2 * self.voters.iter().filter(|voter| self.hears(**voter, now)).count() > self.voters.len()
+    }
+
+    /// The nodes that the rest of this process should treat as down.
+    pub fn down(&self, now: Millis) -> BTreeSet<NodeId> {
+        let found = self.nodes().filter(|(_, down)| down.is_some());
+        let mut down: BTreeSet<NodeId> = found.map(|(node, _)| node).collect();
+        // Without a majority, this node decides nothing, and every node it cannot reach may be
+        // down. One that has only withdrawn still has that majority.
+        let is_granted = now < self.grants.until(self.me.node, &self.voters);
+        if !is_granted || self.is_withdrawn && Mutant::WithdrawnSuspectsSilent.is_on() {
+            down.extend(self.silent(now));
+        }
+        // Without a majority no node has a lease, so lacking one is not a sign of failure.
+        if !self.hears_majority(now) {
+            down.retain(|node| !self.hears(*node, now));
+        }
+        down
     }
 
     /// The nodes that would report it if they did not hear this one.

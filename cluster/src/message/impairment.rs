@@ -32,7 +32,7 @@ pub(super) fn take(from: &mut Reader<'_>) -> Result<Impairment, MessageError> {
         _ => return Err(MessageError::Field),
     };
     let broken_links = from.list(NODES_MAX, |from| Ok((from.node()?, from.u64()?)))?;
-    Ok(Impairment { fitness, broken_links })
+    Ok(Impairment { fitness, broken_links, keeps_failing: false })
 }
 
 fn take_fault(from: &mut Reader<'_>) -> Result<Fault, MessageError> {

@@ -166,7 +166,11 @@ impl<'a> Deal<'a> {
         let all =
             [Fitness::Fit, Fitness::Faulty(fault), Fitness::Withdrawn(fault), Fitness::Recovering];
         let fitness = all[self.number() as usize % all.len()];
-        Impairment { fitness, broken_links: vec![(self.member().node, self.number())] }
+        Impairment {
+            fitness,
+            broken_links: vec![(self.member().node, self.number())],
+            keeps_failing: false,
+        }
     }
 }
 

@@ -24,6 +24,8 @@ impl Glue {
         let report = withdrawal.update(log_fault, &reports, &published, now);
         log_change(&self.control.set_impairment(report.clone()), &report);
         self.copies.followers.set_impairments(reports);
+        let view = self.control.reachability();
+        withdrawal.watch_lease(self.control.lease_ok(), &view, &published, now);
         self.submit(withdrawal.release(&published, now));
 
         let Some(log) = log else { return };

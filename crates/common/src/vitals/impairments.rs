@@ -115,7 +115,11 @@ mod tests {
         let mut state = ControlState::blank();
         let nodes = (1..=3).map(register).collect();
         state.apply(&ControlCommand::form(ClusterId(1), Settings::default(), nodes));
-        let report = |fitness, to| Impairment { fitness, broken_links: vec![(node(to), 4000)] };
+        let report = |fitness, to| Impairment {
+            fitness,
+            broken_links: vec![(node(to), 4000)],
+            keeps_failing: false,
+        };
         let reports = [
             (node(1), report(Fitness::Fit, 3)),
             (node(3), report(Fitness::Withdrawn(Fault::DataPortCut), 1)),

@@ -168,7 +168,7 @@ fn may_stand(published: &Published, heard: &[NodeId], core: &Core) -> bool {
 }
 
 /// Whether `heard` voters are a majority.
-pub(super) fn are_majority(published: &Published, heard: usize) -> bool {
+fn are_majority(published: &Published, heard: usize) -> bool {
     2 * heard > published.voters.len()
 }
 

@@ -1,7 +1,6 @@
 //! Heartbeats and the lease: runs `cluster::liveness` over datagrams. Decides nothing.
 
 use super::core::{Core, is_impostor};
-use super::election::are_majority;
 use super::transport::Caller;
 use crate::clock;
 use crate::limits::{CLOCK_SENT_MS, CONTROL_PULSE_MS_MAX, CONTROL_PULSE_MS_MIN};
@@ -136,20 +135,8 @@ impl Core {
         let published = self.shared.get();
         let down: BTreeSet<NodeId> = match self.liveness.lock().as_ref() {
             Some(liveness) => {
-                let heard = published.voters.iter().filter(|voter| liveness.hears(**voter, now()));
-                self.shared.set_majority(are_majority(&published, heard.count()));
-                let found = liveness.nodes().filter(|(_, down)| down.is_some());
-                let mut down: BTreeSet<NodeId> = found.map(|(node, _)| node).collect();
-                // Without a majority, this node decides nothing, and every node it cannot reach may
-                // be down.
-                if !liveness.lease_ok(now()) {
-                    down.extend(liveness.silent(now()));
-                }
-                // Without a majority no node has a lease, so lacking one is not a sign of failure.
-                if !self.shared.hears_majority() {
-                    down.retain(|node| !liveness.hears(*node, now()));
-                }
-                down
+                self.shared.set_majority(liveness.hears_majority(now()));
+                liveness.down(now())
             }
             None => BTreeSet::new(),
         };

@@ -1,5 +1,6 @@
 //! What must hold, whatever happens.
 
+use super::disk;
 use super::world::World;
 use cluster::control::{Change, ControlCommand, ControlState, GroupConfig, Health, Position};
 use cluster::database::Database;
@@ -174,12 +175,14 @@ impl World {
     pub(crate) fn check_copies(&mut self) {
         self.check_discards();
         for group in self.groups.clone() {
-            let mut copies: BTreeMap<Position, (NodeId, BTreeSet<u64>)> = BTreeMap::new();
+            let mut copies: BTreeMap<Position, Vec<NodeId>> = BTreeMap::new();
             for (&node, process) in &self.processes {
-                let Some(at) = process.copy_at(group) else { continue };
-                let keys = process.keys(group);
-                let (other, same) = copies.entry(at).or_insert_with(|| (node, keys.clone()));
-                assert!(*same == keys, "{group:?} at {at:?} differs on {node:?} and {other:?}");
+                process.copy_at(group).inspect(|at| copies.entry(*at).or_default().push(node));
+            }
+            for (at, nodes) in copies.iter().filter(|(_, nodes)| nodes.len() > 1) {
+                let digest = |node| disk::digest(self.processes[node].engine(), group);
+                let digests: BTreeSet<u64> = nodes.iter().map(digest).collect();
+                assert_eq!(digests.len(), 1, "{group:?} at {at:?} differs among {nodes:?}");
             }
             self.check_replicated(group);
         }
@@ -226,9 +229,9 @@ impl World {
         };
         let acked = self.checks.writes.get(&group).map_or(&[][..], Vec::as_slice);
         let before = self.checks.replicated.get(&group).map_or(0, |(count, _)| *count);
-        let keys = self.processes[&primary.node].keys(group);
+        let engine = self.processes[&primary.node].engine();
         for key in acked[before..].iter().filter(|key| !self.checks.excused.contains(key)) {
-            let there = keys.contains(key);
+            let there = disk::contains(engine, group, *key);
             assert!(there, "{key} of {group:?} was acknowledged and its primary lacks it");
         }
         self.checks.replicated.insert(group, (acked.len(), self.now));

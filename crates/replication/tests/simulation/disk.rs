@@ -5,9 +5,10 @@ use cluster::record::{GroupTime, Seq};
 use cluster::slot::Group;
 use crabcache_engine::engine::{Engine, EngineOptions};
 use crabcache_protocol::command::parse::{Action, Request, parse};
-use crabcache_protocol::command::reply::ReplyBuilder;
+use crabcache_protocol::command::reply::{Reply, ReplyBuilder};
 use crabcache_protocol::command::{Arg, Args, Time};
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::LazyLock;
 
 /// The clock of expiry, which stands still because no key expires.
@@ -20,17 +21,26 @@ static TAGS: LazyLock<BTreeMap<Group, String>> = LazyLock::new(|| {
     Group::with_pinned().map(|group| (group, "{}".to_owned())).chain(spread).collect()
 });
 
-/// Writes a key, and returns its place in the group's log.
-pub(crate) fn write(engine: &Engine, group: Group, key: u64) -> Position {
-    let text = format!("setv{}{key}", TAGS[&group]);
-    let args =
-        [(0, 3), (4, text.len() as u32), (3, 4)].map(|(start, end)| Arg::Span { start, end });
+fn execute(engine: &Engine, group: Group, words: &[&str], reply: &mut ReplyBuilder) {
+    let (text, mut end) = (words.concat(), 0);
+    let span = |word: &&str| {
+        let start = end;
+        end += word.len() as u32;
+        Arg::Span { start, end }
+    };
+    let args: Vec<_> = words.iter().map(span).collect();
     let Ok(Request { action: Action::Data(command), .. }) =
         parse(Args::new(text.as_bytes(), &args), WALL_TIME, 0)
     else {
-        panic!("SET is a command on data")
+        panic!("{words:?} is no command on data")
     };
-    engine.database(group.database()).execute(&command, WALL_TIME, &mut ReplyBuilder::default());
+    engine.database(group.database()).execute(&command, WALL_TIME, reply);
+}
+
+/// Writes a key, and returns its place in the group's log.
+pub(crate) fn write(engine: &Engine, group: Group, key: u64) -> Position {
+    let name = format!("{}{key}", TAGS[&group]);
+    execute(engine, group, &["set", &name, "v"], &mut ReplyBuilder::default());
     position(engine, group)
 }
 
@@ -39,15 +49,35 @@ pub(crate) fn position(engine: &Engine, group: Group) -> Position {
     Position { epoch, seq }
 }
 
-pub(crate) fn keys(engine: &Engine, group: Group) -> BTreeSet<u64> {
-    let (mut keys, tag) = (BTreeSet::new(), &TAGS[&group]);
+/// Visits the number of each key of a group, as text.
+fn visit_keys(engine: &Engine, group: Group, mut visit: impl FnMut(&[u8])) {
+    let tag = &TAGS[&group];
     if !engine.is_group_empty(group) {
         let slot = group.database().slot_of(tag.as_bytes());
         engine.database(group.database()).keys_in_slot(slot, WALL_TIME, |name| {
-            keys.insert(str::from_utf8(&name[tag.len()..]).unwrap().parse().unwrap())
+            visit(&name[tag.len()..]);
+            true
         });
     }
-    keys
+}
+
+pub(crate) fn keys(engine: &Engine, group: Group) -> BTreeSet<u64> {
+    let mut keys = Vec::new();
+    visit_keys(engine, group, |it| keys.push(str::from_utf8(it).unwrap().parse().unwrap()));
+    keys.into_iter().collect()
+}
+
+/// A sum that differs between different sets of keys, and takes less time than [`keys`].
+pub(crate) fn digest(engine: &Engine, group: Group) -> u64 {
+    let (mut sum, hasher) = (0_u64, BuildHasherDefault::<DefaultHasher>::default());
+    visit_keys(engine, group, |it| sum = sum.wrapping_add(hasher.hash_one(it)));
+    sum
+}
+
+pub(crate) fn contains(engine: &Engine, group: Group, key: u64) -> bool {
+    let mut reply = ReplyBuilder::default();
+    execute(engine, group, &["exists", &format!("{}{key}", TAGS[&group])], &mut reply);
+    reply.finish() == [Reply::Integer(1)]
 }
 
 /// The complete replicas that a node starts with.

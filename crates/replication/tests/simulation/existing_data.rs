@@ -2,21 +2,19 @@
 
 use super::disk::Disk;
 use super::process::Process;
+use super::seeds::{run_seeds, seeds};
 use super::world::{World, id, registration};
 use cluster::control::{
     ControlCommand, Founding, HeldGroup, HistoryId, Holdings, Origin, SeedData, Settings,
 };
 use cluster::node::ClusterId;
 use std::panic::catch_unwind;
-use testkit::{number, scaled};
 
 const SEEDS: u64 = 9;
 
 #[test]
 fn new_cluster_keeps_the_most_complete_copies() {
-    for seed in 0..number("CRABCACHE_SEEDS").unwrap_or(scaled(SEEDS)) {
-        assert!(catch_unwind(|| run(seed, |_| {})).is_ok(), "seed {seed}");
-    }
+    run_seeds(seeds(SEEDS), |seed| run(seed, |_| {}));
 }
 
 #[test]

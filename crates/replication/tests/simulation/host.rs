@@ -85,6 +85,8 @@ pub(crate) struct SimHost {
     /// Until when internal errors are injected, and whether one was since the world last looked.
     pub(crate) errors_until: Cell<Millis>,
     pub(crate) has_failed: Cell<bool>,
+    /// The groups whose records an injected error has kept from the replicas, and when.
+    pub(crate) missed: RefCell<BTreeMap<Group, Millis>>,
 }
 
 impl SimHost {
@@ -104,6 +106,7 @@ impl SimHost {
             rng: fastrand::Rng::with_seed(seed).into(),
             errors_until: Cell::default(),
             has_failed: Cell::default(),
+            missed: RefCell::default(),
         }
     }
 
@@ -125,6 +128,7 @@ impl SimHost {
         drop(guards);
         if may_overflow && !pieces.is_empty() && self.fails(2) {
             for mark in pieces.drain(..).flat_map(|piece| piece.marks().to_vec()) {
+                self.missed.borrow_mut().insert(mark.group, self.now());
                 self.shared.with_core(|core| core.missed(mark.group, mark.last, self.now()));
             }
         }

@@ -1,6 +1,7 @@
 //! Whole clusters from a seed. The control state, the planner, failure detection, the replication
 //! driver and the engine are real; the network, the disks and Raft are simulated.
-//! `CRABCACHE_SEEDS=n` runs more seeds, and `CRABCACHE_SEED=x` repeats one.
+//! `CRABCACHE_SEEDS=n` runs more seeds, and `CRABCACHE_SEED=x` repeats one with a trace. With both,
+//! the run has `n` seeds from `x` on.
 
 #![allow(clippy::unwrap_used)]
 
@@ -15,9 +16,10 @@ mod partial_faults;
 mod process;
 mod raft;
 mod scenarios;
+mod seeds;
 mod world;
 
-use testkit::{number, scaled};
+use seeds::{run_seeds, seeds};
 use world::World;
 
 /// Seeds of a run at full length.
@@ -35,35 +37,15 @@ fn clusters_survive_faults_with_odd_seeds() {
 }
 
 fn survive(parity: u64) {
-    if let Some(seed) = number("CRABCACHE_SEED") {
-        if seed % 2 == parity {
-            run(seed);
-        }
-        return;
-    }
     let (mut writes, mut lost, mut moves) = (0, 0, 0);
-    for seed in (parity..number("CRABCACHE_SEEDS").unwrap_or(scaled(SEEDS)).max(2)).step_by(2) {
-        let ran = std::panic::catch_unwind(|| {
-            let mut world = World::new(seed);
-            world.run();
-            (world.checks.acked(), world.checks.lost(), world.checks.epochs())
-        });
-        match ran {
-            Ok((acked, excused, epochs)) => {
-                writes += acked;
-                lost += excused;
-                moves += epochs;
-            }
-            Err(_) => panic!("CRABCACHE_SEED={seed} repeats it"),
-        }
-    }
+    let seeds = seeds(SEEDS).filter(|seed| seed % 2 == parity);
+    run_seeds(seeds, |seed| {
+        let mut world = World::new(seed);
+        world.run();
+        assert!(world.checks.acked() > 0, "nothing happened");
+        writes += world.checks.acked();
+        lost += world.checks.lost();
+        moves += world.checks.epochs();
+    });
     println!("{writes} acknowledged writes, {lost} lost as documented, {moves} epochs");
-    assert!(writes > 0 && moves > 0, "nothing happened");
-}
-
-fn run(seed: u64) {
-    let mut world = World::new(seed);
-    world.tells = true;
-    world.run();
-    println!("{} acknowledged, {} lost", world.checks.acked(), world.checks.lost());
 }

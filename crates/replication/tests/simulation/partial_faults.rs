@@ -3,14 +3,13 @@
 
 use super::host::DiskState;
 use super::network::{Loss, Port};
+use super::seeds::{run_seeds, seeds};
 use super::world::{World, id};
 use cluster::control::Settings;
 use cluster::database::Database;
 use cluster::node::NodeId;
 use cluster::slot::Group;
 use cluster::time::Millis;
-use std::panic::catch_unwind;
-use testkit::{number, scaled};
 
 /// Enough for each pattern of three nodes on each port and on both. Five nodes need 3,072.
 const SEEDS: u64 = 24;
@@ -20,19 +19,12 @@ const PROBE_MS: u64 = 1_500;
 
 #[test]
 fn a_connected_majority_of_three_nodes_serves() {
-    run_seeds(3, SEEDS);
+    run_seeds(seeds(SEEDS), |seed| run(3, seed));
 }
 
 #[test]
 fn a_connected_majority_of_five_nodes_serves() {
-    run_seeds(5, SEEDS);
-}
-
-fn run_seeds(nodes: u64, count: u64) {
-    let all = 0..number("CRABCACHE_SEEDS").unwrap_or(scaled(count));
-    let seeds = number("CRABCACHE_SEED").map_or(all, |seed| seed..seed + 1);
-    let failed: Vec<_> = seeds.filter(|seed| catch_unwind(|| run(nodes, *seed)).is_err()).collect();
-    assert!(failed.is_empty(), "CRABCACHE_SEED repeats each of {failed:?}");
+    run_seeds(seeds(SEEDS), |seed| run(5, seed));
 }
 
 /// Consecutive seeds go through all patterns of links on each choice of ports.
@@ -67,7 +59,6 @@ impl World {
             (World::new(seed), Settings { factor, ..Settings::default() });
         settings.extended.sync_databases = [Database::STANDALONE].into_iter().collect();
         (settings.lost_group_after_ms, world.errors_until) = (5_000, Millis(0));
-        world.tells = number("CRABCACHE_SEED").is_some();
         world.form_with(nodes, settings);
         world.recover();
         world.run_for(1_500);
@@ -119,7 +110,13 @@ impl World {
         let is_served =
             |world: &World, node, group| world.served.get(&(node, group)) >= Some(&since);
         for _ in 0..PROBE_MS / 100 {
-            ready.retain(|node| self.processes.get(node).is_some_and(|it| it.is_ready(self.now)));
+            // The only ready node may change while the last groups move.
+            let is_ready =
+                |node: &NodeId| self.processes.get(node).is_some_and(|it| it.is_ready(self.now));
+            if !ready.iter().any(is_ready) {
+                ready = self.ids();
+            }
+            ready.retain(is_ready);
             for (node, group) in ready
                 .iter()
                 .flat_map(|node| self.groups.clone().into_iter().map(|it| (*node, it)))
@@ -143,13 +140,11 @@ impl World {
         let unserved: Option<Vec<Group>> = majorities.iter().map(unserved).collect();
         if let Some(&group) = unserved.unwrap_or_default().first() {
             let (config, leader) = (self.raft.state().group(group), self.raft.leader);
-            let view = leader
-                .and_then(|it| self.processes.get(&it))
-                .map(|it| (&it.published.down, &it.view));
-            panic!(
-                "{group:?} is not served through {ready:?}: {config:?}; \
-                 {majorities:?}, {leader:?}, {view:?}"
-            );
+            for (node, it) in &self.processes {
+                let (lease, fitness) = (it.liveness.lease_ok(self.now), it.reports.own.fitness);
+                println!("{node:?}: {lease}, {fitness:?}, {:?}, {:?}", it.published.down, it.view);
+            }
+            panic!("{ready:?} do not serve {group:?}: {config:?}; {majorities:?}, {leader:?}");
         }
     }
 }

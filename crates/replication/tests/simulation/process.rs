@@ -116,9 +116,7 @@ impl Process {
     /// Updates the set of down nodes, probes the data links, and reports the node's faults.
     fn judge(&mut self, now: Millis) {
         let (me, state) = (self.me, self.published.state.clone());
-        let down = self.liveness.nodes().filter(|(_, down)| down.is_some()).map(|(node, _)| node);
-        let mut down: BTreeSet<_> = down.collect();
-        down.extend(self.liveness.silent(now).filter(|_| !self.liveness.lease_ok(now)));
+        let down = self.liveness.down(now);
         if std::mem::replace(&mut self.published.down, down) != self.published.down {
             self.withdrawal.follow(&self.published);
         }
@@ -128,6 +126,7 @@ impl Process {
         let (reports, cluster) = (self.reports.current(me.node, &state, now), &self.published);
         let fault = self.host().is_log_stuck().then_some(Fault::LogFailing);
         self.reports.own = self.withdrawal.update(fault, &reports, cluster, now);
+        self.withdrawal.watch_lease(self.liveness.lease_ok(now), &self.view, cluster, now);
         self.proposals.push(self.withdrawal.release(cluster, now));
         self.liveness.set_withdrawn(self.reports.own.fitness.is_withdrawn());
         self.liveness.set_responsive(self.withdrawal.responsive());

@@ -3,27 +3,24 @@
 use super::host::DiskState;
 use super::network::Port;
 use super::partial_faults::RECOVERY_MS_MAX;
+use super::seeds::{is_traced, run_seeds, seeds};
 use super::world::{World, id, pinned_group};
 use cluster::control::ControlCommand;
 use cluster::mutant::{ACTIVE, Mutant};
 use cluster::node::Phase;
 use cluster::slot::Group;
-use std::panic::catch_unwind;
-use testkit::{number, scaled};
+use std::panic::{RefUnwindSafe, catch_unwind};
 
 const SEEDS: u64 = 2;
+/// A mutant that depends on the order of events has to fail with one of this many seeds.
+const MUTANT_SEEDS: u64 = 12;
 
-fn check(scenario: fn(u64), mutants: &[Mutant]) {
-    if let Some(seed) = number("CRABCACHE_SEED") {
-        return scenario(seed);
-    }
-    for seed in 0..number("CRABCACHE_SEEDS").unwrap_or(scaled(SEEDS)) {
-        assert!(catch_unwind(|| scenario(seed)).is_ok(), "CRABCACHE_SEED={seed} repeats it");
-    }
+fn check(scenario: impl Fn(u64) + RefUnwindSafe, mutants: &[Mutant]) {
+    run_seeds(seeds(SEEDS), &scenario);
     // Release builds have no mutants.
-    for &mutant in mutants.iter().filter(|_| cfg!(debug_assertions)) {
+    for &mutant in mutants.iter().filter(|_| cfg!(debug_assertions) && !is_traced()) {
         ACTIVE.set(Some(mutant));
-        let is_noticed = (0..SEEDS).any(|seed| catch_unwind(|| scenario(seed)).is_err());
+        let is_noticed = (0..MUTANT_SEEDS).any(|seed| catch_unwind(|| scenario(seed)).is_err());
         ACTIVE.set(None);
         assert!(is_noticed, "{mutant:?} was not noticed");
     }
@@ -220,4 +217,63 @@ fn a_learner_takes_over_from_a_primary_whose_disk_is_full() {
         world.recover();
     };
     check(scenario, &[Mutant::CaughtUpIsIgnored]);
+}
+
+/// Breaks these links on both ports, and fills the log's disk on one node. Node 1 is the leader.
+fn partition(seed: u64, nodes: u64, links: &[(u64, u64)], full: Option<u64>) {
+    let mut world = World::healthy(seed, nodes, 2);
+    for &(a, b) in links {
+        [Port::Control, Port::Data].into_iter().for_each(|port| world.break_link(a, b, port, 100));
+    }
+    full.into_iter().for_each(|node| world.set_disk(node, DiskState::LogFull));
+    world.check_serves_within(RECOVERY_MS_MAX);
+    world.recover();
+}
+
+#[test]
+fn nodes_with_leases_from_different_voters_notice_their_broken_link() {
+    let links = [(1, 2), (1, 3), (2, 4), (2, 5), (3, 4)];
+    check(|seed| partition(seed, 5, &links, None), &[Mutant::UnheardVotersRefuse]);
+}
+
+#[test]
+fn a_primary_without_a_lease_keeps_its_successors_in_sync() {
+    let links = [(1, 3), (2, 3), (2, 4), (2, 5), (3, 4), (3, 5)];
+    check(|seed| partition(seed, 5, &links, None), &[Mutant::LeaselessRemovesReplicas]);
+}
+
+#[test]
+fn a_primary_keeps_its_successors_in_sync_while_the_leader_changes() {
+    let links = [(1, 4), (1, 5), (2, 3), (3, 5)];
+    check(|seed| partition(seed, 5, &links, None), &[Mutant::PartitionedRemovesReplicas]);
+}
+
+#[test]
+fn a_primary_with_a_full_disk_and_a_broken_link_is_replaced() {
+    let mutants = [Mutant::FailedLogRemovesReplicas, Mutant::WithdrawnSuspectsSilent];
+    check(|seed| partition(seed, 3, &[(1, 3)], Some(1 + seed % 2 * 2)), &mutants);
+}
+
+#[test]
+fn groups_fail_over_one_by_one_from_a_full_node_that_cannot_withdraw() {
+    let links = [(1, 5), (3, 5), (4, 5)];
+    check(|seed| partition(seed, 5, &links, Some(4)), &[Mutant::FailingPrimaryStays]);
+}
+
+#[test]
+fn a_sidelined_primary_does_not_wait_for_a_successor_that_is_down() {
+    let links = [(1, 2), (1, 3), (3, 4), (4, 5)];
+    check(|seed| partition(seed, 5, &links, None), &[Mutant::SidelinedPrimaryWaits]);
+}
+
+#[test]
+fn groups_leave_sidelined_primaries_before_replicas_are_rebuilt() {
+    let scenario = |seed| {
+        let mut world = World::healthy(seed, 5, 2);
+        for (a, b) in [(1, 5), (2, 3), (3, 4)] {
+            world.break_link(a, b, Port::Data, 70);
+        }
+        world.check_serves_within(RECOVERY_MS_MAX);
+    };
+    check(scenario, &[Mutant::RepairsComeFirst]);
 }

@@ -83,7 +83,7 @@ impl World {
         let mut world = World {
             rng: fastrand::Rng::with_seed(seed),
             now: Millis(1),
-            tells: false,
+            tells: super::seeds::is_traced(),
             processes: BTreeMap::new(),
             paused: BTreeMap::new(),
             network: Network::default(),
@@ -193,11 +193,16 @@ impl World {
             (std::mem::take(&mut process.datagrams), std::mem::take(&mut process.proposals));
         let (closing, begun) =
             (std::mem::take(&mut process.data.closing), std::mem::take(&mut process.data.begun));
-        if process.host().has_failed.take() {
+        let host = process.data.host.clone();
+        if host.has_failed.take() {
             self.strikes.push((now, node));
             // A resync with a wrong digest costs the receiver its copy.
             self.strikes.extend(self.resyncs.iter().rev().take(1).map(|(to, _)| (now, *to)));
         }
+        // So may one that makes up for missed records.
+        let is_cause =
+            |group| host.missed.borrow().get(&group).is_some_and(|at| now.since(*at) < 500);
+        self.strikes.extend(begun.iter().filter(|it| is_cause(it.1)).map(|it| (now, it.0)));
         self.resyncs.extend(begun.into_iter().map(|(to, group, _)| (to, group)));
         datagrams.into_iter().for_each(|(to, datagram)| self.send_datagram(node, to, datagram));
         proposals.into_iter().for_each(|it| self.propose(node, ControlCommand::Change(it)));
