@@ -54,7 +54,12 @@ pub(crate) fn fail_over(
         Some((member, *position))
     });
     let from = config.primary;
-    let copies: Vec<(Member, Position)> = copies.filter(|(to, _)| Some(*to) != from).collect();
+    let mut copies: Vec<(Member, Position)> = copies.filter(|(to, _)| Some(*to) != from).collect();
+    if !state.has_dead_primary(config, health) {
+        // Any in-sync replica of a synchronous group has all acknowledged writes.
+        let needed = copies.iter().map(|(_, at)| *at).max().filter(|_| !state.is_sync(group));
+        copies.retain(|(to, at)| health.is_sound(to.node) && Some(*at) >= needed);
+    }
     let has_caught_up = |member: &Member| {
         config.primary.is_some_and(|it| health.reachability.running.contains(&it.node))
             && health.caught_up.contains(&(member.node, group))
@@ -216,15 +221,17 @@ impl ControlState {
     fn needs_successor(&self, group: Group, config: &GroupConfig, health: &Health) -> bool {
         self.has_dead_primary(config, health)
             || (self.has_cut_off_primary(group, health) || self.has_failing_primary(group, health))
-                && self.successors(group, health).next().is_some()
+                && self.successors(group, health).any(|member| health.is_sound(member.node))
     }
 
-    /// Whether the primary cannot write its log, and enough nodes can serve without it.
+    /// Whether the primary cannot write its log, and enough nodes can decide and serve without it.
     fn has_failing_primary(&self, group: Group, health: &Health) -> bool {
         let view = &health.reachability;
+        let works = |node: &NodeId| health.is_up(*node) && !view.faulty.contains(node);
+        let sound = health.up.iter().filter(|node| health.is_sound(**node));
         self.group(group).primary.is_some_and(|primary| view.failing.contains(&primary.node))
-            && health.up.iter().filter(|node| view.is_sound(**node)).count()
-                >= self.settings.floor(group.database())
+            && 2 * self.voters().filter(works).count() > self.voters().count()
+            && sound.count() >= self.settings.floor(group.database())
             && !Mutant::FailingPrimaryStays.is_on()
     }
 
@@ -241,13 +248,13 @@ impl ControlState {
     }
 
     /// Live members that may have a complete replica: those in sync and, in asynchronous mode,
-    /// learners. A primary that is up is replaced only by an in-sync member that is neither
-    /// sidelined nor faulty.
+    /// learners. A primary that is up is replaced only by an in-sync member that is not sidelined.
     fn successors(&self, group: Group, health: &Health) -> impl Iterator<Item = Member> {
         let config = self.group(group);
         let is_dead = self.has_dead_primary(config, health);
         let in_sync = config.in_sync.iter().copied().filter(move |member| {
-            self.is_current(*member) && (is_dead || health.reachability.is_sound(member.node))
+            self.is_current(*member)
+                && (is_dead || !health.reachability.sidelined.contains(&member.node))
         });
         let recovers = self.recovers_by_itself(group);
         // The last member to restart is no learner, but its log may be the longest.

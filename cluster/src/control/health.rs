@@ -96,6 +96,13 @@ impl Health {
         self.is_up(node) && !self.ending.contains(&node)
     }
 
+    /// Whether the node may take over from a primary that is up: it stays, and is neither sidelined
+    /// nor faulty.
+    pub(super) fn is_sound(&self, node: NodeId) -> bool {
+        let Reachability { sidelined, faulty, .. } = &self.reachability;
+        self.may_vote(node) && !sidelined.contains(&node) && !faulty.contains(&node)
+    }
+
     /// Whether the node is known to be down; false if its state is unknown.
     pub fn is_down(&self, node: NodeId) -> bool {
         !self.is_up(node) && self.down_since.contains_key(&node)

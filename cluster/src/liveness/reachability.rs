@@ -112,11 +112,6 @@ impl Reachability {
         !self.data.contains(a, b)
     }
 
-    /// Whether the node is neither sidelined nor faulty.
-    pub fn is_sound(&self, node: NodeId) -> bool {
-        !self.sidelined.contains(&node) && !self.faulty.contains(&node)
-    }
-
     /// Whether clients should be sent to this node. It cannot forward commands to a primary that
     /// it does not reach, but it stays in service if no other node would do better.
     pub fn admits_clients(&self, cluster: &Published) -> bool {
@@ -138,17 +133,23 @@ impl Reachability {
         self.is_unanswered || nodes.any(|node| self.control.count_at(node) > 1)
     }
 
-    /// The voter that should lead instead of `leader`, because it reaches more nodes. A node that
-    /// the leader does not reach cannot follow the control log, and so loses its lease.
-    pub fn better_leader(&self, cluster: &Published, leader: NodeId) -> Option<NodeId> {
-        let me = cluster.me?.node;
-        let may_lead = |voter: &NodeId| {
-            !cluster.down.contains(voter)
-                && [me, leader].iter().all(|other| !self.control.contains(*voter, *other))
+    /// The voters that should lead instead of `leader`, the best first. They reach more nodes, or
+    /// as many and have no fault. A node that the leader does not reach cannot follow the control
+    /// log, and so loses its lease.
+    pub fn better_leaders(&self, cluster: &Published, leader: NodeId) -> Vec<NodeId> {
+        let Some(me) = cluster.me else { return Vec::new() };
+        let cost = |node: &NodeId| {
+            let broken = self.control.count_at(*node);
+            (broken, broken > 0 && self.faulty.contains(node))
         };
-        let voters = cluster.voters.iter().copied().filter(may_lead);
-        let best = voters.min_by_key(|voter| self.control.count_at(*voter))?;
-        (self.control.count_at(best) < self.control.count_at(leader)).then_some(best)
+        let is_better = |voter: &NodeId| {
+            !cluster.down.contains(voter)
+                && [me.node, leader].iter().all(|other| !self.control.contains(*voter, *other))
+                && cost(voter) < cost(&leader)
+        };
+        let mut voters: Vec<NodeId> = cluster.voters.iter().copied().filter(is_better).collect();
+        voters.sort_by_key(cost);
+        voters
     }
 }
 
@@ -218,14 +219,16 @@ impl Challenge {
         if let Some(leader) = cluster.leader.filter(|leader| self.leader != Some(*leader)) {
             *self = Challenge { leader: Some(leader), due: None };
         }
-        let better = self.leader.and_then(|leader| view.better_leader(cluster, leader));
-        let is_better = better.is_some_and(|node| cluster.me.is_some_and(|me| me.node == node));
-        if !is_better || Mutant::LeaderIsNeverChallenged.is_on() {
+        let better = self.leader.map(|it| view.better_leaders(cluster, it)).unwrap_or_default();
+        let rank = better.iter().position(|node| cluster.me.is_some_and(|me| me.node == *node));
+        let Some(rank) = rank.filter(|_| !Mutant::LeaderIsNeverChallenged.is_on()) else {
             self.due = None;
             return false;
-        }
+        };
+        // The others stand in turn, because the best may have another view of the links.
         let unit_ms = heartbeat_ms(&cluster.state);
-        let is_due = *self.due.get_or_insert(now.after(CONFIRM_HEARTBEATS * unit_ms)) <= now;
+        let wait_ms = (rank as u64 + 1) * (CONFIRM_HEARTBEATS * unit_ms) + rank as u64 * vote_ms;
+        let is_due = *self.due.get_or_insert(now.after(wait_ms)) <= now;
         if is_due {
             self.due = Some(now.after(CHALLENGE_RETRY_HEARTBEATS * unit_ms + 2 * vote_ms));
         }

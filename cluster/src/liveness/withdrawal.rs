@@ -21,17 +21,17 @@ const ATTEMPT_HEARTBEATS: u64 = 50;
 const DECISION_HEARTBEATS: u64 = 3 * CONFIRM_HEARTBEATS;
 /// The time from one attempt to the next.
 const RETRY_HEARTBEATS: u64 = 600;
-/// How long a node must work before it gets its groups back: after the first fault for which it
-/// withdrew, the second, and so on.
+/// How long a node must work before it gets its groups back: after the first fault that has cost
+/// it its groups, the second, and so on.
 const RECOVERY_HEARTBEATS: [u64; 4] = [10, 50, 200, 600];
-/// Earlier withdrawals no longer count after this long without a fault.
+/// Earlier faults no longer count after this long without a fault.
 const FORGET_HEARTBEATS: u64 = 6000;
 
 /// One node's judgement of itself.
 ///
 /// Pass every new view to [`Withdrawal::follow`], and the node's proposals to
 /// [`Withdrawal::hold_back`]. At least once per heartbeat, call [`Withdrawal::probes`],
-/// [`Withdrawal::update`], [`Withdrawal::watch_lease`] and [`Withdrawal::release`].
+/// [`Withdrawal::update`], [`Withdrawal::watch_successors`] and [`Withdrawal::release`].
 #[derive(Clone, Debug, Default)]
 pub struct Withdrawal {
     links: DataLinks,
@@ -41,14 +41,15 @@ pub struct Withdrawal {
     /// Whether the node has a fault, and has to keep its groups nevertheless.
     must_stay: bool,
     last_fault: Millis,
-    /// How many recent faults have made the node withdraw, and whether the present one has.
-    recent_withdrawals: usize,
-    has_withdrawn: bool,
+    log_fault: Option<Fault>,
+    /// How many recent faults have cost the node its groups, and whether the present one has.
+    costly_faults: usize,
+    is_costly: bool,
     /// Since when broken control links have threatened the node's lease.
     threatened_since: Option<Millis>,
     /// Whether the node has no lease, or may be about to lose it.
     may_be_replaced: bool,
-    /// While this node's log does not work, the nodes that are up and have no fault.
+    /// While this node may be replaced because of its log, the nodes that run and have no fault.
     healthier: BTreeSet<NodeId>,
     /// Proposals that wait until it is clear that this node stays the primary.
     held: BTreeMap<Group, GroupChange>,
@@ -84,18 +85,20 @@ impl Withdrawal {
         cluster: &Published,
         now: Millis,
     ) -> Impairment {
-        self.healthier.clear();
-        if log_fault.is_some() && !Mutant::FailedLogRemovesReplicas.is_on() {
-            let nodes = cluster.state.nodes.keys();
-            self.healthier.extend(nodes.filter(|node| is_healthy(**node, reports, cluster)));
+        // The replicas may have caught up while their removal was held back.
+        if std::mem::replace(&mut self.log_fault, log_fault).is_some() && log_fault.is_none() {
+            self.held.clear();
         }
         let fault = log_fault.or(self.links.isolated_since().map(|_| Fault::DataPortCut));
         let fitness = match fault.zip(cluster.me) {
             Some((fault, me)) => self.with_fault(fault, me, reports, cluster, now),
             None => self.without_fault(now.since(self.last_fault) / heartbeat_ms(&cluster.state)),
         };
-        self.recent_withdrawals += usize::from(fitness.is_withdrawn() && !self.has_withdrawn);
-        self.has_withdrawn = fitness.is_withdrawn() || self.has_withdrawn && fault.is_some();
+        let own = cluster.me.and_then(|me| reports.get(&me.node));
+        let loses_groups = fitness.is_withdrawn() || own.is_some_and(|it| it.keeps_failing);
+        let is_costly = fault.is_some() && (loses_groups || self.is_costly);
+        self.costly_faults += usize::from(is_costly && !self.is_costly);
+        self.is_costly = is_costly;
         self.fitness = fitness;
         Impairment { fitness, broken_links: self.links.broken(now), keeps_failing: false }
     }
@@ -127,14 +130,14 @@ impl Withdrawal {
     fn without_fault(&mut self, heartbeats: u64) -> Fitness {
         (self.replaceable_since, self.must_stay) = (None, false);
         if heartbeats >= FORGET_HEARTBEATS {
-            self.recent_withdrawals = 0;
+            self.costly_faults = 0;
         }
-        let mut waits = RECOVERY_HEARTBEATS.iter().take(self.recent_withdrawals);
+        let mut waits = RECOVERY_HEARTBEATS.iter().take(self.costly_faults);
         if waits.any(|wait| heartbeats < *wait) { Fitness::Recovering } else { Fitness::Fit }
     }
 
-    /// Takes the state of the node's lease and of the control links.
-    pub fn watch_lease(
+    /// Finds the replicas that must stay in sync because they may soon take over.
+    pub fn watch_successors(
         &mut self,
         has_lease: bool,
         view: &Reachability,
@@ -147,10 +150,17 @@ impl Withdrawal {
             && now.since(since) < DECISION_HEARTBEATS * heartbeat_ms(&cluster.state);
         self.may_be_replaced = !has_lease && !Mutant::LeaselessRemovesReplicas.is_on()
             || is_undecided && !Mutant::PartitionedRemovesReplicas.is_on();
+
+        // A node whose disk hangs accepts writes, which a replica that is held in sync would lack.
+        let is_leaving =
+            self.log_fault.is_some_and(|it| it == Fault::LogFailing || !self.must_stay)
+                && !Mutant::FailedLogRemovesReplicas.is_on();
+        let runs = |node: &NodeId| is_live(*node, cluster) || view.running.contains(node);
+        let nodes = cluster.state.nodes.keys().copied().filter(|_| is_leaving);
+        self.healthier = nodes.filter(|node| runs(node) && !view.faulty.contains(node)).collect();
     }
 
-    /// Whether the node's replicas have to stay in sync, because they may soon take over.
-    fn is_successor(&self, node: NodeId) -> bool {
+    fn may_take_over(&self, node: NodeId) -> bool {
         self.may_be_replaced || self.healthier.contains(&node)
     }
 
@@ -167,7 +177,7 @@ impl Withdrawal {
         }
         let waits = |change: &mut GroupChange| {
             removed_replica(change, cluster)
-                .is_some_and(|it| self.is_successor(it) || is_live(it, cluster))
+                .is_some_and(|it| self.may_take_over(it) || is_live(it, cluster))
         };
         let waiting: Vec<_> = changes.extract_if(.., waits).collect();
         self.held.extend(waiting.into_iter().map(|change| (change.group, change)));
@@ -199,7 +209,7 @@ impl Withdrawal {
     pub fn release(&mut self, cluster: &Published, now: Millis) -> Vec<GroupChange> {
         let lacks_proof = self.links.proven() < self.proofs_needed(cluster, now);
         let (mut held, mut released) = (std::mem::take(&mut self.held), Vec::new());
-        let must_keep = |node| self.is_successor(node) || lacks_proof && is_live(node, cluster);
+        let must_keep = |node| self.may_take_over(node) || lacks_proof && is_live(node, cluster);
         held.retain(|group, change| {
             let waits = released.len() == CHANGES_MAX
                 || removed_replica(change, cluster).is_some_and(must_keep);
@@ -224,15 +234,12 @@ fn is_live(node: NodeId, cluster: &Published) -> bool {
     !cluster.down.contains(&node)
 }
 
-fn is_healthy(node: NodeId, reports: &Impairments, cluster: &Published) -> bool {
-    is_live(node, cluster) && reports.get(&node).is_none_or(|it| it.fitness.fault().is_none())
-}
-
 /// Whether the nodes without a fault have a majority, and enough in-sync replicas of all groups of
 /// `me`.
 fn is_replaceable(me: Member, reports: &Impairments, cluster: &Published) -> bool {
-    let Published { state, voters, .. } = cluster;
-    let remains = |node: NodeId| node != me.node && is_healthy(node, reports, cluster);
+    let Published { state, voters, down, .. } = cluster;
+    let has_fault = |node| reports.get(&node).is_some_and(|it| it.fitness.fault().is_some());
+    let remains = |node: NodeId| node != me.node && !down.contains(&node) && !has_fault(node);
     let is_covered = |(group, config): (Group, &GroupConfig)| {
         let others = config.in_sync.iter().filter(|it| remains(it.node) && state.is_current(**it));
         !config.in_sync.contains(&me) || others.count() >= state.settings.floor(group.database())

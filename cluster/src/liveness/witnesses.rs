@@ -45,8 +45,8 @@ impl Liveness {
         }
     }
 
-    /// This turns true before any node counts as silent, so that a node that is cut off does not
-    /// mistake the first silent one for the only one.
+    /// Whether no majority of the voters has answered for two heartbeats. This turns true before
+    /// any node counts as silent, so a node that is cut off does not blame the first silent one.
     fn is_unanswered(&self, now: Millis) -> bool {
         let has_answered = |voter: &&NodeId| {
             let at = self.peers.get(voter).and_then(|peer| peer.answered);
@@ -83,8 +83,8 @@ impl Liveness {
     }
 
     /// Whether a node that is silent here may have its lease from the other voters. If one of them
-    /// vouches for it, those that are silent here count in its favour. Any two nodes with leases
-    /// share a voter, so they count each other as up, and watch the data link between them.
+    /// vouches for it, those that are silent here count in its favour. Two nodes with leases share
+    /// a voter, so if they exchange heartbeats, they stay up for each other and probe their link.
     pub(super) fn may_have_lease(&self, node: NodeId, now: Millis) -> bool {
         let grants = |(id, witness): &(NodeId, &PeerHealth)| {
             self.voters.contains(id) && !witness.silent.contains(&node)

@@ -22,4 +22,5 @@ mod resigning;
 mod scale;
 mod slot_map;
 mod standby_recovery;
+mod takeovers;
 mod withdrawal;

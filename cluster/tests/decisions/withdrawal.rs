@@ -288,6 +288,32 @@ fn flapping_node_waits_longer_each_time_until_it_has_been_stable() {
 }
 
 #[test]
+fn node_that_cannot_withdraw_waits_longer_after_each_fault_too() {
+    let mut world = World::new(3, 1);
+    let waits = [1000, 3000, 130_000, 3000].map(|fault_ms| {
+        world.inject(1, Fault::LogFailing);
+        world.run(fault_ms);
+        world.heal();
+        (1..100).find(|_| {
+            world.run(1000);
+            world.fitness(1) == Fitness::Fit
+        })
+    });
+    assert_eq!((waits, world.withdrawals), ([1, 1, 5, 20].map(Some), 0));
+}
+
+#[test]
+fn repeated_attempts_during_one_fault_count_once() {
+    let mut world = World::new(3, 2);
+    world.can_commit = false;
+    world.inject(1, Fault::DiskStalled);
+    world.run(130_000);
+    world.heal();
+    world.run(1100);
+    assert_eq!((world.fitness(1), world.withdrawals), (Fitness::Fit, 3));
+}
+
+#[test]
 fn group_is_handed_over_only_to_a_node_that_is_fit() {
     let mut state = Arc::unwrap_or_clone(World::new(3, 3).cluster.state);
     let [primary, heir] = [1, 2].map(|node| state.member(id(node)).unwrap());

@@ -25,7 +25,7 @@ impl Glue {
         log_change(&self.control.set_impairment(report.clone()), &report);
         self.copies.followers.set_impairments(reports);
         let view = self.control.reachability();
-        withdrawal.watch_lease(self.control.lease_ok(), &view, &published, now);
+        withdrawal.watch_successors(self.control.lease_ok(), &view, &published, now);
         self.submit(withdrawal.release(&published, now));
 
         let Some(log) = log else { return };

@@ -63,7 +63,8 @@ pub(super) async fn run_elections(core: Arc<Core>) {
             && turn_of(&published, &heard, core.me(), lost, turn_ms, now)
                 .is_some_and(|ms| now.since(signs.stood) >= ms);
         // A voter that reaches more nodes gets a head start.
-        let defers = core.shared.reachability.lock().better_leader(&published, core.me()).is_some();
+        let better = core.shared.reachability.lock().better_leaders(&published, core.me());
+        let defers = !better.is_empty();
         let rounds = tries + 2 * u32::from(defers);
         let silence_ms = silence_ms(published.leader.is_some(), rounds, vote_ms, chance);
         let is_led = lost.is_some() || published.leader == Some(core.me());

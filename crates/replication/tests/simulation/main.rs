@@ -48,4 +48,5 @@ fn survive(parity: u64) {
         moves += world.checks.epochs();
     });
     println!("{writes} acknowledged writes, {lost} lost as documented, {moves} epochs");
+    assert!(writes == 0 || moves > 0, "no primary has changed");
 }

@@ -126,7 +126,7 @@ impl Process {
         let (reports, cluster) = (self.reports.current(me.node, &state, now), &self.published);
         let fault = self.host().is_log_stuck().then_some(Fault::LogFailing);
         self.reports.own = self.withdrawal.update(fault, &reports, cluster, now);
-        self.withdrawal.watch_lease(self.liveness.lease_ok(now), &self.view, cluster, now);
+        self.withdrawal.watch_successors(self.liveness.lease_ok(now), &self.view, cluster, now);
         self.proposals.push(self.withdrawal.release(cluster, now));
         self.liveness.set_withdrawn(self.reports.own.fitness.is_withdrawn());
         self.liveness.set_responsive(self.withdrawal.responsive());

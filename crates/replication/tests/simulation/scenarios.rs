@@ -237,12 +237,6 @@ fn nodes_with_leases_from_different_voters_notice_their_broken_link() {
 }
 
 #[test]
-fn a_primary_without_a_lease_keeps_its_successors_in_sync() {
-    let links = [(1, 3), (2, 3), (2, 4), (2, 5), (3, 4), (3, 5)];
-    check(|seed| partition(seed, 5, &links, None), &[Mutant::LeaselessRemovesReplicas]);
-}
-
-#[test]
 fn a_primary_keeps_its_successors_in_sync_while_the_leader_changes() {
     let links = [(1, 4), (1, 5), (2, 3), (3, 5)];
     check(|seed| partition(seed, 5, &links, None), &[Mutant::PartitionedRemovesReplicas]);
@@ -258,22 +252,4 @@ fn a_primary_with_a_full_disk_and_a_broken_link_is_replaced() {
 fn groups_fail_over_one_by_one_from_a_full_node_that_cannot_withdraw() {
     let links = [(1, 5), (3, 5), (4, 5)];
     check(|seed| partition(seed, 5, &links, Some(4)), &[Mutant::FailingPrimaryStays]);
-}
-
-#[test]
-fn a_sidelined_primary_does_not_wait_for_a_successor_that_is_down() {
-    let links = [(1, 2), (1, 3), (3, 4), (4, 5)];
-    check(|seed| partition(seed, 5, &links, None), &[Mutant::SidelinedPrimaryWaits]);
-}
-
-#[test]
-fn groups_leave_sidelined_primaries_before_replicas_are_rebuilt() {
-    let scenario = |seed| {
-        let mut world = World::healthy(seed, 5, 2);
-        for (a, b) in [(1, 5), (2, 3), (3, 4)] {
-            world.break_link(a, b, Port::Data, 70);
-        }
-        world.check_serves_within(RECOVERY_MS_MAX);
-    };
-    check(scenario, &[Mutant::RepairsComeFirst]);
 }
