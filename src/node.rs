@@ -412,7 +412,8 @@ async fn note_numbers(server: Arc<Server>) {
     tokio::spawn(poll_other_nodes(server.clone()));
     tokio::spawn(server.clone().balance());
     tokio::spawn(announce_refusals(server.clone()));
-    let mut ticks = tokio::time::interval(Duration::from_millis(limits::board::PULSE_MS));
+    let pulse_ms = clock::timeout_ms("PULSE_MS", limits::board::PULSE_MS);
+    let mut ticks = tokio::time::interval(Duration::from_millis(pulse_ms));
     loop {
         ticks.tick().await;
         server.pulse();

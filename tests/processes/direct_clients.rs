@@ -49,7 +49,7 @@ fn status_suggests_moving_a_database_to_the_node_of_its_clients() {
     nodes.operate(1, &["move", "--db", "16", "--to", "1"]);
     let mut client = Client::connect(nodes.standalone_port(2));
     check_answered(&mut client, &["SET", "key", "value"], "+OK\r\n");
-    let mut notice = || {
+    let notice = |client: &mut Client| {
         client.run_all(&[["GET", "key"]; 1000]);
         let status = String::from_utf8(nodes.try_operate(3, &["status"]).stdout).expect("text");
         status.lines().find(|line| line.starts_with("notice: most commands")).map(str::to_owned)
@@ -57,7 +57,7 @@ fn status_suggests_moving_a_database_to_the_node_of_its_clients() {
 
     let mut line = None;
     eventually("the notice", || {
-        line = notice();
+        line = notice(&mut client);
         line.is_some()
     });
     let line = line.expect("a notice");
@@ -65,5 +65,14 @@ fn status_suggests_moving_a_database_to_the_node_of_its_clients() {
     assert_eq!(command, "crabcache cluster move --db 16 --to 2", "{line}");
     eventually("an unchanged primary", || passing(&nodes, 16) == [1]);
     nodes.operate(1, &command.split(' ').skip(2).collect::<Vec<_>>());
-    eventually("the end of the notice", || notice().is_none());
+    eventually("the end of the notice", || notice(&mut client).is_none());
+
+    // The other repair is a client that asks Sentinel for the primary.
+    let mut client = Client::connect(nodes.standalone_port(1));
+    eventually("another notice", || notice(&mut client).is_some());
+    let mut sentinel = Client::connect(nodes.sentinel_port(1));
+    sentinel.send_command(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
+    sentinel.skip(4);
+    let mut client = Client::connect(sentinel.line().parse().expect("a port"));
+    eventually("the end of that notice", || notice(&mut client).is_none());
 }

@@ -58,12 +58,20 @@ impl Site {
     /// Starts a cluster of one node that has a copy of its directory in `host`. The program
     /// `./deploy` updates that copy.
     fn start_single(&self, options: &str) -> Running {
+        self.init_single("", options);
+        self.start_host()
+    }
+
+    fn init_single(&self, variables: &str, options: &str) {
         let base = free_base();
         self.run(&format!(
-            "crabcache cluster init --hosts localhost --tls --port-base {base} {options} \
-             --set server.workers=1 --set maxmemory=64mb --set data.dir=data
+            "{variables} crabcache cluster init --hosts localhost --tls --port-base {base} \
+             {options} --set server.workers=1 --set maxmemory=64mb --set data.dir=data
              cp -r cluster/node-1 host"
         ));
+    }
+
+    fn start_host(&self) -> Running {
         let node = self.start(".", "crabcache server --config host/crabcache.toml");
         let script = format!("#!/bin/sh\ncp \"$1\"/* host && kill -HUP {}", node.0.id());
         self.run(&format!("echo '{script}' > deploy; chmod +x deploy"));
@@ -87,6 +95,16 @@ impl Site {
         let log = fs::read_to_string(self.path("log")).unwrap_or_default();
         assert!(succeeded, "{command}: {output:?}\n{log}");
         String::from_utf8(output.expect("it has run").stdout).expect("text")
+    }
+
+    /// Signs a certificate of the single node again with OpenSSL, in both directories.
+    fn reissue(&self, name: &str, ca: &str, days: u32) {
+        self.run(&format!(
+            "openssl x509 -x509toreq -in host/{name}.crt -key host/{name}.key \
+             -copy_extensions copy | openssl x509 -req -copy_extensions copy -days {days} \
+             -CA host/{ca}.crt -CAkey cluster/ca/{ca}.key -out cluster/node-1/{name}.crt
+             cp cluster/node-1/{name}.crt host"
+        ));
     }
 
     /// Runs a start command in `dir`.
@@ -373,6 +391,46 @@ fn finding_warns_before_the_clients_ca_expires() {
     site.operate("crabcache cluster status --json | tr -d ' \n' | grep '\"hosts\":.{[^}]*127.0'");
     site.run(&format!("{rotate} switch cluster/node-1"));
     site.operate("crabcache cluster status > status; ! grep expires status");
+}
+
+#[test]
+fn an_operators_own_certificate_is_replaced_before_it_expires() {
+    let (_slots, site) = (Slots::one(), Site::new());
+    site.init_single("", "");
+    site.reissue("server", "tls-ca", 5);
+    let _node = site.start_host();
+    site.operate("crabcache cluster status | grep 'tls.cert expires in 4 days'");
+    site.reissue("server", "tls-ca", 90);
+    site.run("./deploy cluster/node-1");
+    site.operate("crabcache cluster status > status; ! grep expires status");
+}
+
+#[test]
+fn a_node_certificate_is_renewed_before_it_expires() {
+    let (_slots, site) = (Slots::one(), Site::new());
+    site.init_single("", "");
+    site.reissue("node", "ca", 5);
+    let _node = site.start_host();
+    site.operate("crabcache cluster status | grep 'cluster.cert expires in 4 days'");
+    site.run("crabcache cluster ca renew --dir cluster/ca --deploy ./deploy cluster/node-1");
+    site.operate("crabcache cluster status > status; ! grep expires status");
+}
+
+#[test]
+fn the_clusters_ca_is_rotated_before_it_expires() {
+    const AGE_SECONDS: i64 = (30 * 365 - 5) * 24 * 3600;
+    let (_slots, site) = (Slots::one(), Site::new());
+    let source = include_str!("../../jepsen/linearizability/src/clock_shift.c");
+    testkit::compile_library(source, &site.path("shift.so"));
+    fs::write(site.path("shift"), (-AGE_SECONDS).to_ne_bytes()).expect("a file");
+    site.init_single("LD_PRELOAD=./shift.so CLOCK_SHIFT_FILE=shift", "");
+    site.run(
+        "crabcache cluster ca renew --dir cluster/ca cluster/node-1; cp cluster/node-1/* host",
+    );
+    let _node = site.start_host();
+    site.operate("crabcache cluster status | grep 'cluster.ca expires in 4 days'");
+    site.operate("crabcache cluster ca rotate --dir cluster/ca --deploy ./deploy cluster/node-1");
+    site.operate("crabcache cluster status > status; ! grep 'cluster.ca expires' status");
 }
 
 #[test]

@@ -109,4 +109,14 @@ fn a_configured_password_that_is_not_in_force_is_a_finding() {
     eventually("the finding", || is_reported(&mut admin));
     assert_eq!(retried(&mut admin, "CONFIG SET requirepass late"), "+OK");
     eventually("the end of the finding", || !is_reported(&mut admin));
+
+    // The stored password now outlasts a setting that is outdated, until that is updated.
+    for (configured, is_ignored) in [("outdated", true), ("late", false)] {
+        nodes.stop(1);
+        nodes.start_with_more(1, &[format!("server.requirepass={configured}")]);
+        eventually("a ready node", || nodes.is(1, "--ready"));
+        let mut admin = nodes.plain(1);
+        assert_eq!(retried(&mut admin, "AUTH late"), "+OK");
+        eventually("the finding follows", || is_reported(&mut admin) == is_ignored);
+    }
 }

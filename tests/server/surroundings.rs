@@ -1,11 +1,10 @@
 //! A node on the machines that people have: where other programs have its ports, and where a
 //! control group counts its memory.
 
-use std::fs;
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
 use std::process::Command;
-use testkit::{Node, eventually, require_some, resp};
+use testkit::cgroup::Cgroup;
+use testkit::{Node, eventually, resp};
 
 const MIB: u64 = 1 << 20;
 
@@ -29,52 +28,16 @@ fn a_default_port_that_is_taken_costs_the_metrics_and_not_the_node() {
     drop(other);
 }
 
-/// A control group that counts memory, removed at the end.
-struct Group(PathBuf);
-
-impl Group {
-    /// A new one below this process's own, or else below the root; `None` where there can be none.
-    fn new(test: &str) -> Option<Group> {
-        let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let own = own.lines().find_map(|line| line.split_once(":memory:"));
-        let own = own.map_or("", |(_, path)| path.trim_start_matches('/'));
-        let name = format!("crabcache-test-{}-{test}", std::process::id());
-        let below = [Path::new("/sys/fs/cgroup/memory").join(own), "/sys/fs/cgroup".into()];
-        below
-            .into_iter()
-            .map(|folder| Group(folder.join(&name)))
-            .find(|group| fs::create_dir(&group.0).is_ok() && group.charged().is_some())
-    }
-
-    fn start(&self, settings: &[&str]) -> Node {
-        // Join before the server starts: a group is not charged for memory touched earlier.
-        let mut in_group = Command::new("/bin/sh");
-        in_group.args(["-c", r#"echo $$ > "$0" && exec "$@""#]).arg(self.0.join("cgroup.procs"));
-        in_group.arg(env!("CARGO_BIN_EXE_crabcache"));
-        Node::run(in_group, None, settings)
-    }
-
-    /// Bytes that it is charged for.
-    fn charged(&self) -> Option<u64> {
-        let read = |file: &str| fs::read_to_string(self.0.join(file)).ok()?.trim().parse().ok();
-        read("memory.usage_in_bytes").or_else(|| read("memory.current"))
-    }
-}
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        // One that stays is empty.
-        let _ = fs::remove_dir(&self.0);
-    }
+fn start_in(cgroup: &Cgroup, settings: &[&str]) -> Node {
+    let mut command = cgroup.command();
+    command.arg(env!("CARGO_BIN_EXE_crabcache"));
+    Node::run(command, None, settings)
 }
 
 #[test]
 fn a_control_group_is_not_charged_for_what_was_deleted() {
-    let Some(group) = require_some("permission to create a memory cgroup", Group::new("deleted"))
-    else {
-        return;
-    };
-    let node = group.start(&["server.workers=1", "memory.max_memory=256MiB"]);
+    let Some(group) = Cgroup::new("deleted") else { return };
+    let node = start_in(&group, &["server.workers=1", "memory.max_memory=256MiB"]);
     let mut client = node.connect();
     let value = "v".repeat(1000);
     let keys: Vec<String> = (0..100_000).map(|i| format!("key:{i}")).collect();
@@ -82,7 +45,7 @@ fn a_control_group_is_not_charged_for_what_was_deleted() {
         client.send(some.iter().flat_map(|key| resp(&["SET", key, &value])).collect::<Vec<u8>>());
         client.expect("+OK\r\n".repeat(some.len()));
     }
-    let charged = || group.charged().expect("a number");
+    let charged = || group.charged_bytes();
     let full = charged();
     assert!(full > 100 * MIB, "{full}");
     // Of each huge page something stays.
@@ -99,13 +62,9 @@ fn a_control_group_is_not_charged_for_what_was_deleted() {
 #[test]
 #[cfg(feature = "scripts")]
 fn a_transaction_in_a_small_container_returns_all_that_its_scripts_pop() {
-    let Some(group) = require_some("permission to create a memory cgroup", Group::new("pop"))
-    else {
-        return;
-    };
-    let set_limit = |file| fs::write(group.0.join(file), (384 * MIB).to_string());
-    set_limit("memory.limit_in_bytes").or_else(|_| set_limit("memory.max")).expect("a limit");
-    let node = group.start(&["server.workers=1", "memory.max_memory=288MiB"]);
+    let Some(group) = Cgroup::new("pop") else { return };
+    group.set_limit(384 * MIB);
+    let node = start_in(&group, &["server.workers=1", "memory.max_memory=288MiB"]);
     let (mut client, value) = (node.connect(), "v".repeat(10_000));
     let push = [&["RPUSH", "jobs"][..], &[value.as_str(); 100]].concat();
     assert!((1..=220).all(|round| client.number(&push) == round * 100));

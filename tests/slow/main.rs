@@ -39,6 +39,7 @@ mod memory_model;
 mod partial_faults;
 #[cfg(feature = "scripts")]
 mod planned_changes;
+#[cfg(feature = "scripts")]
 mod playbooks;
 mod quiet;
 mod redis_rs;

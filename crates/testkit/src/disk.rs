@@ -32,6 +32,12 @@ impl Disk {
         self.delays.write_all_at(&bytes, 0).expect("a file");
     }
 
+    /// Makes each sync wait until the disk has stored all earlier writes to any file, at this rate.
+    /// 0 is no limit.
+    pub fn limit_bandwidth(&self, bytes_per_ms: u32) {
+        self.delays.write_all_at(&bytes_per_ms.to_ne_bytes(), 8).expect("a file");
+    }
+
     /// Blocks syncs and writes.
     pub fn hang(&self) {
         self.delay(u32::MAX, u32::MAX);

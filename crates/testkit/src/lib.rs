@@ -19,6 +19,7 @@
 pub mod acl;
 #[cfg(feature = "clients")]
 pub mod certificates;
+pub mod cgroup;
 mod client;
 pub mod dashboard;
 pub mod database_scenarios;

@@ -7,6 +7,7 @@ mod link;
 mod memory;
 mod outages;
 pub(crate) mod pair;
+mod repairs;
 mod transfers;
 
 use crate::rollback::assert_equal;
