@@ -55,19 +55,17 @@ pub(crate) fn fail_over(
     });
     let from = config.primary;
     let mut copies: Vec<(Member, Position)> = copies.filter(|(to, _)| Some(*to) != from).collect();
-    if !state.has_dead_primary(config, health) {
-        // Any in-sync replica of a synchronous group has all acknowledged writes.
-        let needed = copies.iter().map(|(_, at)| *at).max().filter(|_| !state.is_sync(group));
-        copies.retain(|(to, at)| health.is_sound(to.node) && Some(*at) >= needed);
-    }
     let has_caught_up = |member: &Member| {
         config.primary.is_some_and(|it| health.reachability.running.contains(&it.node))
             && health.caught_up.contains(&(member.node, group))
             && !Mutant::CaughtUpIsIgnored.is_on()
     };
     let in_sync = copies.iter().any(|(it, _)| config.in_sync.contains(it) || has_caught_up(it));
-    if !in_sync && !state.has_dead_primary(config, health) {
-        return None;
+    if !state.has_dead_primary(config, health) {
+        state.keep_best_successors(group, health, &mut copies);
+        if !in_sync || copies.is_empty() {
+            return None;
+        }
     }
     // A lagging replica is better than none, but worse than an in-sync one that may return.
     // One that was in sync until it restarted lacks no more than after any failover.
@@ -219,9 +217,28 @@ impl ControlState {
     }
 
     fn needs_successor(&self, group: Group, config: &GroupConfig, health: &Health) -> bool {
+        let may_lead = |it: &Member| self.is_current(*it) && health.is_sound(it.node);
         self.has_dead_primary(config, health)
             || (self.has_cut_off_primary(group, health) || self.has_failing_primary(group, health))
-                && self.successors(group, health).any(|member| health.is_sound(member.node))
+                && config.in_sync.iter().any(may_lead)
+    }
+
+    /// Keeps the replicas that may replace a primary that is up: sound ones that lack no write.
+    fn keep_best_successors(
+        &self,
+        group: Group,
+        health: &Health,
+        copies: &mut Vec<(Member, Position)>,
+    ) {
+        // Any in-sync replica of a synchronous group has all acknowledged writes.
+        let most = copies.iter().map(|(_, at)| *at).max().filter(|_| !self.is_sync(group));
+        copies.retain(|(_, at)| Some(*at) >= most);
+        let is_sound = |(to, _): &(Member, Position)| health.is_sound(to.node);
+        // A sound replica cannot catch up with a primary that is cut off, but it can with the next.
+        let needs_detour = most.is_some() && self.has_cut_off_primary(group, health);
+        if !needs_detour || copies.iter().any(is_sound) {
+            copies.retain(is_sound);
+        }
     }
 
     /// Whether the primary cannot write its log, and enough nodes can decide and serve without it.
@@ -248,21 +265,20 @@ impl ControlState {
     }
 
     /// Live members that may have a complete replica: those in sync and, in asynchronous mode,
-    /// learners. A primary that is up is replaced only by an in-sync member that is not sidelined.
+    /// learners. Sidelined nodes count only if the primary is dead.
     fn successors(&self, group: Group, health: &Health) -> impl Iterator<Item = Member> {
         let config = self.group(group);
         let is_dead = self.has_dead_primary(config, health);
-        let in_sync = config.in_sync.iter().copied().filter(move |member| {
-            self.is_current(*member)
-                && (is_dead || !health.reachability.sidelined.contains(&member.node))
-        });
-        let recovers = self.recovers_by_itself(group);
+        let in_sync = config.in_sync.iter().copied().filter(|member| self.is_current(*member));
+        let recovers = is_dead && self.recovers_by_itself(group);
         // The last member to restart is no learner, but its log may be the longest.
         let markers = config.in_sync.iter().filter(move |it| recovers && !self.is_current(**it));
         let learners = config.learners.iter().chain(markers.map(|marker| &marker.node));
-        let has_learners = is_dead && (recovers || self.promotes_learners(group));
+        let has_learners = recovers || self.promotes_learners(group);
         let learners = learners.filter(move |_| has_learners).filter_map(|node| self.member(*node));
-        in_sync.chain(learners).filter(|member| health.is_up(member.node))
+        in_sync.chain(learners).filter(move |Member { node, .. }| {
+            health.is_up(*node) && (is_dead || !health.reachability.sidelined.contains(node))
+        })
     }
 
     /// Whether a node that may have a replica is not up.

@@ -133,9 +133,9 @@ impl Reachability {
         self.is_unanswered || nodes.any(|node| self.control.count_at(node) > 1)
     }
 
-    /// The voters that should lead instead of `leader`, the best first. They reach more nodes, or
-    /// as many and have no fault. A node that the leader does not reach cannot follow the control
-    /// log, and so loses its lease.
+    /// The voters that should lead instead of `leader`, the best first. They have fewer broken
+    /// links, or equally many and no fault. A node that the leader does not reach cannot follow the
+    /// control log, and so loses its lease.
     pub fn better_leaders(&self, cluster: &Published, leader: NodeId) -> Vec<NodeId> {
         let Some(me) = cluster.me else { return Vec::new() };
         let cost = |node: &NodeId| {
@@ -199,7 +199,7 @@ impl LinkAges {
     }
 }
 
-/// Decides when this node starts an election against a leader that reaches fewer nodes.
+/// Decides when this node starts an election against a leader that has broken links.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Challenge {
     /// The last known leader. None is known during an election.
@@ -227,10 +227,12 @@ impl Challenge {
         };
         // The others stand in turn, because the best may have another view of the links.
         let unit_ms = heartbeat_ms(&cluster.state);
-        let wait_ms = (rank as u64 + 1) * (CONFIRM_HEARTBEATS * unit_ms) + rank as u64 * vote_ms;
-        let is_due = *self.due.get_or_insert(now.after(wait_ms)) <= now;
+        let retry_ms = CHALLENGE_RETRY_HEARTBEATS * unit_ms + 2 * vote_ms;
+        let turn_ms = rank as u64 * 2 * retry_ms;
+        let is_due =
+            *self.due.get_or_insert(now.after(CONFIRM_HEARTBEATS * unit_ms + turn_ms)) <= now;
         if is_due {
-            self.due = Some(now.after(CHALLENGE_RETRY_HEARTBEATS * unit_ms + 2 * vote_ms));
+            self.due = Some(now.after(retry_ms + turn_ms));
         }
         is_due
     }

@@ -21,8 +21,8 @@ const ATTEMPT_HEARTBEATS: u64 = 50;
 const DECISION_HEARTBEATS: u64 = 3 * CONFIRM_HEARTBEATS;
 /// The time from one attempt to the next.
 const RETRY_HEARTBEATS: u64 = 600;
-/// How long a node must work before it gets its groups back: after the first fault that has cost
-/// it its groups, the second, and so on.
+/// How long a node must work before it gets its groups back: after its first lasting fault, its
+/// second, and so on.
 const RECOVERY_HEARTBEATS: [u64; 4] = [10, 50, 200, 600];
 /// Earlier faults no longer count after this long without a fault.
 const FORGET_HEARTBEATS: u64 = 6000;
@@ -42,14 +42,16 @@ pub struct Withdrawal {
     must_stay: bool,
     last_fault: Millis,
     log_fault: Option<Fault>,
-    /// How many recent faults have cost the node its groups, and whether the present one has.
-    costly_faults: usize,
-    is_costly: bool,
+    /// How many recent faults have lasted long enough for a failover, and whether the present one
+    /// has.
+    lasting_faults: usize,
+    is_lasting: bool,
     /// Since when broken control links have threatened the node's lease.
     threatened_since: Option<Millis>,
     /// Whether the node has no lease, or may be about to lose it.
     may_be_replaced: bool,
-    /// While this node may be replaced because of its log, the nodes that run and have no fault.
+    /// While this node may be replaced because of its log, the running nodes, except those
+    /// that are up and report a fault.
     healthier: BTreeSet<NodeId>,
     /// Proposals that wait until it is clear that this node stays the primary.
     held: BTreeMap<Group, GroupChange>,
@@ -95,10 +97,10 @@ impl Withdrawal {
             None => self.without_fault(now.since(self.last_fault) / heartbeat_ms(&cluster.state)),
         };
         let own = cluster.me.and_then(|me| reports.get(&me.node));
-        let loses_groups = fitness.is_withdrawn() || own.is_some_and(|it| it.keeps_failing);
-        let is_costly = fault.is_some() && (loses_groups || self.is_costly);
-        self.costly_faults += usize::from(is_costly && !self.is_costly);
-        self.is_costly = is_costly;
+        let may_fail_over = fitness.is_withdrawn() || own.is_some_and(|it| it.keeps_failing);
+        let is_lasting = fault.is_some() && (may_fail_over || self.is_lasting);
+        self.lasting_faults += usize::from(is_lasting && !self.is_lasting);
+        self.is_lasting = is_lasting;
         self.fitness = fitness;
         Impairment { fitness, broken_links: self.links.broken(now), keeps_failing: false }
     }
@@ -130,9 +132,9 @@ impl Withdrawal {
     fn without_fault(&mut self, heartbeats: u64) -> Fitness {
         (self.replaceable_since, self.must_stay) = (None, false);
         if heartbeats >= FORGET_HEARTBEATS {
-            self.costly_faults = 0;
+            self.lasting_faults = 0;
         }
-        let mut waits = RECOVERY_HEARTBEATS.iter().take(self.costly_faults);
+        let mut waits = RECOVERY_HEARTBEATS.iter().take(self.lasting_faults);
         if waits.any(|wait| heartbeats < *wait) { Fitness::Recovering } else { Fitness::Fit }
     }
 

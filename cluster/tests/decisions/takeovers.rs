@@ -83,6 +83,40 @@ fn a_failing_primary_is_replaced_only_by_a_sound_replica_with_the_most_records()
 }
 
 #[test]
+fn a_learner_with_more_records_than_the_replica_replaces_a_failing_primary() {
+    let mut cluster = Cluster::new(3, 2);
+    let [primary, replica] = cluster.holders();
+    let learner = id(6 - primary.number() - replica.number());
+    let group = cluster.group;
+    let (version, change) = (cluster.state.group(group).version, Change::AddLearner(learner));
+    cluster.state.apply(&ControlCommand::Change(vec![GroupChange { group, version, change }]));
+    let view = &mut cluster.health.reachability;
+    (view.failing, view.faulty) = ([primary].into(), [primary].into());
+    for (node, records) in [(replica, 8), (learner, 9)] {
+        let position = Position { seq: Seq(records), ..Position::default() };
+        cluster.health.positions.insert((node, group), position);
+    }
+    let change = cluster.first_change();
+    assert!(
+        matches!(change, Some(Change::Failover { to, .. }) if to.node == learner),
+        "{change:?}"
+    );
+}
+
+#[test]
+fn a_faulty_replica_replaces_a_primary_that_is_cut_off_only_if_it_has_more_records() {
+    let cut_off = |health: &mut Health, ahead| {
+        let view = &mut health.reachability;
+        let primary = view.failing.pop_first().unwrap();
+        view.data = health.up.iter().map(|node| (primary, *node)).collect();
+        view.sidelined.insert(primary);
+        view.faulty.insert(ahead);
+    };
+    assert_eq!(Cluster::new(3, 3).successor([9, 8], cut_off), Some(0));
+    assert_eq!(Cluster::new(3, 3).successor([9, 9], cut_off), Some(1));
+}
+
+#[test]
 fn a_sidelined_primary_does_not_wait_for_a_successor_that_is_down() {
     let mut cluster = Cluster::new(5, 3);
     let [primary, down, other] = cluster.holders();

@@ -62,7 +62,7 @@ pub(super) async fn run_elections(core: Arc<Core>) {
         let is_turn = now.since(signs.voted) >= 2 * turn_ms
             && turn_of(&published, &heard, core.me(), lost, turn_ms, now)
                 .is_some_and(|ms| now.since(signs.stood) >= ms);
-        // A voter that reaches more nodes gets a head start.
+        // A voter that would lead better gets a head start.
         let better = core.shared.reachability.lock().better_leaders(&published, core.me());
         let defers = !better.is_empty();
         let rounds = tries + 2 * u32::from(defers);

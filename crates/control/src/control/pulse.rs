@@ -32,7 +32,7 @@ pub(super) async fn beat(core: Arc<Core>) {
         core.tell_down();
         let view = core.update_reachability(&mut ages);
         if challenge.is_due(&view, &core.shared.get(), core.vote_ms(), now()) {
-            logging::info!("this node reaches more nodes than the Raft leader does");
+            logging::info!("the Raft leader has broken links, and this node would lead better");
             core.elect().await;
         }
         if clock_told.is_none_or(|told| now().since(told) >= CLOCK_SENT_MS) {

@@ -89,6 +89,12 @@ impl World {
         is_voter && self.talk(node, node) && is_fit() && self.reaches_majority(node)
     }
 
+    /// A candidate that lacks a committed entry cannot win.
+    fn has_whole_log(&self, node: NodeId) -> bool {
+        self.processes[&node].published.applied_index as usize + 1 == self.raft.states.len()
+            || self.raft.leader.is_some_and(|leader| self.talk(leader, node))
+    }
+
     /// A node that has started takes part in Raft before it is registered.
     pub(crate) fn reaches_majority(&self, node: NodeId) -> bool {
         let voters: BTreeSet<NodeId> = self.raft.state().voters().collect();
@@ -103,7 +109,7 @@ impl World {
         for node in self.ids() {
             let challenges =
                 self.running_mut(node).is_some_and(|it| std::mem::take(&mut it.challenges));
-            if challenges && self.leads(node) {
+            if challenges && self.leads(node) && self.has_whole_log(node) {
                 self.raft.leader = Some(node);
             }
         }
