@@ -64,7 +64,7 @@ fn a_new_node_restores_the_copies_and_the_vote_of_a_dead_one() {
     until_finding(&cluster.nodes, 1, "below_min_isr", false);
     let mut client = select(&cluster.nodes, 4, "16");
     eventually("a write", || answered(&mut client, &["DEL", "absent"]) == ":0");
-    // Other groups wait for the dead node until it is forgotten or counts as lost.
+    // The dead node keeps its vote and its other groups until it is forgotten or counts as lost.
     cluster.nodes.operate(1, &["forget", "3"]);
     codes.iter().for_each(|code| until_finding(&cluster.nodes, 1, code, false));
     dataset::verify(&mut cluster.nodes.plain(4), DATABASES, KEYS);

@@ -54,7 +54,7 @@ fn a_backup_succeeds_after_each_usual_cause_is_repaired() {
     }
 
     nodes.kill(3);
-    fails("");
+    fails("has no live primary");
     nodes.start_one(3);
     eventually("a primary", || answered(&mut select(&nodes, 1, "16"), &["DEL", "none"]) == ":0");
     succeeds();

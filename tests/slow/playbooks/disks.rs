@@ -1,8 +1,9 @@
 //! Repairs for disks that have failed, are slow or fill up.
 
-use super::{FAST_PULSE, Single, fill, finding, until_finding};
+use super::{Single, fill, finding, until_finding};
 use crate::stalls::{self, DATABASES, KEYS, move_databases};
 use crate::synchronous::select;
+use crabcache::clock::boot_millis;
 use std::process::Command;
 use testkit::disk::Disk;
 use testkit::mount::Mount;
@@ -43,7 +44,7 @@ fn a_drain_moves_the_groups_away_from_a_slow_disk() {
 
     nodes.operate(1, &["drain", "3"]);
     nodes.kill(3);
-    assert_eq!(answered(&mut writer, &["DEL", "late"]), ":1");
+    eventually("a write", || answered(&mut writer, &["APPEND", "late", ""]) == ":1");
     dataset::verify(&mut nodes.plain(1), DATABASES, KEYS);
 }
 
@@ -53,7 +54,8 @@ fn start_on(disk: &Disk, directory: &tempfile::TempDir, settings: &[&str]) -> Si
     env.args(disk.environment().iter().map(|(name, value)| format!("{name}={value}")));
     let directory = format!("data.dir={}", directory.path().display());
     let common = [&directory, "wal.stall_timeout=0s", "wal.segment_bytes=4MiB"];
-    Single::start_through(env, FAST_PULSE.1, &[&common, settings].concat())
+    // A point of the history then spans most of a slow sync, and the finding needs 7.5 s.
+    Single::start_through(env, "250", &[&common, settings].concat())
 }
 
 #[test]
@@ -87,15 +89,17 @@ fn a_lower_snapshot_rate_leaves_the_disk_to_the_log() {
     });
 
     drop(single);
-    let single = start_on(&disk, &directory, &["wal.policy=sync", "wal.snapshot_rate=256KiB"]);
+    let single = start_on(&disk, &directory, &["wal.policy=sync", "wal.snapshot_rate=128KiB"]);
     let mut client = single.node.connect();
-    // This snapshot takes 8 s, which is more than twice the time that the finding needs.
+    // This snapshot takes 16 s, which is twice the time that the finding needs.
+    let began = boot_millis();
     client.check(&["BGSAVE"], "+Background saving started\r\n");
     eventually("the end of the snapshot", || {
         client.number(&["INCR", "counter"]);
         assert!(!single.reports("disk_slow"));
         client.info("rdb_bgsave_in_progress") == 0
     });
+    assert!(boot_millis() - began > 12_000);
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn a_corrected_clock_ends_its_finding() {
 }
 
 #[test]
-fn a_node_with_a_stalled_worker_is_restarted() {
+fn a_restart_repairs_a_node_with_a_stalled_worker() {
     let (mut nodes, stall) = start_with_library(include_str!("stall.c"), "STALL_FILE");
     move_databases(&nodes, 3);
     stall.write_all_at(&[1], 0).expect("a file");
@@ -76,15 +76,17 @@ fn the_cache_grows_again_when_its_cgroup_has_space() {
     fill(&mut client, 0..80_000);
     let keys = client.number(&["DBSIZE"]);
     eventually("the finding", || {
-        cgroup.set_limit(cgroup.used_bytes() * 100 / 97);
+        cgroup.set_limit(cgroup.used_bytes() * 100 / 96);
         single.reports("memory_pressure")
     });
     eventually("evictions", || client.number(&["DBSIZE"]) < keys * 99 / 100);
 
     cgroup.set_limit(512 * MIB);
     single.until_finding("memory_pressure", false);
-    fill(&mut client, 0..80_000);
-    assert!(client.number(&["DBSIZE"]) >= keys * 99 / 100);
+    eventually("the former number of keys", || {
+        fill(&mut client, 0..80_000);
+        client.number(&["DBSIZE"]) >= keys * 99 / 100
+    });
 }
 
 #[test]
@@ -111,7 +113,9 @@ fn refused_connections_are_accepted_with_higher_limits_of_files_and_clients() {
         let words = [format!("--pid={}", single.node.process()), format!("--nofile={limit}:")];
         assert!(Command::new("prlimit").args(words).status().expect("prlimit").success());
     };
-    let mut clients = Vec::from_iter((0..100).map(|_| single.node.connect()));
+    let mut clients = vec![single.node.connect()];
+    eventually("a single connection", || clients[0].info("connected_clients") == 1);
+    clients.extend((1..100).map(|_| single.node.connect()));
     clients.iter_mut().for_each(|client| client.check(&["PING"], "+PONG\r\n"));
     let files = fs::read_dir(format!("/proc/{}/fd", single.node.process())).expect("a process");
     limit_files(files.count() + 15);

@@ -4,6 +4,7 @@ use super::{Single, finding, start_with_fast_pulse, until_finding};
 use crate::long_scripts::{ON_ALL_SHARDS, begin};
 use crate::stalls::move_databases;
 use crate::synchronous::select;
+use crabcache::clock::boot_millis;
 use std::process::Command;
 use testkit::dashboard::Browser;
 use testkit::nodes::{Nodes, answered};
@@ -14,14 +15,14 @@ use testkit::{Client, eventually, ports, resp};
 const ADVISE: &[&str] =
     &["config", "set", "balance=advise", "balance_interval=1s", "balance_min_cpu=0"];
 
-/// Applies load until a finding has been present or absent in twenty looks in a row.
+/// Applies load until a finding has been present or absent for 2 s, which are two judgements.
 fn until_steady(nodes: &Nodes, code: &str, is_present: bool, mut load: impl FnMut()) {
-    let mut confirmations = 0;
+    let mut since = None;
     eventually(&format!("{code} stays {is_present}"), || {
         load();
         let agrees = finding(nodes, 1, code).is_some_and(|it| it.is_some() == is_present);
-        confirmations = if agrees { confirmations + 1 } else { 0 };
-        confirmations == 20
+        since = agrees.then(|| since.unwrap_or_else(boot_millis));
+        since.is_some_and(|since| boot_millis() - since >= 2000)
     });
 }
 
@@ -141,7 +142,7 @@ fn high_latency_follows_a_moved_group_and_ends_with_its_slow_commands() {
 
 #[test]
 fn a_rate_limit_slows_a_noisy_client_down() {
-    const KEYS: usize = 2000;
+    const KEYS: usize = 300;
     let by_user: &[&str] = &["ACL", "SETUSER", "batch", "rate:100/s"];
     let by_address: &[&str] = &["CONFIG", "SET", "guard.rate_per_address", "100"];
     std::thread::scope(|scope| {

@@ -209,7 +209,9 @@ fn commits_stop_lagging_when_the_link_of_a_replica_is_repaired() {
         eventually(&format!("a high lag is {lags}"), || {
             client.send_command(&["INCR", "jobs"]);
             let lag = || nodes.metric(1, "crabcache_sync_commit_lag_seconds");
-            let was_high = (0..50).any(|_| lag() > 0.25);
+            let sent = boot_millis();
+            let mut looks = std::iter::repeat_with(lag).take_while(|_| boot_millis() - sent < 600);
+            let was_high = looks.any(|lag| lag > 0.25);
             client.line().starts_with(':') && was_high == lags
         });
     }
