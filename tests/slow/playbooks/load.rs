@@ -8,7 +8,6 @@ use crabcache::clock::boot_millis;
 use std::process::Command;
 use testkit::dashboard::Browser;
 use testkit::nodes::{Nodes, answered};
-use testkit::replies::Reply;
 use testkit::{Client, eventually, ports, resp};
 
 /// Makes the leader judge the load each second, however low it is.
@@ -142,7 +141,7 @@ fn high_latency_follows_a_moved_group_and_ends_with_its_slow_commands() {
 
 #[test]
 fn a_rate_limit_slows_a_noisy_client_down() {
-    const KEYS: usize = 300;
+    const KEYS: usize = 3000;
     let by_user: &[&str] = &["ACL", "SETUSER", "batch", "rate:100/s"];
     let by_address: &[&str] = &["CONFIG", "SET", "guard.rate_per_address", "100"];
     std::thread::scope(|scope| {
@@ -158,21 +157,16 @@ fn a_rate_limit_slows_a_noisy_client_down() {
                     let points = history["total"]["p99_us"].as_array().into_iter().flatten();
                     points.filter(|it| it.as_f64() > Some(0.0)).count() > 7
                 });
-                let long = [&["MGET"][..], &["{big}"; KEYS]].concat();
-                let mut commands = vec![vec!["GET", "key"]; 1000];
-                commands.iter_mut().step_by(40).for_each(|it| it.clone_from(&long));
-                eventually("the finding", || {
-                    batch.run_all(&commands);
-                    single.reports("noisy_client")
-                });
+                let long = resp(&[&["MSET"][..], &["{big}"; KEYS]].concat());
+                let load = [long, resp(&["EXISTS", "key"]).repeat(39)].concat().repeat(25);
+                let mut is_throttled = || {
+                    batch.send(&load);
+                    (0..1000).filter(|_| batch.line().starts_with("-THROTTLED")).count() > 0
+                };
+                eventually("the finding", || !is_throttled() && single.reports("noisy_client"));
 
                 admin.check(limit, "+OK\r\n");
-                let is_throttled =
-                    |it: &Reply| matches!(it, Reply::Error(it) if it.starts_with("THROTTLED"));
-                eventually("the end of the finding", || {
-                    batch.run_all(&commands).iter().any(is_throttled)
-                        && !single.reports("noisy_client")
-                });
+                eventually("its end", || is_throttled() && !single.reports("noisy_client"));
             });
         }
     });
