@@ -74,7 +74,7 @@ fn the_cache_grows_again_when_its_cgroup_has_space() {
     let single = start_in(&cgroup, "64MiB");
     let mut client = single.node.connect();
     fill(&mut client, 0..80_000);
-    let keys = client.number(&["DBSIZE"]);
+    let (keys, used_bytes) = (client.number(&["DBSIZE"]), client.info("used_memory"));
     eventually("the finding", || {
         cgroup.set_limit(cgroup.used_bytes() * 100 / 96);
         single.reports("memory_pressure")
@@ -83,9 +83,10 @@ fn the_cache_grows_again_when_its_cgroup_has_space() {
 
     cgroup.set_limit(512 * MIB);
     single.until_finding("memory_pressure", false);
-    eventually("the former number of keys", || {
+    // Fewer keys may fit than before, since the allocator's overhead counts against the limit.
+    eventually("the former use of memory", || {
         fill(&mut client, 0..80_000);
-        client.number(&["DBSIZE"]) >= keys * 99 / 100
+        client.info("used_memory") >= used_bytes * 98 / 100
     });
 }
 
