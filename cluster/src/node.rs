@@ -228,6 +228,11 @@ impl Node {
     }
 }
 
+/// Whether `holds` is true of more than half of the voters.
+pub fn is_majority<T>(voters: impl IntoIterator<Item = T>, holds: impl Fn(T) -> bool) -> bool {
+    voters.into_iter().map(|voter| if holds(voter) { 1 } else { -1 }).sum::<i64>() > 0
+}
+
 #[cfg(test)]
 mod tests {
     use super::{ClusterId, NodeId};

@@ -3,7 +3,7 @@
 
 use crate::control::Published;
 use cluster::control::{Health, has_spare_voter, voters_after_stops};
-use cluster::node::{Node, NodeId};
+use cluster::node::{Node, NodeId, is_majority};
 use std::collections::BTreeSet;
 
 /// How a node that is shutting down handles its vote.
@@ -46,10 +46,9 @@ pub(super) fn next(published: &Published, ending: &BTreeSet<NodeId>) -> Vote {
     }
     // When several nodes shut down, the one with the lowest ID goes first.
     let stays = |node: &NodeId| is_there(node) && !(ending.contains(node) && *node < me);
-    let are_majority = |all: &[NodeId]| 2 * all.iter().filter(|n| stays(n)).count() > all.len();
     // The Raft group follows the state.
-    let is_decided = are_majority(&decided);
-    if is_decided && are_majority(&actual) {
+    let is_decided = is_majority(&decided, stays);
+    if is_decided && is_majority(&actual, stays) {
         return Vote::Spared;
     }
     if is_decided || voters.iter().any(|node| is_there(node) && !stays(node)) {
@@ -62,7 +61,7 @@ pub(super) fn next(published: &Published, ending: &BTreeSet<NodeId>) -> Vote {
     let others = voters.iter().copied().filter(|node| *node != me);
     let mut passes: Vec<NodeId> = others.chain(successor).collect();
     passes.sort_unstable();
-    if !are_majority(&passes) {
+    if !is_majority(&passes, stays) {
         passes.retain(stays);
     }
     if passes.is_empty() { Vote::Waits } else { Vote::Passes(passes) }

@@ -9,7 +9,7 @@ use super::state::{ControlState, GroupConfig};
 use crate::database::Database;
 use crate::discard::{Grounds, may_discard};
 use crate::mutant::Mutant;
-use crate::node::{Member, NodeId};
+use crate::node::{Member, NodeId, is_majority};
 use crate::slot::Group;
 use crate::time::Millis;
 use std::cmp::Reverse;
@@ -244,10 +244,10 @@ impl ControlState {
     /// Whether the primary cannot write its log, and enough nodes can decide and serve without it.
     fn has_failing_primary(&self, group: Group, health: &Health) -> bool {
         let view = &health.reachability;
-        let works = |node: &NodeId| health.is_up(*node) && !view.faulty.contains(node);
+        let works = |node| health.is_up(node) && !view.faulty.contains(&node);
         let sound = health.up.iter().filter(|node| health.is_sound(**node));
         self.group(group).primary.is_some_and(|primary| view.failing.contains(&primary.node))
-            && 2 * self.voters().filter(works).count() > self.voters().count()
+            && is_majority(self.voters(), works)
             && sound.count() >= self.settings.floor(group.database())
             && !Mutant::FailingPrimaryStays.is_on()
     }

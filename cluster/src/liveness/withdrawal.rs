@@ -7,7 +7,7 @@ use super::impairment::{Fault, Fitness, Impairment, Impairments, heartbeat_ms};
 use super::reachability::{CONFIRM_HEARTBEATS, Reachability};
 use crate::control::{CHANGES_MAX, Change, GroupChange, GroupConfig};
 use crate::mutant::Mutant;
-use crate::node::{Member, NodeId};
+use crate::node::{Member, NodeId, is_majority};
 use crate::published::Published;
 use crate::slot::Group;
 use crate::time::Millis;
@@ -246,6 +246,5 @@ fn is_replaceable(me: Member, reports: &Impairments, cluster: &Published) -> boo
         let others = config.in_sync.iter().filter(|it| remains(it.node) && state.is_current(**it));
         !config.in_sync.contains(&me) || others.count() >= state.settings.floor(group.database())
     };
-    2 * voters.iter().filter(|voter| remains(**voter)).count() > voters.len()
-        && state.groups_with_pinned().all(is_covered)
+    is_majority(voters, |voter| remains(*voter)) && state.groups_with_pinned().all(is_covered)
 }

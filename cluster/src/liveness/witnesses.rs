@@ -7,7 +7,7 @@ use super::{
 };
 use crate::control::{ControlState, Health};
 use crate::mutant::Mutant;
-use crate::node::NodeId;
+use crate::node::{NodeId, is_majority};
 use crate::time::Millis;
 use std::collections::BTreeSet;
 
@@ -36,11 +36,10 @@ impl Liveness {
         // A node that sends no heartbeats at all has another fault than its links.
         let runs = |node: &NodeId| up.contains(node) || self.is_heard(*node, now);
         let control: Links = own.chain(reported).filter(|(_, node)| runs(node)).collect();
-        let is_unanswered = self.is_unanswered(now);
         Reachability {
             control,
             running,
-            is_unanswered,
+            is_unanswered: self.is_unanswered(now),
             ..Reachability::of_data(state, &up, reports)
         }
     }
@@ -48,11 +47,11 @@ impl Liveness {
     /// Whether no majority of the voters has answered for two heartbeats. This turns true before
     /// any node counts as silent, so a node that is cut off does not blame the first silent one.
     fn is_unanswered(&self, now: Millis) -> bool {
-        let has_answered = |voter: &&NodeId| {
+        let has_answered = |voter: &NodeId| {
             let at = self.peers.get(voter).and_then(|peer| peer.answered);
-            **voter == self.me.node || at.is_some_and(|at| now.since(at) < self.silent_ms() / 2)
+            *voter == self.me.node || at.is_some_and(|at| now.since(at) < self.silent_ms() / 2)
         };
-        2 * self.voters.iter().filter(has_answered).count() <= self.voters.len()
+        !is_majority(&self.voters, has_answered)
     }
 
     /// What heartbeats tell the planner.
@@ -97,7 +96,7 @@ impl Liveness {
 
     /// Whether this node hears a majority of the voters, which may include itself.
     pub fn hears_majority(&self, now: Millis) -> bool {
-        2 * self.voters.iter().filter(|voter| self.hears(**voter, now)).count() > self.voters.len()
+        is_majority(&self.voters, |voter| self.hears(*voter, now))
     }
 
     /// The nodes that the rest of this process should treat as down.

@@ -1,7 +1,7 @@
 //! Judges the members' replies to a node without a majority: what the cause is, and whether the
 //! survivors may continue without the nodes that an operator has named.
 
-use crate::node::NodeId;
+use crate::node::{NodeId, is_majority};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What was found at the address of a member.
@@ -40,7 +40,7 @@ impl Census {
     /// Whether the survivors can elect a leader.
     pub fn has_majority(&self) -> bool {
         let survivors = self.nodes(Presence::Survivor);
-        self.voters.iter().all(|voters| 2 * voters.intersection(&survivors).count() > voters.len())
+        self.voters.iter().all(|voters| is_majority(voters, |it| survivors.contains(it)))
     }
 
     /// Why there is no majority and what an operator can do; `None` if there is one.

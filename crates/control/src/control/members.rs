@@ -12,7 +12,7 @@ use crate::logging;
 use cluster::control::{
     ControlCommand, ControlState, Credential, Join as Admission, Outcome, Rejection,
 };
-use cluster::node::{Node, NodeId, Phase};
+use cluster::node::{Node, NodeId, Phase, is_majority};
 use openraft::ChangeMembers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -225,10 +225,8 @@ fn leave(metrics: &Metrics, id: u64) -> Change {
 /// would be in the way of everything else.
 fn can_leave(metrics: &Metrics, id: u64, hears: impl Fn(u64) -> bool) -> bool {
     let config = metrics.membership_config.membership();
-    config.get_joint_config().iter().all(|voters| {
-        let heard = voters.iter().filter(|voter| **voter != id && hears(**voter)).count();
-        2 * heard > voters.len()
-    })
+    let is_heard = |voter: &u64| *voter != id && hears(*voter);
+    config.get_joint_config().iter().all(|voters| is_majority(voters, is_heard))
 }
 
 /// The next change of the Raft group, if one is due. A change that cannot be committed would be in
