@@ -3,8 +3,8 @@
 
 use crate::stalls::move_databases;
 use crate::synchronous::select;
-use std::path::{Path, PathBuf};
-use testkit::mount::Mount;
+use std::path::Path;
+use testkit::mount::{Filler, Mount};
 use testkit::nodes::{Nodes, answered, check_answered};
 use testkit::{Client, eventually};
 
@@ -244,7 +244,7 @@ fn a_node_that_is_emptied_gives_up_nothing_for_a_group_larger_than_the_others() 
 /// Starts three nodes, of which node 3 has a file system of its own. Its Raft store is there too,
 /// unless another directory is given.
 fn start_with_small_disk(raft_store: Option<&Path>, more: &[&str]) -> Option<(Mount, Nodes)> {
-    // Without the ballast, it must hold all the records that the node has missed.
+    // Without the filler, it must hold all the records that the node has missed.
     let mount = Mount::new("size=96m")?;
     let sets = ["wal.policy=async", "wal.segment_bytes=1MiB", "wal.buffer_bytes=1MiB"];
     let folder = format!("data.dir={}", mount.path().join("data").display());
@@ -256,18 +256,14 @@ fn start_with_small_disk(raft_store: Option<&Path>, more: &[&str]) -> Option<(Mo
     Some((mount, nodes))
 }
 
-/// Fills the small disk with a ballast file, and returns its path.
-fn fill(mount: &Mount) -> PathBuf {
-    let ballast = mount.path().join("ballast");
-    let mut file = std::fs::File::create(&ballast).expect("a file");
-    // The log gives up its spare files when space runs out.
-    eventually("a full disk", || {
+/// Keeps the small disk full, and waits until the log has given up its spare files.
+fn fill(mount: &Mount) -> Filler {
+    let filler = mount.fill();
+    eventually("a log without spare files", || {
         let mut files = std::fs::read_dir(mount.path().join("data/wal")).expect("a directory");
-        let has_spare =
-            files.any(|it| it.is_ok_and(|it| it.file_name().to_string_lossy().contains("spare")));
-        std::io::copy(&mut std::io::repeat(1), &mut file).is_err() && !has_spare
+        !files.any(|it| it.is_ok_and(|it| it.file_name().to_string_lossy().contains("spare")))
     });
-    ballast
+    filler
 }
 
 /// How often node 3 has left the Raft group because it could not write its store.
@@ -286,7 +282,7 @@ fn a_replicated_database_leaves_a_full_node_that_must_keep_its_other_groups() {
     move_databases(&nodes, 3);
     let (mut client, value) = (select(&nodes, 1, "16"), "v".repeat(50_000));
     write(&mut nodes.plain(1), 100, "before");
-    let _ballast = fill(&mount);
+    let _filler = fill(&mount);
     let mut increments = 0;
     eventually("a write through another primary", || {
         let line = answered(&mut client, &["SET", "large", &value]);
@@ -305,7 +301,7 @@ fn a_node_whose_wal_is_full_is_failed_over_until_it_has_space() {
     const MIB: u64 = 1024 * 1024;
     let raft_store = tempfile::tempdir().expect("a directory");
     let Some((mount, nodes)) = start_with_small_disk(Some(raft_store.path()), &[]) else { return };
-    let ballast = fill(&mount);
+    let filler = fill(&mount);
     let (mut client, value) = (nodes.plain(1), "v".repeat(50_000));
     for i in 0..1000 {
         let line = answered(&mut client, &["SET", &key(i % 300), &value]);
@@ -322,7 +318,7 @@ fn a_node_whose_wal_is_full_is_failed_over_until_it_has_space() {
     assert!(waiting < 4 * MIB, "{waiting}");
     let errors = nodes.metric(3, "crabcache_wal_errors_total") as u64;
     assert!(errors < 1000, "it tries again without a pause: {errors}");
-    std::fs::remove_file(&ballast).expect("removed");
+    drop(filler);
     nodes.hurry();
     eventually("its groups are back", || primaries() > Some(300));
     read(&mut client, 100, "during");
@@ -334,11 +330,12 @@ fn a_node_that_cannot_write_its_raft_log_is_failed_over_until_it_has_space() {
     let Some((mount, nodes)) = start_with_small_disk(None, &[]) else { return };
     let mut client = nodes.plain(1);
     write_copied(&mut client, 100, "before", 1);
-    let ballast = fill(&mount);
-    // Libraries are stored in the Raft log, and this one exceeds the free pages of its file.
+    let filler = fill(&mount);
+    // Each new version of a library is stored in the Raft log, whose file must grow for it.
     let function = "redis.register_function('f', function() return 1 end)";
-    let library = format!("#!lua name=large\n{function}\n-- {}", "x".repeat(100_000));
+    let mut library = format!("#!lua name=large\n{function}\n-- {}", "x".repeat(100_000));
     eventually("the Raft store fails", || {
+        library.push('x');
         client.send_command(&["FUNCTION", "LOAD", "REPLACE", &library]);
         if client.line() == "$5" {
             client.expect("large\r\n");
@@ -350,7 +347,7 @@ fn a_node_that_cannot_write_its_raft_log_is_failed_over_until_it_has_space() {
     write(&mut client, 100, "during");
     assert_eq!(raft_store_failures(&nodes), 1, "the node rejoined while its disk was full");
 
-    std::fs::remove_file(&ballast).expect("removed");
+    drop(filler);
     nodes.until_well();
     read(&mut nodes.plain(3), 100, "during");
 }

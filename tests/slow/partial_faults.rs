@@ -259,10 +259,8 @@ mod quiet {
         nodes.stop(replica);
         until_finding(&nodes, third, &format!("node {replica} is down"));
         let (mut client, value) = (select(&nodes, 1, "2"), "v".repeat(100_000));
-        let filler = mount.path().join("filler");
-        let mut file = std::fs::File::create(&filler).unwrap();
+        let filler = mount.fill();
         eventually("a full log", || {
-            std::io::copy(&mut std::io::repeat(0), &mut file).unwrap_err();
             // If the Raft store fails first, no majority is left and the reply is CLUSTERDOWN.
             client.send_command(&["SET", "large", &value]);
             client.line() != "+OK"
@@ -273,7 +271,7 @@ mod quiet {
         until_finding(&nodes, third, "node_impaired");
         assert!(!status(&nodes, third)["findings"].to_string().contains("forget"));
 
-        file.set_len(0).unwrap();
+        drop(filler);
         nodes.until_well();
         dataset::verify(&mut nodes.plain(1), DATABASES, KEYS);
     }

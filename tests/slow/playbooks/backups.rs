@@ -2,8 +2,7 @@
 
 use crate::stalls::move_databases;
 use crate::synchronous::select;
-use std::fs::{self, File};
-use std::io;
+use std::fs;
 use testkit::import::Run;
 use testkit::mount::Mount;
 use testkit::nodes::{Nodes, answered, check_answered};
@@ -39,10 +38,9 @@ fn a_backup_succeeds_after_each_usual_cause_is_repaired() {
     };
     succeeds();
 
-    let mut filler = File::create(mount.path().join("filler")).expect("a file");
-    io::copy(&mut io::repeat(1), &mut filler).expect_err("a full disk");
+    let filler = mount.fill();
     fails("No space left");
-    filler.set_len(0).expect("a file");
+    drop(filler);
     succeeds();
 
     let faults = [("<secret >new", "WRONGPASS", ">secret"), ("-backup", "NOPERM", "+backup")];
