@@ -1,5 +1,5 @@
 //! The thread that compacts large collections when their memory is fragmented. It sleeps until
-//! collections change. See decision 0067.
+//! collections, search indexes or the tables of clients change. See decision 0067.
 
 use super::resident::Resident;
 use crate::clock;
@@ -78,14 +78,19 @@ impl Compactor {
     }
 
     /// Measures the node's memory, and reports what is fragmented.
-    fn sample(&self) -> HeapSample {
+    fn sample(&mut self) -> HeapSample {
         let engine = &self.shared.engine;
         let sample = HeapSample {
             limit: engine.max_memory(),
             resident: self.resident.bytes(),
             accounted: engine.accounted_bytes(),
+            heap_data: engine.heap_data_bytes(),
             turnover: engine.turnover_bytes(),
         };
+        // Loading must not evict for the sake of its own buffers.
+        if !self.shared.status.flags().is_loading() {
+            self.fragmentation.observe(&sample);
+        }
         self.report(&sample);
         sample
     }

@@ -42,7 +42,8 @@ pub(crate) const LOOKUP_ELEMENTS_PER_SEARCH: usize = 4;
 pub const COMPACT_MOVED_PART: u64 = 4;
 /// … or this many bytes if that is more.
 pub const COMPACT_MOVED_BYTES_MIN: u64 = 8 * 1024 * 1024;
-/// A shard reports the growth and shrinking of its large collections in steps of this size.
+/// Changes of large collections, search indexes and the tables of clients are reported in steps of
+/// this size.
 pub const TURNOVER_STEP_BYTES: u64 = 64 * 1024;
 /// Results of PFCOUNT that a shard remembers, in 35 KB. With one more, it forgets all of them.
 pub const SKETCH_COUNTS_KEPT: usize = 1536;

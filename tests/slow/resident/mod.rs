@@ -135,16 +135,23 @@ mod quiet {
             ok(&mut client, &format!("FT.CREATE all SCHEMA tags TAG text TEXT vector {vector}"));
             let (mut random, vector) = (Rng::with_seed(seed()), "A".repeat(1024));
             let mut word = || format!("{:x}", random.u128(..));
-            for _ in 0..600 {
-                let lines = (0..100).map(|_| {
-                    let [key, tags, text] =
-                        [1, 8, 8].map(|n| Vec::from_iter((0..n).map(|_| word())).join(","));
+            let keys = Vec::from_iter((0..60_000).map(|_| word()));
+            for keys in keys.chunks(100) {
+                let lines = keys.iter().map(|key| {
+                    let [tags, text] =
+                        [8, 8].map(|n| Vec::from_iter((0..n).map(|_| word())).join(","));
                     format!("HSET {key} tags {tags} text {text} vector {vector}\r\n")
                 });
                 client.send(lines.collect::<String>());
                 client.skip(100);
             }
             assert!(client.info("mem_search") > LIMIT / 4);
+            if policy == "noeviction" {
+                // The survivors keep the pages of the index resident.
+                for keys in keys.chunks(4) {
+                    client.run(&["DEL", &keys[0], &keys[1], &keys[2]]);
+                }
+            }
             let strings =
                 Phase::Fill { kind: Type::Text, elements: 1, element_bytes: 3000, percent: 110 };
             Workload::new(node.address().port(), LIMIT).run(strings);

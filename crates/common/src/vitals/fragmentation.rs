@@ -1,7 +1,7 @@
 //! Decides when large collections are compacted, how fast, and how much of their fragmented memory
 //! counts against the limit meanwhile. Pure.
 
-use super::overhead::{allowance, counts_measured_memory};
+use super::overhead::{ResidentPeak, allowance, counts_measured_memory};
 use crate::limits::{COMPACTION_PAUSE_TIMES, FRAGMENTED_STEP_BYTES_MIN, FRAGMENTED_STEP_PART};
 
 /// The memory of a node at one moment, in bytes.
@@ -13,13 +13,22 @@ pub struct HeapSample {
     pub resident: u64,
     /// What the node knows to be in use.
     pub accounted: u64,
-    /// By how much large collections have grown and shrunk so far.
+    /// The part of it in the general allocator: large collections, indexes and tables of clients.
+    pub heap_data: u64,
+    /// By how much that part has grown and shrunk so far.
     pub turnover: u64,
 }
 
 impl HeapSample {
     fn slack(&self) -> u64 {
         self.resident.saturating_sub(self.accounted)
+    }
+
+    /// The slack that may count against the limit. None does under a small limit, since other
+    /// memory is easily mistaken for gaps.
+    fn excess(&self) -> u64 {
+        let limit = self.limit.filter(|limit| counts_measured_memory(*limit));
+        limit.map_or(0, |limit| self.slack().saturating_sub(allowance(limit)))
     }
 
     /// The smallest amount of memory that is worth a pass.
@@ -47,10 +56,34 @@ pub struct Fragmentation {
     slack_min: u64,
     /// The turnover when that pass ended.
     turnover: u64,
+    presumed: PresumedGaps,
+}
+
+/// Gaps that need no pass to be found: the heap data has shrunk, and the process still grows. A
+/// fast writer would far exceed the limit before a pass ends, and a pass visits only collections.
+#[derive(Debug, Default)]
+struct PresumedGaps {
+    /// Its size in the last sample.
+    heap_data: u64,
+    /// What it has freed and not taken again, as far as it can still be resident.
+    freed: u64,
+    peak: ResidentPeak,
+    /// The part of it that counts against the limit.
+    counted: u64,
 }
 
 impl Fragmentation {
-    /// Whether compaction should begin: collections have changed, and the slack has grown.
+    /// Updates the presumed gaps from the next sample.
+    pub fn observe(&mut self, sample: &HeapSample) {
+        let PresumedGaps { heap_data, freed, peak, counted } = &mut self.presumed;
+        *freed = (*freed + *heap_data).saturating_sub(sample.heap_data).min(sample.slack());
+        *heap_data = sample.heap_data;
+        let is_growing = peak.is_exceeded_by(sample.resident, sample.limit.unwrap_or(0));
+        let gaps = sample.excess().min(*freed);
+        *counted = if is_growing { gaps } else { gaps.min(*counted) };
+    }
+
+    /// Whether compaction should begin: the heap data has changed, and the slack has grown.
     pub fn is_due(&mut self, sample: &HeapSample) -> bool {
         let (slack, step) = (sample.slack(), sample.step());
         self.slack_min = self.slack_min.min(slack);
@@ -67,7 +100,7 @@ impl Fragmentation {
         let is_futile = has_moved
             && found.returnable + step / 2 > self.found.returnable
             && sample.turnover < self.turnover + step;
-        *self = Fragmentation { found, slack_min: slack, turnover: sample.turnover };
+        (self.found, self.slack_min, self.turnover) = (found, slack, sample.turnover);
         found.returnable >= step && slack >= 2 * step && !is_futile
     }
 
@@ -76,12 +109,9 @@ impl Fragmentation {
         self.found.all.min(sample.slack())
     }
 
-    /// The part of it that counts against the limit, so that the node evicts or refuses instead of
-    /// growing. Nothing counts under a small limit, since a pass mistakes other memory for gaps.
+    /// The gaps that count against the limit, so that the node evicts or refuses and does not grow.
     pub fn counted_bytes(&self, sample: &HeapSample) -> u64 {
-        let excess = |limit| sample.slack().saturating_sub(allowance(limit));
-        let limit = sample.limit.filter(|limit| counts_measured_memory(*limit));
-        limit.map_or(0, excess).min(self.found.all)
+        sample.excess().min(self.found.all.max(self.presumed.counted))
     }
 
     /// Whether a nearly full node loses memory to gaps that compaction cannot return.
@@ -111,7 +141,7 @@ mod tests {
     /// A node of 640 MiB, of which 40 are not counted. A step is 10 MiB.
     fn sample(resident: u64, accounted: u64, turnover: u64) -> HeapSample {
         let [resident, accounted, turnover] = [resident, accounted, turnover].map(|it| it * MIB);
-        HeapSample { limit: Some(640 * MIB), resident, accounted, turnover }
+        HeapSample { limit: Some(640 * MIB), resident, accounted, heap_data: 0, turnover }
     }
 
     fn returnable(mib: u64) -> Gaps {
@@ -144,6 +174,33 @@ mod tests {
         let counted = |resident| state.counted_bytes(&sample(resident, 500, 1)) / MIB;
         assert_eq!([700, 600, 530].map(counted), [100, 60, 0]);
         assert!(state.pause_times(&sample(700, 500, 1)) < state.pause_times(&sample(600, 400, 1)));
+    }
+
+    /// What counts after each sample of resident memory, accounted memory and data in the heap.
+    fn counted_without_a_pass<const N: usize>(samples: [(u64, u64, u64); N]) -> [u64; N] {
+        let mut state = Fragmentation::default();
+        samples.map(|(resident, accounted, heap_data)| {
+            let next = HeapSample { heap_data: heap_data * MIB, ..sample(resident, accounted, 1) };
+            state.observe(&next);
+            state.counted_bytes(&next) / MIB
+        })
+    }
+
+    #[test]
+    fn freed_memory_counts_at_once_but_rises_only_while_the_process_grows() {
+        let strings_replace_heap_data = [(680, 640, 600), (690, 640, 590), (690, 630, 580)];
+        assert_eq!(counted_without_a_pass(strings_replace_heap_data), [0, 10, 10]);
+        let pages_are_returned = [(680, 640, 600), (710, 640, 570), (660, 610, 540)];
+        assert_eq!(counted_without_a_pass(pages_are_returned), [0, 30, 10]);
+    }
+
+    #[test]
+    fn a_peak_of_buffers_is_not_mistaken_for_gaps() {
+        assert_eq!(counted_without_a_pass([(680, 640, 600), (900, 640, 600)]), [0, 0]);
+        let gaps_are_reused = [(680, 640, 600), (680, 540, 500), (680, 640, 600), (900, 640, 600)];
+        assert_eq!(counted_without_a_pass(gaps_are_reused), [0; 4]);
+        let gaps_are_returned = [(640, 640, 600), (540, 540, 500), (900, 640, 500)];
+        assert_eq!(counted_without_a_pass(gaps_are_returned), [0; 3]);
     }
 
     #[test]

@@ -37,7 +37,7 @@ pub struct MemorySample {
 pub struct Overhead {
     /// The latest measurements. The smallest one counts, so that a short peak evicts nothing.
     recent: [u64; OVERHEAD_SAMPLES],
-    peak_resident: u64,
+    peak: ResidentPeak,
     bytes: u64,
 }
 
@@ -46,13 +46,10 @@ impl Overhead {
     pub fn update(&mut self, sample: &MemorySample) -> u64 {
         let MemorySample { limit, resident, data, large_collections, known, evicts, .. } = *sample;
         let excess = resident.saturating_sub(data).saturating_sub(allowance(limit));
-        // Evicted collections leave holes that later ones fill. Counting those would evict more and
-        // more, so the measurement rises only while the process grows.
-        let is_growing = resident > self.peak_resident;
+        let is_growing = self.peak.is_exceeded_by(resident, limit);
         let previous = self.recent[OVERHEAD_SAMPLES - 1];
         self.recent.rotate_left(1);
         self.recent[OVERHEAD_SAMPLES - 1] = if is_growing { excess } else { excess.min(previous) };
-        self.peak_resident = self.peak_resident.clamp(resident, resident + limit / FALLEN_PART);
 
         let sustained = self.recent.iter().copied().min().unwrap_or(0);
         // A node that has evicted nothing yet, or cannot, keeps most of its limit for data.
@@ -62,6 +59,20 @@ impl Overhead {
         let explained = if counts_all { limit } else { known + large_collections / SLACK_PART };
         self.bytes = sustained.min(explained).min(most);
         self.bytes
+    }
+}
+
+/// Tells whether the process grows. Evicted collections leave holes that later ones fill. Counting
+/// those would evict more and more, so an estimate may rise only during growth.
+#[derive(Debug, Default)]
+pub(super) struct ResidentPeak(u64);
+
+impl ResidentPeak {
+    /// Adds a sample of resident memory, and returns whether it is above the recent peak.
+    pub(super) fn is_exceeded_by(&mut self, resident: u64, limit: u64) -> bool {
+        let is_exceeded = resident > self.0;
+        self.0 = self.0.clamp(resident, resident + limit / FALLEN_PART);
+        is_exceeded
     }
 }
 

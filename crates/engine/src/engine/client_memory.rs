@@ -1,7 +1,10 @@
 //! Counts the memory of the tables that a node keeps for its clients. It counts against the memory
 //! limit from the moment it is taken, like data.
 
-use crate::limits::{CLIENT_TABLE_BYTES_MIN, CLIENT_TABLE_SMALL_BYTES, CLIENT_TABLE_TIMES};
+use super::compaction::Turnover;
+use crate::limits::{
+    CLIENT_TABLE_BYTES_MIN, CLIENT_TABLE_SMALL_BYTES, CLIENT_TABLE_TIMES, TURNOVER_STEP_BYTES,
+};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -23,15 +26,25 @@ pub enum ClientTable {
 pub struct ClientMemory {
     total: AtomicU64,
     by_table: [AtomicU64; 4],
+    turnover: Arc<Turnover>,
+    /// The total when its change was last added to `turnover`.
+    reported: AtomicU64,
 }
 
 impl ClientMemory {
+    pub(super) fn new(turnover: Arc<Turnover>) -> ClientMemory {
+        ClientMemory { turnover, ..ClientMemory::default() }
+    }
+
     /// Counts `new` bytes of a table instead of `old` ones.
     pub fn change(&self, table: ClientTable, old: usize, new: usize) {
         if old != new {
             let difference = (new as u64).wrapping_sub(old as u64);
             self.by_table[table as usize].fetch_add(difference, Relaxed);
-            self.total.fetch_add(difference, Relaxed);
+            let total = self.total.fetch_add(difference, Relaxed).wrapping_add(difference);
+            if total.abs_diff(self.reported.load(Relaxed)) >= TURNOVER_STEP_BYTES {
+                self.turnover.add(total.abs_diff(self.reported.swap(total, Relaxed)));
+            }
         }
     }
 

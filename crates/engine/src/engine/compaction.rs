@@ -3,11 +3,14 @@
 
 use super::Engine;
 use super::store::CompactionCursor;
-use crate::limits::{COMPACT_MOVED_BYTES_MIN, COMPACT_MOVED_PART, SHARD_TRY_LOCK_MS_MAX};
+use crate::limits::{
+    COMPACT_MOVED_BYTES_MIN, COMPACT_MOVED_PART, SHARD_TRY_LOCK_MS_MAX, TURNOVER_STEP_BYTES,
+};
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::OnceLock;
+use std::mem::{replace, take};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use values::{Census, Compactor};
 
@@ -20,18 +23,52 @@ pub struct Compaction {
     shards: VecDeque<(usize, CompactionCursor)>,
 }
 
-/// The bytes by which large collections have grown and shrunk. Only that fragments their memory.
+/// The bytes by which heap data has grown and shrunk: large collections, search indexes and the
+/// tables of clients. They live in the general allocator, and only their changes fragment it.
 #[derive(Default)]
 pub(super) struct Turnover {
     bytes: AtomicU64,
+    /// The sum of the sizes that the [`TurnoverMeter`]s have reported.
+    metered_size: AtomicU64,
     notify_at: AtomicU64,
     notify: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl Turnover {
+    #[cold]
     pub(super) fn add(&self, bytes: u64) {
         if self.bytes.fetch_add(bytes, Relaxed) + bytes >= self.notify_at.load(Relaxed) {
             self.notify.get().inspect(|notify| notify());
+        }
+    }
+}
+
+/// Adds the changes of one shard's collections, or of its indexes, to the [`Turnover`] in steps.
+#[derive(Debug, Default)]
+pub(super) struct TurnoverMeter {
+    /// `None` in the placeholder that `mem::take` leaves, which must not allocate.
+    turnover: Option<Arc<Turnover>>,
+    /// Growth and shrinking that `turnover` does not include yet.
+    unreported_bytes: u64,
+    /// The size that it includes.
+    reported_size: u64,
+}
+
+impl TurnoverMeter {
+    pub(super) fn new(turnover: Arc<Turnover>) -> TurnoverMeter {
+        TurnoverMeter { turnover: Some(turnover), ..TurnoverMeter::default() }
+    }
+
+    /// Notes that the measured data has grown or shrunk by `changed_bytes`, and now has this size.
+    #[inline]
+    pub(super) fn note(&mut self, changed_bytes: u64, size: u64) {
+        self.unreported_bytes += changed_bytes;
+        if self.unreported_bytes >= TURNOVER_STEP_BYTES
+            && let Some(turnover) = &self.turnover
+        {
+            let growth = size.wrapping_sub(replace(&mut self.reported_size, size));
+            turnover.metered_size.fetch_add(growth, Relaxed);
+            turnover.add(take(&mut self.unreported_bytes));
         }
     }
 }
@@ -60,9 +97,14 @@ impl Engine {
         shards.is_empty().then(|| compactor.end_pass(budget().max(COMPACT_MOVED_BYTES_MIN)))
     }
 
-    /// The bytes by which large collections have grown and shrunk so far.
+    /// The bytes by which the heap data has grown and shrunk so far.
     pub fn turnover_bytes(&self) -> u64 {
         self.pool.turnover.bytes.load(Relaxed)
+    }
+
+    /// The size of large collections, search indexes and the tables of clients.
+    pub fn heap_data_bytes(&self) -> u64 {
+        self.pool.turnover.metered_size.load(Relaxed) + self.pool.clients.total()
     }
 
     /// Sets a callback for [`Engine::notify_after_turnover`]. It runs while a shard is locked, so

@@ -92,6 +92,7 @@ struct PublishedOffer {
 impl Pool {
     /// Creates a pool without a limit, for this many shards of database 0 and the pinned ones.
     pub(super) fn new(shards: usize, block_bytes: usize, extents: Arc<Extents>) -> Pool {
+        let turnover = Arc::<Turnover>::default();
         Pool {
             limit: AtomicU64::new(NO_LIMIT),
             charged: AtomicU64::new(0),
@@ -99,8 +100,8 @@ impl Pool {
             pinned_in_use: AtomicU32::new(0),
             overhead: AtomicU64::new(0),
             fragmented: AtomicU64::new(0),
-            clients: Arc::default(),
-            turnover: Arc::default(),
+            clients: Arc::new(ClientMemory::new(turnover.clone())),
+            turnover,
             largest_request: AtomicU64::new(0),
             loading_extra: AtomicU64::new(0),
             tolerated_debt: AtomicU64::new(0),

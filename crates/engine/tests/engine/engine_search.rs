@@ -7,7 +7,7 @@ use cluster::group_set::GroupSet;
 use cluster::record::{Epoch, GroupTime, Seq};
 use cluster::slot::Group;
 use crabcache_engine::engine::{
-    Engine, EngineOptions, Followed, Payload, Policy, Query, QueryStop,
+    ClientTable, Engine, EngineOptions, Followed, Payload, Policy, Query, QueryStop,
 };
 use crabcache_protocol::command::Time;
 use crabcache_protocol::command::reply::Reply;
@@ -221,6 +221,36 @@ fn indexes_count_against_the_memory_limit_and_return_their_memory() {
         (0..2).for_each(|_| upkeep(&engine, NOW));
         assert!(engine.search_bytes() < LIMIT / 64, "{} bytes", engine.search_bytes());
     }
+}
+
+#[test]
+fn the_size_of_the_heap_data_is_known_without_maintenance() {
+    const MIB: u64 = 1 << 20;
+    let engine = Engine::new(&EngineOptions { shards: 1, ..EngineOptions::default() });
+    let size_after = |change: &dyn Fn()| {
+        change();
+        let known = engine.heap_data_bytes();
+        engine.rebalance();
+        let exact = engine.search_bytes()
+            + engine.large_collection_bytes()
+            + engine.client_memory().total();
+        assert!(known.abs_diff(exact) < MIB / 4, "{known} instead of {exact} bytes");
+        known / MIB
+    };
+    define(&engine, &[TAGS]);
+    upkeep(&engine, NOW);
+    let add = |i| _ = command(&engine, &format!("hset {i} tags {i:01000}"));
+    let indexed = size_after(&|| (0..5000).for_each(add));
+    let halved = size_after(&|| (0..2500).for_each(|i| _ = command(&engine, &format!("del {i}"))));
+    assert!((1..indexed).contains(&halved), "{halved} of {indexed} MiB");
+    assert_eq!(size_after(&|| define(&engine, &[])), 0);
+    let watch = |old, new| engine.client_memory().change(ClientTable::Watches, old, new);
+    assert_eq!(size_after(&|| (0..4096).for_each(|_| watch(0, 1024))), 4);
+    let turnover = engine.turnover_bytes();
+    assert_eq!(size_after(&|| watch(4 << 20, 0)), 0);
+    assert_eq!(engine.turnover_bytes() - turnover, 4 * MIB);
+    let push = |i| _ = command(&engine, &format!("rpush list {i:01000}"));
+    assert!(size_after(&|| (0..3000).for_each(push)) >= 2);
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Large collections by ID. Removed ones are freed in steps, because they may have many parts.
 
 use super::Store;
-use crate::engine::compaction::Turnover;
-use crate::limits::{LARGE_PARTS_PER_STEP, TURNOVER_STEP_BYTES};
+use crate::engine::compaction::TurnoverMeter;
+use crate::limits::LARGE_PARTS_PER_STEP;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::ops::{ControlFlow, Deref};
@@ -21,9 +21,7 @@ pub(super) struct Larges {
     /// Memory of those that are not removed.
     live_bytes: u64,
     returned: Returned,
-    turnover: Arc<Turnover>,
-    /// Growth and shrinking that `turnover` does not include yet.
-    unreported_bytes: u64,
+    turnover: TurnoverMeter,
     /// Decides the order of sets and hashes; the same on all nodes of a cluster.
     pub(super) seed: u64,
 }
@@ -93,30 +91,16 @@ impl Store {
 }
 
 impl Larges {
-    pub(super) fn new(seed: u64, turnover: Arc<Turnover>) -> Larges {
+    pub(super) fn new(seed: u64, turnover: TurnoverMeter) -> Larges {
         let (list, free, leaving, returned) = Default::default();
-        let (bytes, live_bytes, unreported_bytes) = Default::default();
-        Larges {
-            list,
-            free,
-            leaving,
-            bytes,
-            live_bytes,
-            returned,
-            turnover,
-            unreported_bytes,
-            seed,
-        }
+        Larges { list, free, leaving, bytes: 0, live_bytes: 0, returned, turnover, seed }
     }
 
     /// Counts `new` bytes of a collection instead of its `old` ones.
     #[inline]
     fn count(&mut self, old: u64, new: u64) {
         self.bytes = (self.bytes + new).saturating_sub(old);
-        self.unreported_bytes += old.abs_diff(new);
-        if self.unreported_bytes >= TURNOVER_STEP_BYTES {
-            self.turnover.add(std::mem::take(&mut self.unreported_bytes));
-        }
+        self.turnover.note(old.abs_diff(new), self.bytes);
     }
 
     /// Prepares a clone for a reader.

@@ -59,6 +59,7 @@ pub(super) use repay::Source;
 pub(super) use roles::Led;
 pub(super) use several::{Needs, SeveralRoom};
 
+use super::compaction::TurnoverMeter;
 use super::extents::Extents;
 use super::formats::Formats;
 use super::journal::Journal;
@@ -187,11 +188,13 @@ impl Store {
     pub(super) fn new(options: &EngineOptions, shard: usize, shared: SharedParts) -> Store {
         let SharedParts { arena, extents, listeners, pool, formats } = shared;
         let groups = Layout::new(options.shards).groups(shard);
+        let [collections_meter, indexes_meter] =
+            [(); 2].map(|()| TurnoverMeter::new(pool.turnover.clone()));
         Store {
             index: Index::new(arena.clone(), groups.len()),
             segments: Segments::new(arena.clone()),
             bigs: Bigs::new(extents.clone()),
-            larges: Larges::new(options.hash_seed, pool.turnover.clone()),
+            larges: Larges::new(options.hash_seed, collections_meter),
             arena,
             extents,
             groups,
@@ -220,7 +223,7 @@ impl Store {
             run: Vec::new(),
             counts: HashMap::new(),
             fields: FieldDeadlines::default(),
-            search: SearchIndexes::default(),
+            search: SearchIndexes::new(indexes_meter),
             account: grant::Account::new(pool, shard, groups.database()),
             rotation: hand::Rotation::default(),
             stream_block_entries: BLOCK_ENTRIES_MAX,

@@ -7,6 +7,7 @@ mod query;
 
 use super::{Full, Key, Store};
 use crate::command::Time;
+use crate::engine::compaction::TurnoverMeter;
 use crate::limits::STEP_ITEMS_MAX;
 use build::Build;
 use cluster::slot::Group;
@@ -22,6 +23,7 @@ pub(super) struct SearchIndexes {
     entries: Vec<Entry>,
     /// The memory of all of them.
     bytes: u64,
+    turnover: TurnoverMeter,
     /// How many indexes the shard has ever had.
     created: u64,
     /// How often each group of the shard was emptied while there were indexes.
@@ -44,6 +46,10 @@ impl Entry {
 }
 
 impl SearchIndexes {
+    pub(super) fn new(turnover: TurnoverMeter) -> SearchIndexes {
+        SearchIndexes { turnover, ..SearchIndexes::default() }
+    }
+
     #[inline]
     pub(super) fn any(&self) -> bool {
         !self.entries.is_empty()
@@ -56,11 +62,18 @@ impl SearchIndexes {
 
     /// Changes the selected indexes, and keeps count of their memory.
     fn change(&mut self, selects: impl Fn(&Entry) -> bool, mut change: impl FnMut(&mut Index)) {
+        let mut bytes = self.bytes;
         for entry in self.entries.iter_mut().filter(|entry| selects(entry)) {
-            self.bytes -= entry.index.bytes() as u64;
+            bytes -= entry.index.bytes() as u64;
             change(&mut entry.index);
-            self.bytes += entry.index.bytes() as u64;
+            bytes += entry.index.bytes() as u64;
         }
+        self.set_bytes(bytes);
+    }
+
+    fn set_bytes(&mut self, bytes: u64) {
+        self.turnover.note(self.bytes.abs_diff(bytes), bytes);
+        self.bytes = bytes;
     }
 
     /// Hides the documents of a group at once. [`Store::sweep_indexes_step`] frees them.
@@ -94,7 +107,7 @@ impl Store {
             };
             indexes.entries.push(entry);
         }
-        indexes.bytes = indexes.entries.iter().map(|it| it.index.bytes() as u64).sum();
+        indexes.set_bytes(indexes.entries.iter().map(|it| it.index.bytes() as u64).sum());
         indexes.clears.resize(if wanted.is_empty() { 0 } else { self.groups.len() }, 0);
         self.is_unsettled = true;
         self.publish_stats();
