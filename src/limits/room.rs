@@ -15,7 +15,7 @@ pub const UPKEEP_REST_MS: u64 = 1000;
 pub const UPKEEP_REST_BATCHES: u64 = 2;
 /// Compaction runs for this long before it looks at the node's memory again.
 pub const COMPACTION_SLICE_NANOS: u64 = 1_000_000;
-/// After large collections have changed, their memory is checked this often, …
+/// After collections, indexes or tables of clients have changed, memory is checked this often, …
 pub const COMPACTION_CHECK_MS: u64 = 100;
 /// … and this many times.
 pub const COMPACTION_CHECKS: u32 = 10;

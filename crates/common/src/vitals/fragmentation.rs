@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_pass_has_found_counts_and_only_beyond_the_allowance() {
+    fn what_a_pass_has_found_counts_only_beyond_the_allowance() {
         let mut state = Fragmentation::default();
         assert_eq!(state.counted_bytes(&sample(700, 500, 1)), 0);
         state.end_pass(&sample(700, 500, 1), returnable(100), false);

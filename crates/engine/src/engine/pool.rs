@@ -36,7 +36,7 @@ pub(super) struct Pool {
     pinned_in_use: AtomicU32,
     /// Memory outside the engine that counts against the limit.
     overhead: AtomicU64,
-    /// The part of it that compaction is about to return. It is measured more often.
+    /// Gaps in the general allocator that count against the limit.
     fragmented: AtomicU64,
     pub(super) clients: Arc<ClientMemory>,
     pub(super) turnover: Arc<Turnover>,
