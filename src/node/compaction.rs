@@ -1,5 +1,6 @@
 //! The thread that compacts large collections when their memory is fragmented. It sleeps until
-//! collections, search indexes or the tables of clients change. See decision 0067.
+//! collections, search indexes or the tables of clients change, or until other data grows beside
+//! their gaps. See decision 0067.
 
 use super::resident::Resident;
 use crate::clock;
@@ -55,21 +56,23 @@ impl Drop for CompactionThread {
 
 impl Compactor {
     fn run(mut self) {
-        let (mut turnover, mut checks_left) = (0, 0_u32);
+        let (mut last_turnover, mut checks_left) = (0, 0_u32);
         while !self.is_ending.load(Ordering::Acquire) {
-            let sample = self.sample();
+            let (turnover, sample) = (self.shared.engine.turnover_bytes(), self.sample());
             if self.fragmentation.is_due(&sample) && !self.shared.status.flags().is_loading() {
                 self.compact();
             }
             // The effect of a change may show a little later than the change.
-            let has_changed = std::mem::replace(&mut turnover, sample.turnover) != sample.turnover;
+            let has_changed = std::mem::replace(&mut last_turnover, turnover) != turnover;
             checks_left =
                 if has_changed { COMPACTION_CHECKS } else { checks_left.saturating_sub(1) };
             if checks_left == 0 {
                 // Only buffers are freed now, and they are reused soon.
                 allocator::discard_large_blocks(false);
             }
-            self.shared.engine.notify_after_turnover(sample.step() / 2);
+            let (engine, bytes) = (&self.shared.engine, sample.step() / 2);
+            engine.notify_after_turnover(bytes);
+            engine.notify_after_growth(self.fragmentation.has_uncounted_gaps().then_some(bytes));
             match checks_left > 0 || self.fragmentation.counted_bytes(&sample) > 0 {
                 true => thread::park_timeout(Duration::from_millis(COMPACTION_CHECK_MS)),
                 false => thread::park(),
@@ -85,7 +88,7 @@ impl Compactor {
             resident: self.resident.bytes(),
             accounted: engine.accounted_bytes(),
             heap_data: engine.heap_data_bytes(),
-            turnover: engine.turnover_bytes(),
+            turnover: engine.collection_turnover_bytes(),
         };
         // Loading must not evict for the sake of its own buffers.
         if !self.shared.status.flags().is_loading() {
@@ -106,6 +109,7 @@ impl Compactor {
         let shared = self.shared.clone();
         let (mut compaction, meter) = (Compaction::default(), &shared.metrics.compaction);
         shared.engine.notify_after_turnover(u64::MAX);
+        shared.engine.notify_after_growth(None);
         meter.running.set(1);
         while !self.is_ending.load(Ordering::Acquire) {
             let (began, mut census) = (clock::monotonic_nanos(), None);

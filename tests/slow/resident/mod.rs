@@ -80,9 +80,10 @@ fn a_node_without_a_limit_returns_the_memory_of_deleted_collections() {
 mod quiet {
     use super::phases::{Phase, Type};
     use super::{Growth, LIMIT, MEMORY, Workload, shift};
+    use crabcache::clock::boot_millis;
     use testkit::acl::ok;
     use testkit::nodes::Nodes;
-    use testkit::{Node, Rng, Slots, seed};
+    use testkit::{Node, Rng, Slots, eventually, seed};
 
     fn single_node(policy: &str) {
         let _slots = Slots::all();
@@ -151,6 +152,9 @@ mod quiet {
                 for keys in keys.chunks(4) {
                     client.run(&["DEL", &keys[0], &keys[1], &keys[2]]);
                 }
+                // The node stops checking its memory a second after the last change.
+                let end = boot_millis() + 2000;
+                eventually("a pause", || boot_millis() >= end);
             }
             let strings =
                 Phase::Fill { kind: Type::Text, elements: 1, element_bytes: 3000, percent: 110 };

@@ -4,6 +4,9 @@
 use super::overhead::{ResidentPeak, allowance, counts_measured_memory};
 use crate::limits::{COMPACTION_PAUSE_TIMES, FRAGMENTED_STEP_BYTES_MIN, FRAGMENTED_STEP_PART};
 
+/// For presumed gaps, a node evicts at most this many times the growth of its process.
+const EVICTED_GROWTH_TIMES: u64 = 8;
+
 /// The memory of a node at one moment, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HeapSample {
@@ -15,7 +18,7 @@ pub struct HeapSample {
     pub accounted: u64,
     /// The part of it in the general allocator: large collections, indexes and tables of clients.
     pub heap_data: u64,
-    /// By how much that part has grown and shrunk so far.
+    /// By how much the large collections have grown and shrunk so far.
     pub turnover: u64,
 }
 
@@ -24,11 +27,17 @@ impl HeapSample {
         self.resident.saturating_sub(self.accounted)
     }
 
+    fn slack_beyond_allowance(&self) -> u64 {
+        self.slack().saturating_sub(allowance(self.limit.unwrap_or(0)))
+    }
+
     /// The slack that may count against the limit. None does under a small limit, since other
     /// memory is easily mistaken for gaps.
     fn excess(&self) -> u64 {
-        let limit = self.limit.filter(|limit| counts_measured_memory(*limit));
-        limit.map_or(0, |limit| self.slack().saturating_sub(allowance(limit)))
+        match self.limit.is_some_and(counts_measured_memory) {
+            true => self.slack_beyond_allowance(),
+            false => 0,
+        }
     }
 
     /// The smallest amount of memory that is worth a pass.
@@ -65,7 +74,7 @@ pub struct Fragmentation {
 struct PresumedGaps {
     /// Its size in the last sample.
     heap_data: u64,
-    /// What it has freed and not taken again, as far as it can still be resident.
+    /// What it has freed and not taken again, as far as the slack has shown it ever since.
     freed: u64,
     peak: ResidentPeak,
     /// The part of it that counts against the limit.
@@ -76,14 +85,24 @@ impl Fragmentation {
     /// Updates the presumed gaps from the next sample.
     pub fn observe(&mut self, sample: &HeapSample) {
         let PresumedGaps { heap_data, freed, peak, counted } = &mut self.presumed;
-        *freed = (*freed + *heap_data).saturating_sub(sample.heap_data).min(sample.slack());
-        *heap_data = sample.heap_data;
-        let is_growing = peak.is_exceeded_by(sample.resident, sample.limit.unwrap_or(0));
-        let gaps = sample.excess().min(*freed);
-        *counted = if is_growing { gaps } else { gaps.min(*counted) };
+        let not_reused = (*freed + *heap_data).saturating_sub(sample.heap_data);
+        (*freed, *heap_data) = (not_reused.min(sample.slack_beyond_allowance()), sample.heap_data);
+
+        let limit = sample.limit.unwrap_or(0);
+        let growth = peak.growth(sample.resident, limit);
+        if growth > 0 {
+            let without_eviction = limit.saturating_sub(sample.accounted).max(*counted);
+            *counted = without_eviction + EVICTED_GROWTH_TIMES * growth;
+        }
+        *counted = sample.excess().min(*freed).min(*counted);
     }
 
-    /// Whether compaction should begin: the heap data has changed, and the slack has grown.
+    /// Whether there are presumed gaps that do not count yet, and may once the process grows.
+    pub fn has_uncounted_gaps(&self) -> bool {
+        self.presumed.freed > self.presumed.counted
+    }
+
+    /// Whether compaction should begin: collections have changed, and the slack has grown.
     pub fn is_due(&mut self, sample: &HeapSample) -> bool {
         let (slack, step) = (sample.slack(), sample.step());
         self.slack_min = self.slack_min.min(slack);
@@ -195,11 +214,32 @@ mod tests {
     }
 
     #[test]
+    fn gaps_take_all_free_memory_at_once_but_a_small_peak_evicts_little() {
+        let after_deletions = [(680, 640, 600), (680, 340, 300), (681, 341, 300)];
+        assert_eq!(counted_without_a_pass(after_deletions), [0, 0, 300]);
+        // The node has evicted for the first 40 MiB, which has left 40 more.
+        let small_peak = [(680, 640, 600), (720, 640, 560), (720, 600, 520), (721, 600, 519)];
+        assert_eq!(counted_without_a_pass(small_peak), [0, 40, 40, 48]);
+    }
+
+    #[test]
+    fn growth_matters_only_until_all_gaps_count() {
+        let mut state = Fragmentation::default();
+        let samples = [(680, 640, 600), (680, 340, 300), (681, 341, 300)];
+        let has_uncounted = samples.map(|(resident, accounted, heap_data)| {
+            let heap_data = heap_data * MIB;
+            state.observe(&HeapSample { heap_data, ..sample(resident, accounted, 1) });
+            state.has_uncounted_gaps()
+        });
+        assert_eq!(has_uncounted, [false, true, false]);
+    }
+
+    #[test]
     fn a_peak_of_buffers_is_not_mistaken_for_gaps() {
         assert_eq!(counted_without_a_pass([(680, 640, 600), (900, 640, 600)]), [0, 0]);
         let gaps_are_reused = [(680, 640, 600), (680, 540, 500), (680, 640, 600), (900, 640, 600)];
         assert_eq!(counted_without_a_pass(gaps_are_reused), [0; 4]);
-        let gaps_are_returned = [(640, 640, 600), (540, 540, 500), (900, 640, 500)];
+        let gaps_are_returned = [(680, 640, 600), (580, 540, 500), (900, 640, 500)];
         assert_eq!(counted_without_a_pass(gaps_are_returned), [0; 3]);
     }
 

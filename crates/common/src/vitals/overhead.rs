@@ -46,7 +46,7 @@ impl Overhead {
     pub fn update(&mut self, sample: &MemorySample) -> u64 {
         let MemorySample { limit, resident, data, large_collections, known, evicts, .. } = *sample;
         let excess = resident.saturating_sub(data).saturating_sub(allowance(limit));
-        let is_growing = self.peak.is_exceeded_by(resident, limit);
+        let is_growing = self.peak.growth(resident, limit) > 0;
         let previous = self.recent[OVERHEAD_SAMPLES - 1];
         self.recent.rotate_left(1);
         self.recent[OVERHEAD_SAMPLES - 1] = if is_growing { excess } else { excess.min(previous) };
@@ -68,11 +68,11 @@ impl Overhead {
 pub(super) struct ResidentPeak(u64);
 
 impl ResidentPeak {
-    /// Adds a sample of resident memory, and returns whether it is above the recent peak.
-    pub(super) fn is_exceeded_by(&mut self, resident: u64, limit: u64) -> bool {
-        let is_exceeded = resident > self.0;
+    /// Adds a sample of resident memory, and returns how far it is above the recent peak.
+    pub(super) fn growth(&mut self, resident: u64, limit: u64) -> u64 {
+        let growth = resident.saturating_sub(self.0);
         self.0 = self.0.clamp(resident, resident + limit / FALLEN_PART);
-        is_exceeded
+        growth
     }
 }
 

@@ -28,9 +28,13 @@ pub struct Compaction {
 #[derive(Default)]
 pub(super) struct Turnover {
     bytes: AtomicU64,
+    /// The part of it that large collections have caused.
+    collection_bytes: AtomicU64,
     /// The sum of the sizes that the [`TurnoverMeter`]s have reported.
     metered_size: AtomicU64,
     notify_at: AtomicU64,
+    /// The sum taken from the pool at which `notify` runs too, or 0 for never.
+    notify_at_charged: AtomicU64,
     notify: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -38,8 +42,21 @@ impl Turnover {
     #[cold]
     pub(super) fn add(&self, bytes: u64) {
         if self.bytes.fetch_add(bytes, Relaxed) + bytes >= self.notify_at.load(Relaxed) {
-            self.notify.get().inspect(|notify| notify());
+            self.notify();
         }
+    }
+
+    /// Notes that the shards have now taken this much from the pool.
+    #[inline]
+    pub(super) fn note_charged(&self, charged: u64) {
+        if (1..=charged).contains(&self.notify_at_charged.load(Relaxed)) {
+            self.notify();
+        }
+    }
+
+    #[cold]
+    fn notify(&self) {
+        self.notify.get().inspect(|notify| notify());
     }
 }
 
@@ -48,6 +65,7 @@ impl Turnover {
 pub(super) struct TurnoverMeter {
     /// `None` in the placeholder that `mem::take` leaves, which must not allocate.
     turnover: Option<Arc<Turnover>>,
+    measures_collections: bool,
     /// Growth and shrinking that `turnover` does not include yet.
     unreported_bytes: u64,
     /// The size that it includes.
@@ -55,7 +73,11 @@ pub(super) struct TurnoverMeter {
 }
 
 impl TurnoverMeter {
-    pub(super) fn new(turnover: Arc<Turnover>) -> TurnoverMeter {
+    pub(super) fn for_collections(turnover: Arc<Turnover>) -> TurnoverMeter {
+        TurnoverMeter { measures_collections: true, ..TurnoverMeter::for_indexes(turnover) }
+    }
+
+    pub(super) fn for_indexes(turnover: Arc<Turnover>) -> TurnoverMeter {
         TurnoverMeter { turnover: Some(turnover), ..TurnoverMeter::default() }
     }
 
@@ -68,6 +90,9 @@ impl TurnoverMeter {
         {
             let growth = size.wrapping_sub(replace(&mut self.reported_size, size));
             turnover.metered_size.fetch_add(growth, Relaxed);
+            if self.measures_collections {
+                turnover.collection_bytes.fetch_add(self.unreported_bytes, Relaxed);
+            }
             turnover.add(take(&mut self.unreported_bytes));
         }
     }
@@ -102,6 +127,11 @@ impl Engine {
         self.pool.turnover.bytes.load(Relaxed)
     }
 
+    /// The part of [`Engine::turnover_bytes`] that large collections have caused.
+    pub fn collection_turnover_bytes(&self) -> u64 {
+        self.pool.turnover.collection_bytes.load(Relaxed)
+    }
+
     /// The size of large collections, search indexes and the tables of clients.
     pub fn heap_data_bytes(&self) -> u64 {
         self.pool.turnover.metered_size.load(Relaxed) + self.pool.clients.total()
@@ -118,9 +148,39 @@ impl Engine {
         self.pool.turnover.notify_at.store(self.turnover_bytes().saturating_add(bytes), Relaxed);
     }
 
+    /// Has the callback also run once the data has grown by this much, or not for `None`.
+    pub fn notify_after_growth(&self, bytes: Option<u64>) {
+        let charged = bytes.map_or(0, |bytes| self.pool.charged() + bytes);
+        self.pool.turnover.notify_at_charged.store(charged, Relaxed);
+    }
+
     /// Reports fragmented memory that counts against the limit. It is a part of the overhead that
     /// [`Engine::set_overhead_bytes`] reports, so the larger of the two counts.
     pub fn set_fragmented_bytes(&self, bytes: u64) {
         self.pool.set_fragmented(bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::engine::{Engine, EngineOptions};
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+    #[test]
+    fn growth_runs_the_callback_only_on_request() {
+        let (engine, has_run) =
+            (Engine::new(&EngineOptions::default()), Arc::new(AtomicBool::new(false)));
+        let flag = has_run.clone();
+        engine.on_turnover(move || flag.store(true, Relaxed));
+        let take = |bytes| engine.pool.take_if(bytes, |_| true) && has_run.swap(false, Relaxed);
+        assert!(!take(5000));
+        engine.notify_after_growth(Some(1000));
+        assert_eq!([take(999), take(1)], [false, true]);
+        engine.notify_after_growth(Some(1000));
+        engine.pool.adjust(0, 1000);
+        assert!(has_run.swap(false, Relaxed), "an overdraft");
+        engine.notify_after_growth(None);
+        assert!(!take(5000));
     }
 }

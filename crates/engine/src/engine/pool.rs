@@ -347,12 +347,14 @@ impl Pool {
     pub(super) fn take_if(&self, bytes: u64, is_enough: impl Fn(i64) -> bool) -> bool {
         let most = self.for_shards();
         let add = |sum: u64| sum.checked_add(bytes).filter(|_| is_enough(most - signed(sum)));
-        self.charged.fetch_update(Relaxed, Relaxed, add).is_ok()
+        let before = self.charged.fetch_update(Relaxed, Relaxed, add);
+        before.inspect(|before| self.turnover.note_charged(before + bytes)).is_ok()
     }
 
     /// Changes the sum by the difference of `old` and `new`. Shards use `Share::adjust`.
     pub(super) fn adjust(&self, old: u64, new: u64) {
-        self.charged.fetch_add(new.wrapping_sub(old), Relaxed);
+        let change = new.wrapping_sub(old);
+        self.turnover.note_charged(self.charged.fetch_add(change, Relaxed).wrapping_add(change));
     }
 
     /// Publishes a shard's offer.

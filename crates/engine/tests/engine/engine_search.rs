@@ -250,7 +250,9 @@ fn the_size_of_the_heap_data_is_known_without_maintenance() {
     assert_eq!(size_after(&|| watch(4 << 20, 0)), 0);
     assert_eq!(engine.turnover_bytes() - turnover, 4 * MIB);
     let push = |i| _ = command(&engine, &format!("rpush list {i:01000}"));
+    assert_eq!(engine.collection_turnover_bytes(), 0);
     assert!(size_after(&|| (0..3000).for_each(push)) >= 2);
+    assert!(engine.collection_turnover_bytes() >= 2 * MIB);
 }
 
 #[test]
