@@ -75,6 +75,17 @@ pub enum Mutant {
     FailingPrimaryStays,
     SidelinedPrimaryWaits,
     RepairsComeFirst,
+    ShorterLogSucceeds,
+    FaultyReplicaSucceeds,
+    CutOffPrimaryAwaitsSoundReplica,
+    FaultyVotersAllowTakeover,
+    TakeoverIgnoresLearners,
+    FaultyLeaderStays,
+    OnlyBestVoterChallenges,
+    StalledPrimaryKeepsReplicas,
+    OutdatedRemovalIsProposed,
+    EachAttemptIsAFault,
+    OnlyWithdrawalsBackOff,
 }
 
 thread_local! {

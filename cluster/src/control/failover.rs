@@ -232,10 +232,14 @@ impl ControlState {
     ) {
         // Any in-sync replica of a synchronous group has all acknowledged writes.
         let most = copies.iter().map(|(_, at)| *at).max().filter(|_| !self.is_sync(group));
-        copies.retain(|(_, at)| Some(*at) >= most);
-        let is_sound = |(to, _): &(Member, Position)| health.is_sound(to.node);
+        copies.retain(|(_, at)| Some(*at) >= most || Mutant::ShorterLogSucceeds.is_on());
+        let is_sound = |(to, _): &(Member, Position)| {
+            health.is_sound(to.node) || Mutant::FaultyReplicaSucceeds.is_on()
+        };
         // A sound replica cannot catch up with a primary that is cut off, but it can with the next.
-        let needs_detour = most.is_some() && self.has_cut_off_primary(group, health);
+        let needs_detour = most.is_some()
+            && self.has_cut_off_primary(group, health)
+            && !Mutant::CutOffPrimaryAwaitsSoundReplica.is_on();
         if !needs_detour || copies.iter().any(is_sound) {
             copies.retain(is_sound);
         }
@@ -247,7 +251,7 @@ impl ControlState {
         let works = |node| health.is_up(node) && !view.faulty.contains(&node);
         let sound = health.up.iter().filter(|node| health.is_sound(**node));
         self.group(group).primary.is_some_and(|primary| view.failing.contains(&primary.node))
-            && is_majority(self.voters(), works)
+            && (is_majority(self.voters(), works) || Mutant::FaultyVotersAllowTakeover.is_on())
             && sound.count() >= self.settings.floor(group.database())
             && !Mutant::FailingPrimaryStays.is_on()
     }
@@ -274,7 +278,9 @@ impl ControlState {
         // The last member to restart is no learner, but its log may be the longest.
         let markers = config.in_sync.iter().filter(move |it| recovers && !self.is_current(**it));
         let learners = config.learners.iter().chain(markers.map(|marker| &marker.node));
-        let has_learners = recovers || self.promotes_learners(group);
+        let has_learners = recovers
+            || self.promotes_learners(group)
+                && (is_dead || !Mutant::TakeoverIgnoresLearners.is_on());
         let learners = learners.filter(move |_| has_learners).filter_map(|node| self.member(*node));
         in_sync.chain(learners).filter(move |Member { node, .. }| {
             health.is_up(*node) && (is_dead || !health.reachability.sidelined.contains(node))

@@ -140,7 +140,7 @@ impl Reachability {
         let Some(me) = cluster.me else { return Vec::new() };
         let cost = |node: &NodeId| {
             let broken = self.control.count_at(*node);
-            (broken, broken > 0 && self.faulty.contains(node))
+            (broken, broken > 0 && self.faulty.contains(node) && !Mutant::FaultyLeaderStays.is_on())
         };
         let is_better = |voter: &NodeId| {
             !cluster.down.contains(voter)
@@ -221,6 +221,7 @@ impl Challenge {
         }
         let better = self.leader.map(|it| view.better_leaders(cluster, it)).unwrap_or_default();
         let rank = better.iter().position(|node| cluster.me.is_some_and(|me| me.node == *node));
+        let rank = rank.filter(|rank| *rank == 0 || !Mutant::OnlyBestVoterChallenges.is_on());
         let Some(rank) = rank.filter(|_| !Mutant::LeaderIsNeverChallenged.is_on()) else {
             self.due = None;
             return false;

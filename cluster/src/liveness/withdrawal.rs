@@ -88,7 +88,8 @@ impl Withdrawal {
         now: Millis,
     ) -> Impairment {
         // The replicas may have caught up while their removal was held back.
-        if std::mem::replace(&mut self.log_fault, log_fault).is_some() && log_fault.is_none() {
+        let had_log_fault = std::mem::replace(&mut self.log_fault, log_fault).is_some();
+        if had_log_fault && log_fault.is_none() && !Mutant::OutdatedRemovalIsProposed.is_on() {
             self.held.clear();
         }
         let fault = log_fault.or(self.links.isolated_since().map(|_| Fault::DataPortCut));
@@ -97,8 +98,10 @@ impl Withdrawal {
             None => self.without_fault(now.since(self.last_fault) / heartbeat_ms(&cluster.state)),
         };
         let own = cluster.me.and_then(|me| reports.get(&me.node));
-        let may_fail_over = fitness.is_withdrawn() || own.is_some_and(|it| it.keeps_failing);
-        let is_lasting = fault.is_some() && (may_fail_over || self.is_lasting);
+        let may_fail_over = fitness.is_withdrawn()
+            || own.is_some_and(|it| it.keeps_failing) && !Mutant::OnlyWithdrawalsBackOff.is_on();
+        let was_lasting = self.is_lasting && !Mutant::EachAttemptIsAFault.is_on();
+        let is_lasting = fault.is_some() && (may_fail_over || was_lasting);
         self.lasting_faults += usize::from(is_lasting && !self.is_lasting);
         self.is_lasting = is_lasting;
         self.fitness = fitness;
@@ -154,9 +157,9 @@ impl Withdrawal {
             || is_undecided && !Mutant::PartitionedRemovesReplicas.is_on();
 
         // A node whose disk hangs accepts writes, which a replica that is held in sync would lack.
-        let is_leaving =
-            self.log_fault.is_some_and(|it| it == Fault::LogFailing || !self.must_stay)
-                && !Mutant::FailedLogRemovesReplicas.is_on();
+        let stays = self.must_stay && !Mutant::StalledPrimaryKeepsReplicas.is_on();
+        let is_leaving = self.log_fault.is_some_and(|it| it == Fault::LogFailing || !stays)
+            && !Mutant::FailedLogRemovesReplicas.is_on();
         let runs = |node: &NodeId| is_live(*node, cluster) || view.running.contains(node);
         let nodes = cluster.state.nodes.keys().copied().filter(|_| is_leaving);
         self.healthier = nodes.filter(|node| runs(node) && !view.faulty.contains(node)).collect();

@@ -24,3 +24,12 @@ mod slot_map;
 mod standby_recovery;
 mod takeovers;
 mod withdrawal;
+
+/// Checks that a test fails under each of these mutants.
+#[cfg(debug_assertions)]
+fn expect_caught(mutants: &[cluster::mutant::Mutant], test: fn()) {
+    for &mutant in mutants {
+        cluster::mutant::ACTIVE.set(Some(mutant));
+        assert!(std::panic::catch_unwind(test).is_err(), "{mutant:?} was not noticed");
+    }
+}

@@ -372,16 +372,16 @@ fn a_drain_keeps_the_copies_that_only_a_lost_node_could_take() {
 #[test]
 #[cfg(debug_assertions)]
 fn mutants_of_the_waits_in_failovers_and_drains_are_caught() {
-    use cluster::mutant::{ACTIVE, Mutant};
-    let cases: [(Mutant, fn()); 3] = [
-        (Mutant::LatePositionIsIgnored, a_failover_waits_for_a_silent_node_only_for_a_while),
-        (Mutant::SilentReplicaBlocksFailover, a_failover_waits_for_a_silent_node_only_for_a_while),
-        (Mutant::DrainDropsNeededCopy, a_drain_keeps_the_copies_that_only_a_lost_node_could_take),
-    ];
-    for (mutant, test) in cases {
-        ACTIVE.set(Some(mutant));
-        assert!(std::panic::catch_unwind(test).is_err(), "{mutant:?} was not noticed");
-    }
+    use crate::expect_caught;
+    use cluster::mutant::Mutant::*;
+    expect_caught(
+        &[LatePositionIsIgnored, SilentReplicaBlocksFailover],
+        a_failover_waits_for_a_silent_node_only_for_a_while,
+    );
+    expect_caught(
+        &[DrainDropsNeededCopy],
+        a_drain_keeps_the_copies_that_only_a_lost_node_could_take,
+    );
 }
 
 #[test]

@@ -5,7 +5,7 @@
 use cluster::control::{
     Change, ControlCommand, ControlState, GroupChange, Health, Position, Settings, plan,
 };
-use cluster::liveness::{Fault, Impairments, Reachability, Withdrawal};
+use cluster::liveness::{Challenge, Fault, Impairments, Reachability, Withdrawal};
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::published::Published;
 use cluster::record::Seq;
@@ -156,6 +156,20 @@ fn a_faulty_leader_with_a_broken_link_yields_to_an_equal() {
     assert_eq!((better(&links, &[]), better(&[], &[1])), (vec![], vec![]));
 }
 
+#[test]
+fn the_voters_that_are_better_than_the_leader_challenge_it_in_turn() {
+    let state = Cluster::new(5, 2).state;
+    let control = [(1, 4), (1, 5), (3, 4)].map(|(a, b)| (id(a), id(b))).into_iter().collect();
+    let view = Reachability { control, ..Reachability::default() };
+    let first_election_ms = |node| {
+        let (voters, me) = (state.voters().collect(), state.member(id(node)));
+        let cluster = Published { voters, me, leader: Some(id(1)), ..Published::of(state.clone()) };
+        let mut challenge = Challenge::default();
+        (0..10_000).step_by(100).find(|ms| challenge.is_due(&view, &cluster, 50, NOW.after(*ms)))
+    };
+    assert_eq!([1, 2, 3].map(first_election_ms), [None, Some(1000), Some(1800)]);
+}
+
 /// A primary whose only replica is down, but still runs.
 struct Primary {
     cluster: Published,
@@ -221,20 +235,39 @@ fn a_primary_keeps_a_running_replica_in_sync_while_it_cannot_accept_writes() {
 #[test]
 #[cfg(debug_assertions)]
 fn mutants_of_these_decisions_are_caught() {
-    use cluster::mutant::{ACTIVE, Mutant};
-    let cases: [(Mutant, fn()); 3] = [
-        (
-            Mutant::SidelinedPrimaryWaits,
-            a_sidelined_primary_does_not_wait_for_a_successor_that_is_down,
-        ),
-        (Mutant::RepairsComeFirst, groups_leave_sidelined_primaries_before_replicas_are_rebuilt),
-        (
-            Mutant::LeaselessRemovesReplicas,
-            a_primary_keeps_its_replica_in_sync_until_it_is_sure_of_its_lease,
-        ),
-    ];
-    for (mutant, test) in cases {
-        ACTIVE.set(Some(mutant));
-        assert!(std::panic::catch_unwind(test).is_err(), "{mutant:?} was not noticed");
-    }
+    use crate::expect_caught;
+    use cluster::mutant::Mutant::*;
+    expect_caught(
+        &[ShorterLogSucceeds, FaultyReplicaSucceeds, FaultyVotersAllowTakeover],
+        a_failing_primary_is_replaced_only_by_a_sound_replica_with_the_most_records,
+    );
+    expect_caught(
+        &[TakeoverIgnoresLearners],
+        a_learner_with_more_records_than_the_replica_replaces_a_failing_primary,
+    );
+    expect_caught(
+        &[CutOffPrimaryAwaitsSoundReplica],
+        a_faulty_replica_replaces_a_primary_that_is_cut_off_only_if_it_has_more_records,
+    );
+    expect_caught(
+        &[SidelinedPrimaryWaits],
+        a_sidelined_primary_does_not_wait_for_a_successor_that_is_down,
+    );
+    expect_caught(
+        &[RepairsComeFirst],
+        groups_leave_sidelined_primaries_before_replicas_are_rebuilt,
+    );
+    expect_caught(&[FaultyLeaderStays], a_faulty_leader_with_a_broken_link_yields_to_an_equal);
+    expect_caught(
+        &[OnlyBestVoterChallenges],
+        the_voters_that_are_better_than_the_leader_challenge_it_in_turn,
+    );
+    expect_caught(
+        &[LeaselessRemovesReplicas],
+        a_primary_keeps_its_replica_in_sync_until_it_is_sure_of_its_lease,
+    );
+    expect_caught(
+        &[StalledPrimaryKeepsReplicas, OutdatedRemovalIsProposed],
+        a_primary_keeps_a_running_replica_in_sync_while_it_cannot_accept_writes,
+    );
 }

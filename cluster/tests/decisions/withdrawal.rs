@@ -336,3 +336,15 @@ fn group_is_handed_over_only_to_a_node_that_is_fit() {
     });
     assert_eq!(hands_over, [false, false, true]);
 }
+
+#[test]
+#[cfg(debug_assertions)]
+fn mutants_of_the_back_off_are_caught() {
+    use crate::expect_caught;
+    use cluster::mutant::Mutant::{EachAttemptIsAFault, OnlyWithdrawalsBackOff};
+    expect_caught(&[EachAttemptIsAFault], repeated_attempts_during_one_fault_count_once);
+    expect_caught(
+        &[OnlyWithdrawalsBackOff],
+        node_that_cannot_withdraw_waits_longer_after_each_fault_too,
+    );
+}
