@@ -89,6 +89,12 @@ impl ReplicaState {
         self.transfer == Transfer::Receiving { id }
     }
 
+    /// Whether a request for records must be repeated after a resync is saved. Its sender may have
+    /// cancelled that resync, and then ignores the confirmation.
+    pub(super) fn postpones_requests(&self) -> bool {
+        matches!(self.transfer, Transfer::Saving { abandoned: false, .. })
+    }
+
     /// Ignores the rest of an incoming resync.
     pub(super) fn stop_receiving(&mut self) {
         if let Transfer::Receiving { .. } = self.transfer {
@@ -289,8 +295,8 @@ impl<P: Piece> Replication<P> {
         }
         held.transfer = Transfer::Idle;
         let Some(primary) = held.primary else { return };
+        held.is_incomplete |= !written;
         if abandoned {
-            held.is_incomplete |= !written;
             self.ask(group);
         } else {
             let done = ResyncDone { group, id, complete: written };
@@ -343,7 +349,9 @@ impl<P: Piece> Replication<P> {
     /// Requests the records after the replica's position, if the primary is connected.
     pub(super) fn ask(&mut self, group: Group) {
         let Some(primary) = self.held(group).primary else { return };
-        if self.held(group).have(group).is_some()
+        if self.held(group).postpones_requests() {
+            self.deferred.insert(group);
+        } else if self.held(group).have(group).is_some()
             && let Some(peer) = self.peers.get_mut(&primary).filter(|peer| peer.up.is_some())
         {
             peer.asks.insert(group);

@@ -428,17 +428,19 @@ fn who_gets_records_instead_of_a_copy_takes_them_and_keeps_them() {
     assert!(copy.takes_record(10));
 }
 
+/// The position that the replica has reported since the last call, if any.
+fn asked(copy: &mut Copy) -> Option<Have> {
+    let outputs: Vec<Output> = std::iter::from_fn(|| copy.replica.poll()).collect();
+    outputs.into_iter().find_map(|output| match output {
+        Output::Send(_, Message::Have(list)) => list.into_iter().find(|it| it.group == copy.group),
+        _ => None,
+    })
+}
+
 #[test]
 fn who_lacks_items_asks_for_all_of_them_and_counts_meanwhile() {
     let mut copy = Copy::at(7);
     let (group, primary, now) = (copy.group, copy.primary, copy.now);
-    let asked = |copy: &mut Copy| {
-        let outputs: Vec<Output> = std::iter::from_fn(|| copy.replica.poll()).collect();
-        outputs.into_iter().find_map(|output| match output {
-            Output::Send(_, Message::Have(list)) => list.into_iter().find(|h| h.group == group),
-            _ => None,
-        })
-    };
     copy.replica.set_incomplete(group);
     assert_eq!(asked(&mut copy).expect("it asks").position, None);
     assert_eq!(copy.replica.position(group), Some(at(1, 7)));
@@ -476,6 +478,26 @@ fn a_copy_is_told_once_it_is_on_disk() {
         assert_eq!(done(&mut copy), None, "that was another one");
         copy.replica.handle(Input::Saved(group, 3, written), now);
         assert_eq!(done(&mut copy), Some(written));
+    }
+}
+
+#[test]
+fn records_that_are_missed_while_a_resync_is_saved_are_requested_afterwards() {
+    let skipped = |copy: &mut Copy| copy.replica.defer(&[copy.group].into_iter().collect());
+    let gap = |copy: &mut Copy| assert!(!copy.takes_record(25));
+    for (miss, written) in [(skipped as fn(&mut Copy), true), (gap, true), (skipped, false)] {
+        let mut copy = Copy::at(7);
+        let (group, end, now) = (copy.group, copy.end(3, 20), copy.now);
+        copy.begins(3);
+        copy.hears(Message::ResyncEnd(end));
+        copy.replica.handle(Input::Verified(end, true), now);
+        miss(&mut copy);
+        copy.replica.resume(|_| true);
+        assert!(asked(&mut copy).is_none());
+
+        copy.replica.handle(Input::Saved(group, 3, written), now);
+        copy.replica.resume(|_| true);
+        assert_eq!(asked(&mut copy).expect("a request").position, written.then(|| at(1, 20)));
     }
 }
 
