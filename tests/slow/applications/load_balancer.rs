@@ -1,4 +1,4 @@
-//! Job queues behind the shipped HAProxy configuration, while their primary fails.
+//! Clients behind the shipped HAProxy configuration, while a node fails or loads its data.
 
 use super::{Process, primary};
 use std::net::{Ipv4Addr, TcpStream};
@@ -8,11 +8,12 @@ use std::process::Command;
 use testkit::nodes::Nodes;
 use testkit::{Client, eventually, ports, resp};
 
-/// Starts HAProxy in front of three nodes. Their standalone ports get the address `port`.
-fn start_haproxy(nodes: &Nodes, port: u16, dir: &Path) -> Process {
+/// Starts HAProxy in front of three nodes, with one port for their forwarding ports and one for
+/// their standalone ports.
+fn start_haproxy(nodes: &Nodes, [forwarding, standalone]: [u16; 2], dir: &Path) -> Process {
     let mut text = include_str!("../../../config/load-balancers/haproxy.cfg")
-        .replace("0.0.0.0:6379", &format!("127.0.0.1:{}", ports::free_port()))
-        .replace("0.0.0.0:6380", &format!("127.0.0.1:{port}"));
+        .replace("0.0.0.0:6379", &format!("127.0.0.1:{forwarding}"))
+        .replace("0.0.0.0:6380", &format!("127.0.0.1:{standalone}"));
     for node in 1..=3 {
         for (shipped, own) in
             [(7201, nodes.forward_port(node)), (7401, nodes.standalone_port(node))]
@@ -57,12 +58,49 @@ fn until_direct(nodes: &Nodes, port: u16, killed: Option<u16>) -> u16 {
 
 /// HAProxy closes the connections of a node whose health check takes over 500 ms.
 mod quiet {
-    use super::{Nodes, ports, primary, start_haproxy, until_direct};
+    use super::{
+        Client, Command, Nodes, TcpStream, eventually, ports, primary, start_haproxy, until_direct,
+        write_anew,
+    };
     use crate::applications::{Application, JOBS_IN_TRANSIT_MAX, fill, hurry};
     use crabcache::clock::boot_millis;
+    use std::collections::BTreeSet;
     use testkit::{require_program, within_patience};
 
     const JOBS: usize = 600;
+
+    #[test]
+    fn new_connections_avoid_a_node_until_it_has_loaded_its_data() {
+        if !require_program("haproxy") {
+            return;
+        }
+        let mut nodes = Nodes::with_default_timeouts(3, &[]);
+        let [forwarding, standalone] = [(); 2].map(|()| ports::free_port());
+        let dir = tempfile::tempdir().expect("a directory");
+        let _haproxy = start_haproxy(&nodes, [forwarding, standalone], dir.path());
+        let loading = until_direct(&nodes, standalone, None);
+        nodes.stop(loading);
+        // Opening this file blocks, so the node never finishes loading.
+        let endless = nodes.folder(loading).join("data/wal/00000000000000000099.wal");
+        assert!(Command::new("mkfifo").arg(&endless).status().expect("mkfifo runs").success());
+        nodes.start_one(loading);
+        let direct = nodes.standalone_port(loading);
+        eventually("an open port", || TcpStream::connect(("127.0.0.1", direct)).is_ok());
+        Client::connect(direct).check(&["SET", "probe", "1"], "-LOADING ");
+
+        let reached = || {
+            let all: Option<Vec<_>> = (0..10).map(|_| write_anew(forwarding)).collect();
+            all.map(|all| BTreeSet::from_iter(all.iter().map(|(node, _)| *node)))
+        };
+        let others = BTreeSet::from_iter((1..=3).filter(|node| *node != loading));
+        eventually("connections to the others", || reached().as_ref() == Some(&others));
+        assert_ne!(until_direct(&nodes, standalone, Some(loading)), loading);
+
+        nodes.kill(loading);
+        std::fs::remove_file(endless).expect("removed");
+        nodes.start_one(loading);
+        eventually("connections to all nodes", || reached().is_some_and(|it| it.len() == 3));
+    }
 
     #[test]
     fn job_queues_survive_a_failover_and_new_connections_reach_the_new_primary() {
@@ -73,7 +111,7 @@ mod quiet {
             return;
         };
         let mut nodes = Nodes::with_default_timeouts(3, &[]);
-        let _haproxy = start_haproxy(&nodes, port, first.dir.path());
+        let _haproxy = start_haproxy(&nodes, [ports::free_port(), port], first.dir.path());
         until_direct(&nodes, port, None);
         for application in &applications {
             std::fs::write(application.dir.path().join("ignore_results"), "").expect("a file");

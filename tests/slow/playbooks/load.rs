@@ -11,11 +11,11 @@ use testkit::nodes::{Nodes, answered};
 use testkit::{Client, eventually, ports, resp};
 
 /// Makes the leader judge the load each second, however low it is.
-const ADVISE: &[&str] =
+pub(super) const ADVISE: &[&str] =
     &["config", "set", "balance=advise", "balance_interval=1s", "balance_min_cpu=0"];
 
 /// Applies load until a finding has been present or absent for 2 s, which are two judgements.
-fn until_steady(nodes: &Nodes, code: &str, is_present: bool, mut load: impl FnMut()) {
+pub(super) fn until_steady(nodes: &Nodes, code: &str, is_present: bool, mut load: impl FnMut()) {
     let mut since = None;
     eventually(&format!("{code} stays {is_present}"), || {
         load();

@@ -9,6 +9,7 @@ mod hosts;
 mod load;
 mod memory;
 mod nodes;
+mod traffic;
 
 use serde_json::Value;
 use std::process::Command;

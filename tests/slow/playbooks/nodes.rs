@@ -6,8 +6,9 @@ use crate::slow_links::relay_between;
 use crate::stalls::{self, DATABASES, KEYS, move_databases};
 use crate::synchronous::select;
 use crabcache::clock::boot_millis;
+use testkit::disk::Disk;
 use testkit::nodes::{Nodes, answered};
-use testkit::{dataset, eventually};
+use testkit::{Client, dataset, eventually};
 
 #[test]
 fn a_forced_failover_replaces_a_node_that_hangs_but_is_up() {
@@ -207,12 +208,44 @@ fn commits_stop_lagging_when_the_link_of_a_replica_is_repaired() {
     for (delay_ms, lags) in [(600, true), (0, false)] {
         relay.conditions().delay_ms = delay_ms;
         eventually(&format!("a high lag is {lags}"), || {
-            client.send_command(&["INCR", "jobs"]);
-            let lag = || nodes.metric(1, "crabcache_sync_commit_lag_seconds");
-            let sent = boot_millis();
-            let mut looks = std::iter::repeat_with(lag).take_while(|_| boot_millis() - sent < 600);
-            let was_high = looks.any(|lag| lag > 0.25);
-            client.line().starts_with(':') && was_high == lags
+            commit_lags(&nodes, &mut client) == Some(lags)
         });
     }
+}
+
+#[test]
+fn commits_stop_lagging_when_a_busy_cache_has_left_their_replica() {
+    let mut nodes = Nodes::prepare(3, &["cluster.sync_databases=16", "wal.policy=sync"], (0, ""));
+    let disk = Disk::prepare();
+    nodes.set_environment(2, disk.environment());
+    (1..=3).for_each(|number| nodes.start_one(number));
+    nodes.until_well();
+    nodes.hurry();
+    // The previous primary becomes the replica.
+    move_databases(&nodes, 2);
+    move_databases(&nodes, 1);
+    let [mut cache, mut queue] = ["2", "16"].map(|database| select(&nodes, 1, database));
+    let value = "v".repeat(1_000_000);
+    disk.limit_bandwidth(1000);
+    for (primary, lags) in [("1", true), ("3", false)] {
+        nodes.operate(1, &["move", "--db", "2", "--to", primary]);
+        nodes.until_well();
+        let mut lags_beside_the_cache = || {
+            cache.send_command(&["SET", "page", &value]);
+            let lags = [(); 2].map(|()| commit_lags(&nodes, &mut queue));
+            (cache.line() == "+OK").then(|| lags != [Some(false); 2])
+        };
+        let what = format!("a high lag is {lags} with the cache on node {primary}");
+        eventually(&what, || lags_beside_the_cache() == Some(lags));
+    }
+}
+
+/// Whether a write to a synchronous database on node 1 lags enough for the alert, unless it fails.
+fn commit_lags(nodes: &Nodes, client: &mut Client) -> Option<bool> {
+    client.send_command(&["INCR", "jobs"]);
+    let lag = || nodes.metric(1, "crabcache_sync_commit_lag_seconds");
+    let sent = boot_millis();
+    let mut looks = std::iter::repeat_with(lag).take_while(|_| boot_millis() - sent < 600);
+    let was_high = looks.any(|lag| lag > 0.25);
+    client.line().starts_with(':').then_some(was_high)
 }
