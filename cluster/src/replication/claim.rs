@@ -111,8 +111,10 @@ impl<P: Piece> Replication<P> {
     /// Requests the skipped records of the groups that can take them now.
     pub fn resume(&mut self, mut is_ready: impl FnMut(Group) -> bool) {
         for group in self.deferred.clone().iter().filter(|group| is_ready(*group)) {
-            self.deferred.remove(group);
-            self.ask(group);
+            if !self.held(group).is_saving() {
+                self.deferred.remove(group);
+                self.ask(group);
+            }
         }
     }
 

@@ -243,7 +243,7 @@ pub struct Replication<P> {
     advancing: GroupSet,
     /// The last [`Commit`] of groups that have left `led_sync`, until it is polled.
     final_commits: Vec<(Group, Commit)>,
-    /// Groups whose records must be requested later, for example because they were skipped.
+    /// Groups whose records were skipped because they could not be applied at the time.
     deferred: GroupSet,
     /// Groups to which records are being applied.
     claimed: GroupSet,

@@ -56,13 +56,7 @@ impl<P: Piece> Replication<P> {
             let asks = peer.asks.difference(&self.claimed);
             if !asks.is_empty() {
                 peer.asks = peer.asks.difference(&asks);
-                let have = |group: Group| {
-                    let held = &mut self.groups[usize::from(group.number())];
-                    if held.postpones_requests() {
-                        self.deferred.insert(group);
-                    }
-                    held.report(group)
-                };
+                let have = |group: Group| self.groups[usize::from(group.number())].report(group);
                 return Some(Output::Send(
                     node,
                     Message::Have(asks.iter().filter_map(have).collect()),

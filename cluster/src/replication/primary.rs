@@ -235,9 +235,16 @@ impl<P: Piece> Replication<P> {
         let (base, last, epoch) = (led.base, led.last, led.epoch);
         let continues = |at: &Position| at.epoch == epoch && at.seq <= last || Some(*at) == base;
         let at = have.position.filter(|at| continues(at) || self.tries_catch_up(from, group, *at));
+        // A replica also reports after a failed resync, which must not end the back-off.
+        let is_backing_off = |link: &&Link| matches!(link.state, LinkState::Queued(at) if at > now);
+        let backing_off = self.link(from, group).filter(is_backing_off).cloned();
         self.unlink(from, group, now);
-        if at.is_none_or(|at| !self.stream(from, group, at.seq, now)) {
-            self.queue_resync(from, group, now);
+        if at.is_some_and(|at| self.stream(from, group, at.seq, now)) {
+            return;
+        }
+        match backing_off.zip(self.peers.get_mut(&from).and_then(|peer| peer.link(group))) {
+            Some((before, link)) => (link.state, link.failures) = (before.state, before.failures),
+            None => self.queue_resync(from, group, now),
         }
     }
 

@@ -58,7 +58,7 @@ enum Transfer {
     /// A resync is arriving. The old data stays until it is complete.
     Receiving { id: u64 },
     /// A resync has arrived and is being written to disk. If it is `abandoned`, its sender no
-    /// longer waits for it and must be asked again afterwards.
+    /// longer waits for it.
     Saving { id: u64, abandoned: bool },
 }
 
@@ -89,10 +89,9 @@ impl ReplicaState {
         self.transfer == Transfer::Receiving { id }
     }
 
-    /// Whether a request for records must be repeated after a resync is saved. Its sender may have
-    /// cancelled that resync, and then ignores the confirmation.
-    pub(super) fn postpones_requests(&self) -> bool {
-        matches!(self.transfer, Transfer::Saving { abandoned: false, .. })
+    /// Whether a resync is being written to disk. No position is reported meanwhile.
+    pub(super) fn is_saving(&self) -> bool {
+        matches!(self.transfer, Transfer::Saving { .. })
     }
 
     /// Ignores the rest of an incoming resync.
@@ -208,6 +207,8 @@ impl<P: Piece> Replication<P> {
             _ => false,
         };
         if is_wanted && !is_outdated && held.follows(from) && held.epoch == begin.epoch {
+            // The result of a save is no longer awaited, so its position must not be reported.
+            held.needs_resync |= held.is_saving();
             // Keep the old data until the resync is complete: it may be the last replica.
             held.transfer = Transfer::Receiving { id: begin.id };
             held.requested_discard = None;
@@ -283,6 +284,7 @@ impl<P: Piece> Replication<P> {
             self.outputs.push_back(Output::Save(end.group, end.id));
         } else {
             self.refuse_resync(primary, end.group, end.id);
+            self.ask(end.group);
         }
     }
 
@@ -296,12 +298,12 @@ impl<P: Piece> Replication<P> {
         held.transfer = Transfer::Idle;
         let Some(primary) = held.primary else { return };
         held.is_incomplete |= !written;
-        if abandoned {
-            self.ask(group);
-        } else {
+        if !abandoned {
             let done = ResyncDone { group, id, complete: written };
             self.outputs.push_back(Output::Send(primary, Message::ResyncDone(done)));
         }
+        // The primary ignores that message if it has cancelled the resync after sending all of it.
+        self.ask(group);
     }
 
     /// Applies a configuration in which this node does not lead the group. It follows `primary` if
@@ -349,9 +351,7 @@ impl<P: Piece> Replication<P> {
     /// Requests the records after the replica's position, if the primary is connected.
     pub(super) fn ask(&mut self, group: Group) {
         let Some(primary) = self.held(group).primary else { return };
-        if self.held(group).postpones_requests() {
-            self.deferred.insert(group);
-        } else if self.held(group).have(group).is_some()
+        if self.held(group).have(group).is_some()
             && let Some(peer) = self.peers.get_mut(&primary).filter(|peer| peer.up.is_some())
         {
             peer.asks.insert(group);

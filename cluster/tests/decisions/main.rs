@@ -6,6 +6,7 @@ mod control_moves;
 mod control_plan;
 mod founding;
 mod freshness;
+mod incoming_resyncs;
 mod intake;
 mod large_writes;
 mod leaving;

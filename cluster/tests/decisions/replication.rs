@@ -3,11 +3,10 @@
 #![allow(clippy::unwrap_used)]
 
 use cluster::control::{Change, ControlCommand, ControlState, GroupChange, Position, Settings};
-use cluster::message::{Acked, Have, Message, ResyncBegin, ResyncDone, ResyncEnd, STREAM_SALT};
+use cluster::message::{Acked, Have, Message, ResyncDone};
 use cluster::node::{ClusterId, Incarnation, Member, NodeId, Registration};
-use cluster::record::frame::FrameWriter;
 use cluster::record::select::FrameParts;
-use cluster::record::{Epoch, GroupTime, Header, Kind, Record, Seq};
+use cluster::record::{Epoch, Seq};
 use cluster::replication::{
     DELAY_MS_MAX, IGNORED_MS, Input, Mark, Output, Piece, Replication, SILENCE_MS_MAX,
 };
@@ -15,7 +14,7 @@ use cluster::slot::Group;
 use cluster::time::Millis;
 
 /// Records of which only the numbers matter.
-struct Numbers([Mark; 1]);
+pub(crate) struct Numbers([Mark; 1]);
 
 impl Piece for Numbers {
     type Value = Vec<u8>;
@@ -33,21 +32,25 @@ impl Piece for Numbers {
     }
 }
 
-struct Pair {
-    state: ControlState,
+pub(crate) struct Pair {
+    pub(crate) state: ControlState,
     primary: Replication<Numbers>,
-    group: Group,
-    replica: Member,
-    now: Millis,
+    pub(crate) group: Group,
+    pub(crate) replica: Member,
+    pub(crate) now: Millis,
 }
 
-fn member(number: u64) -> Member {
+pub(crate) fn at(epoch: u64, seq: u64) -> Position {
+    Position { epoch: Epoch(epoch), seq: Seq(seq) }
+}
+
+pub(crate) fn member(number: u64) -> Member {
     Member { node: NodeId::new(number).unwrap(), incarnation: Incarnation(1) }
 }
 
 impl Pair {
     /// Two nodes; the first leads a group that the second keeps too.
-    fn formed() -> Pair {
+    pub(crate) fn formed() -> Pair {
         Pair::restored(None).0
     }
 
@@ -124,6 +127,14 @@ impl Pair {
             |o: &Output| matches!(o, Output::StartResync { group, .. } if *group == self.group);
         outputs.iter().filter(|output| of_group(output)).count()
     }
+
+    /// The ID of a resync that has started since the outputs were last taken.
+    fn started_resync(&mut self) -> Option<u64> {
+        self.outputs().into_iter().find_map(|output| match output {
+            Output::StartResync { group, id, .. } if group == self.group => Some(id),
+            _ => None,
+        })
+    }
 }
 
 #[test]
@@ -189,11 +200,7 @@ fn a_disk_may_take_its_time_with_a_copy() {
     let mut pair = Pair::formed();
     pair.log(1, 1);
     pair.has(None);
-    let started = pair.outputs().into_iter().find_map(|output| match output {
-        Output::StartResync { group, id, .. } if group == pair.group => Some(id),
-        _ => None,
-    });
-    let (id, to, group) = (started.unwrap(), pair.replica.node, pair.group);
+    let (id, to, group) = (pair.started_resync().unwrap(), pair.replica.node, pair.group);
     pair.primary.handle(Input::ResyncSent(to, group, id, at(1, 1)), pair.now);
     pair.passes(60_000);
     pair.says(Message::ResyncDone(ResyncDone { group, id, complete: true }));
@@ -311,193 +318,20 @@ fn writers_are_held_back_while_a_copy_is_far_behind_but_not_for_ever() {
     assert_eq!(pair.primary.delay_ms(), 0);
 }
 
-/// The side of a replica whose copy of the group stands at a record of the primary's epoch.
-struct Copy {
-    group: Group,
-    primary: Member,
-    replica: Replication<Numbers>,
-    now: Millis,
-}
-
-fn at(epoch: u64, seq: u64) -> Position {
-    Position { epoch: Epoch(epoch), seq: Seq(seq) }
-}
-
-impl Copy {
-    fn at(seq: u64) -> Copy {
-        let pair = Pair::formed();
-        let (group, primary, now) = (pair.group, member(1), pair.now);
-        let mut replica = Replication::new(pair.replica, [(group, at(1, seq))], 1000);
-        replica.handle(Input::Applied(&pair.state), now);
-        replica.handle(Input::PeerUp(primary), now);
-        Copy { group, primary, replica, now }
-    }
-
-    fn hears(&mut self, message: Message<'static>) {
-        self.replica.handle(Input::Message(self.primary.node, message), self.now);
-    }
-
-    fn begins(&mut self, id: u64) {
-        self.hears(Message::ResyncBegin(ResyncBegin { group: self.group, epoch: Epoch(1), id }));
-    }
-
-    fn end(&self, id: u64, seq: u64) -> ResyncEnd {
-        let (group, position, time) = (self.group, at(1, seq), GroupTime(1));
-        ResyncEnd { group, id, position, time, counted: time, items: 0, digest: 0 }
-    }
-
-    /// A record comes; whether it is to be carried out.
-    fn takes_record(&mut self, seq: u64) -> bool {
-        let (mut bytes, mut applied) = (Vec::new(), false);
-        let mut frame = FrameWriter::begin(&mut bytes, STREAM_SALT);
-        let (group, epoch, time) = (self.group, Epoch(1), GroupTime(1));
-        let header = Header { kind: Kind::Effects, group, epoch, seq: Seq(seq), time };
-        frame.push(header, &[b"an effect"]).unwrap();
-        frame.finish();
-        let apply = |_: &Record<'_>| {
-            applied = true;
-            true
-        };
-        self.replica.append(self.primary.node, &bytes, self.now, apply).unwrap();
-        applied
-    }
-
-    /// Whether its sender is told that the copy is of no use.
-    fn is_refused(&mut self, id: u64) -> bool {
-        let done = ResyncDone { group: self.group, id, complete: false };
-        let told = Output::Send(self.primary.node, Message::ResyncDone(done));
-        std::iter::from_fn(|| self.replica.poll()).any(|output| output == told)
-    }
-
-    fn is_to_be_verified(&mut self) -> bool {
-        let outputs: Vec<Output> = std::iter::from_fn(|| self.replica.poll()).collect();
-        outputs.iter().any(|output| matches!(output, Output::Verify(_)))
-    }
-}
-
 #[test]
-fn what_a_node_had_counts_until_the_new_copy_is_whole() {
-    let mut copy = Copy::at(7);
-    let (group, primary, now) = (copy.group, copy.primary.node, copy.now);
-    copy.begins(3);
-    assert!(copy.replica.takes_chunk(primary, group, 3));
-    assert_eq!(copy.replica.position(group), Some(at(1, 7)));
-    let end = copy.end(3, 20);
-    copy.hears(Message::ResyncEnd(end));
-    assert_eq!(copy.replica.position(group), Some(at(1, 7)));
-    copy.replica.handle(Input::Verified(end, true), now);
-    assert_eq!(copy.replica.position(group), Some(at(1, 20)));
-    // What had to go before is not there any more.
-    copy.begins(4);
-    copy.replica.void(group);
-    assert_eq!(copy.replica.position(group), None);
-    assert!(!copy.takes_record(21));
-}
-
-#[test]
-fn a_copy_of_which_parts_are_missing_is_not_gone_on_with() {
-    let mut copy = Copy::at(7);
-    let (group, primary) = (copy.group, copy.primary);
-    copy.begins(3);
-    copy.replica.handle(Input::PeerDown(primary.node), copy.now);
-    assert!(!copy.replica.takes_chunk(primary.node, group, 3));
-    copy.replica.handle(Input::PeerUp(primary), copy.now);
-    copy.hears(Message::ResyncEnd(copy.end(3, 20)));
-    // Whoever sent it hears that, and does not wait.
-    assert!(copy.is_refused(3));
-    copy.hears(Message::ResyncEnd(copy.end(3, 20)));
-    assert!(!copy.is_to_be_verified());
-    assert!(copy.takes_record(8));
-    assert_eq!(copy.replica.position(group), Some(at(1, 8)));
-}
-
-#[test]
-fn who_gets_records_instead_of_a_copy_takes_them_and_keeps_them() {
-    let mut copy = Copy::at(7);
-    copy.begins(3);
-    // The primary was asked again, and found the records.
-    assert!(copy.takes_record(8) && copy.takes_record(9));
-    // Or they were on their way when it gave up on them: then it waits for what becomes of this.
-    let (primary, group) = (copy.primary.node, copy.group);
-    copy.replica.handle(Input::ResyncRefused(primary, group, 3), copy.now);
-    assert!(copy.is_refused(3));
-    copy.begins(4);
-    copy.hears(Message::ResyncEnd(copy.end(4, 8)));
-    assert!(copy.is_refused(4));
-    assert_eq!(copy.replica.position(copy.group), Some(at(1, 9)));
-    assert!(copy.takes_record(10));
-}
-
-/// The position that the replica has reported since the last call, if any.
-fn asked(copy: &mut Copy) -> Option<Have> {
-    let outputs: Vec<Output> = std::iter::from_fn(|| copy.replica.poll()).collect();
-    outputs.into_iter().find_map(|output| match output {
-        Output::Send(_, Message::Have(list)) => list.into_iter().find(|it| it.group == copy.group),
-        _ => None,
-    })
-}
-
-#[test]
-fn who_lacks_items_asks_for_all_of_them_and_counts_meanwhile() {
-    let mut copy = Copy::at(7);
-    let (group, primary, now) = (copy.group, copy.primary, copy.now);
-    copy.replica.set_incomplete(group);
-    assert_eq!(asked(&mut copy).expect("it asks").position, None);
-    assert_eq!(copy.replica.position(group), Some(at(1, 7)));
-    copy.begins(3);
-    let end = copy.end(3, 20);
-    copy.hears(Message::ResyncEnd(end));
-    copy.replica.handle(Input::Verified(end, true), now);
-    copy.replica.handle(Input::PeerDown(primary.node), now);
-    copy.replica.handle(Input::PeerUp(primary), now);
-    // It has it, but not on disk: that it says to nobody who would count it.
-    assert_eq!(copy.replica.position(group), Some(at(1, 20)));
-    assert!(asked(&mut copy).is_none());
-    copy.replica.handle(Input::Saved(group, 3, true), now);
-    assert_eq!(asked(&mut copy).expect("it asks").position, Some(at(1, 20)));
-}
-
-#[test]
-fn a_copy_is_told_once_it_is_on_disk() {
-    for written in [true, false] {
-        let mut copy = Copy::at(7);
-        let (group, now) = (copy.group, copy.now);
-        let done = |copy: &mut Copy| {
-            let outputs: Vec<Output> = std::iter::from_fn(|| copy.replica.poll()).collect();
-            outputs.into_iter().find_map(|output| match output {
-                Output::Send(_, Message::ResyncDone(done)) => Some(done.complete),
-                _ => None,
-            })
-        };
-        copy.begins(3);
-        let end = copy.end(3, 20);
-        copy.hears(Message::ResyncEnd(end));
-        copy.replica.handle(Input::Verified(end, true), now);
-        assert_eq!(done(&mut copy), None);
-        copy.replica.handle(Input::Saved(group, 2, true), now);
-        assert_eq!(done(&mut copy), None, "that was another one");
-        copy.replica.handle(Input::Saved(group, 3, written), now);
-        assert_eq!(done(&mut copy), Some(written));
-    }
-}
-
-#[test]
-fn records_that_are_missed_while_a_resync_is_saved_are_requested_afterwards() {
-    let skipped = |copy: &mut Copy| copy.replica.defer(&[copy.group].into_iter().collect());
-    let gap = |copy: &mut Copy| assert!(!copy.takes_record(25));
-    for (miss, written) in [(skipped as fn(&mut Copy), true), (gap, true), (skipped, false)] {
-        let mut copy = Copy::at(7);
-        let (group, end, now) = (copy.group, copy.end(3, 20), copy.now);
-        copy.begins(3);
-        copy.hears(Message::ResyncEnd(end));
-        copy.replica.handle(Input::Verified(end, true), now);
-        miss(&mut copy);
-        copy.replica.resume(|_| true);
-        assert!(asked(&mut copy).is_none());
-
-        copy.replica.handle(Input::Saved(group, 3, written), now);
-        copy.replica.resume(|_| true);
-        assert_eq!(asked(&mut copy).expect("a request").position, written.then(|| at(1, 20)));
+fn a_report_after_a_failed_resync_does_not_end_the_back_off() {
+    let mut pair = Pair::formed();
+    pair.log(1, 1);
+    pair.has(None);
+    for wait_ms in [200, 400, 800] {
+        let (id, group) = (pair.started_resync().unwrap(), pair.group);
+        pair.says(Message::ResyncDone(ResyncDone { group, id, complete: false }));
+        pair.has(None);
+        pair.now = pair.now.after(wait_ms - 1);
+        pair.primary.handle(Input::Tick, pair.now);
+        assert_eq!(pair.resyncs(), 0);
+        pair.now = pair.now.after(1);
+        pair.primary.handle(Input::Tick, pair.now);
     }
 }
 
