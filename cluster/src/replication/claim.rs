@@ -75,6 +75,8 @@ impl<P: Piece> Replication<P> {
                 }
                 Fit::Next => self.deferred.insert(group),
                 Fit::Known => peer.acks.insert(group),
+                // The primary streams, so it has cancelled that resync and ignores its result.
+                Fit::Gap if held.is_saving() => self.deferred.insert(group),
                 Fit::Gap if self.deferred.contains(group) => {}
                 Fit::Gap if held.asked.is_none_or(|at| now.since(at) >= ASK_RETRY_MS) => {
                     held.asked = Some(now);

@@ -232,7 +232,9 @@ impl<P: Piece> Replication<P> {
         if have.epoch < led.epoch {
             return;
         }
-        let (base, last, epoch) = (led.base, led.last, led.epoch);
+        // A resync can end with records that have not been passed in yet.
+        let last = led.last.max(self.acked_by(from, group).unwrap_or_default());
+        let (base, epoch) = (led.base, led.epoch);
         let continues = |at: &Position| at.epoch == epoch && at.seq <= last || Some(*at) == base;
         let at = have.position.filter(|at| continues(at) || self.tries_catch_up(from, group, *at));
         // A replica also reports after a failed resync, which must not end the back-off.
@@ -243,7 +245,7 @@ impl<P: Piece> Replication<P> {
             return;
         }
         match backing_off.zip(self.peers.get_mut(&from).and_then(|peer| peer.link(group))) {
-            Some((before, link)) => (link.state, link.failures) = (before.state, before.failures),
+            Some((before, link)) => *link = before,
             None => self.queue_resync(from, group, now),
         }
     }

@@ -168,6 +168,9 @@ impl<P: Piece> Replication<P> {
                 let held = &mut self.groups[usize::from(group.number())];
                 let is_settled = held.follows(node) && held.have(group).is_some();
                 peer.acks.remove(group);
+                if held.is_saving() {
+                    peer.unstored.insert(group);
+                }
                 let Some(mut acked) = held.acked(group).filter(|_| is_settled) else { continue };
                 let durable = durable(group);
                 if durable < acked.seq && !Mutant::AckBeforeSync.is_on() {
@@ -284,7 +287,7 @@ impl<P: Piece> Replication<P> {
             self.outputs.push_back(Output::Save(end.group, end.id));
         } else {
             self.refuse_resync(primary, end.group, end.id);
-            self.ask(end.group);
+            self.ask_after_failure(end.group);
         }
     }
 
@@ -297,13 +300,25 @@ impl<P: Piece> Replication<P> {
         }
         held.transfer = Transfer::Idle;
         let Some(primary) = held.primary else { return };
-        held.is_incomplete |= !written;
-        if !abandoned {
-            let done = ResyncDone { group, id, complete: written };
-            self.outputs.push_back(Output::Send(primary, Message::ResyncDone(done)));
+        if abandoned {
+            held.is_incomplete |= !written;
+            self.ask(group);
+            return;
         }
-        // The primary ignores that message if it has cancelled the resync after sending all of it.
-        self.ask(group);
+        held.needs_resync |= !written;
+        let done = ResyncDone { group, id, complete: written };
+        self.outputs.push_back(Output::Send(primary, Message::ResyncDone(done)));
+        if !written {
+            self.ask_after_failure(group);
+        }
+    }
+
+    /// Requests another resync, because the primary ignores the failure of one that it has
+    /// cancelled. Older primaries would retry without a back-off, so they are not asked.
+    fn ask_after_failure(&mut self, group: Group) {
+        if self.reports_progress {
+            self.ask(group);
+        }
     }
 
     /// Applies a configuration in which this node does not lead the group. It follows `primary` if

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::replication::{Numbers, Pair, at, member};
+use cluster::features::PROTOCOLS;
 use cluster::message::{Have, Message, ResyncBegin, ResyncDone, ResyncEnd, STREAM_SALT};
 use cluster::node::Member;
 use cluster::record::frame::FrameWriter;
@@ -21,7 +22,10 @@ struct Copy {
 
 impl Copy {
     fn at(seq: u64) -> Copy {
-        let pair = Pair::formed();
+        Copy::of(&Pair::formed(), seq)
+    }
+
+    fn of(pair: &Pair, seq: u64) -> Copy {
         let (group, primary, now) = (pair.group, member(1), pair.now);
         let mut replica = Replication::new(pair.replica, [(group, at(1, seq))], 1000);
         replica.handle(Input::Applied(&pair.state), now);
@@ -177,31 +181,75 @@ fn a_copy_is_told_once_it_is_on_disk() {
     }
 }
 
+/// A replica that is saving resync 3, which ended with record 20.
+fn saving(mut copy: Copy) -> Copy {
+    copy.begins(3);
+    let end = copy.end(3, 20);
+    copy.hears(Message::ResyncEnd(end));
+    asked(&mut copy);
+    copy.replica.handle(Input::Verified(end, true), copy.now);
+    copy
+}
+
+fn skip_records(copy: &mut Copy) {
+    copy.replica.defer(&[copy.group].into_iter().collect());
+}
+
 #[test]
-fn a_replica_reports_its_position_after_a_resync_that_the_primary_may_have_cancelled() {
-    for (matches, written) in [(true, true), (true, false), (false, true)] {
-        let mut copy = Copy::at(7);
-        let (group, end, now) = (copy.group, copy.end(3, 20), copy.now);
+fn records_that_are_missed_during_a_save_are_requested_afterwards() {
+    let gap = |copy: &mut Copy| assert!(!copy.takes_record(25));
+    for (miss, asks) in [(skip_records as fn(&mut Copy), true), (gap, true), (|_| {}, false)] {
+        let mut copy = saving(Copy::at(7));
+        miss(&mut copy);
+        copy.replica.resume(|_| true);
+        assert!(asked(&mut copy).is_none());
+
+        copy.replica.handle(Input::Saved(copy.group, 3, true), copy.now);
+        copy.replica.resume(|_| true);
+        assert_eq!(asked(&mut copy).map(|it| it.position), asks.then_some(Some(at(1, 20))));
+    }
+}
+
+#[test]
+fn a_synchronous_record_that_arrives_during_a_save_is_acknowledged_afterwards() {
+    let mut pair = Pair::formed();
+    pair.state.settings.extended.sync_databases = [pair.group.database()].into_iter().collect();
+    let mut copy = saving(Copy::of(&pair, 7));
+    let stored = |copy: &mut Copy| {
+        copy.replica.report_stored(|_| Seq(u64::MAX));
+        std::iter::from_fn(|| copy.replica.poll()).find_map(|output| match output {
+            Output::Send(_, Message::Stored(list)) => Some(list[0].seq),
+            _ => None,
+        })
+    };
+    assert!(copy.takes_record(21));
+    assert_eq!(stored(&mut copy), None);
+    copy.replica.handle(Input::Saved(copy.group, 3, true), copy.now);
+    assert_eq!(stored(&mut copy), Some(Seq(21)));
+}
+
+#[test]
+fn a_replica_asks_again_after_a_wrong_digest_or_a_failed_save() {
+    for (matches, protocol) in [(true, PROTOCOLS.max), (false, PROTOCOLS.max), (false, 15)] {
+        let mut pair = Pair::formed();
+        pair.state.protocol = protocol;
+        let mut copy = Copy::of(&pair, 7);
+        let end = copy.end(3, 20);
         copy.begins(3);
         copy.hears(Message::ResyncEnd(end));
-        assert_eq!(asked(&mut copy).expect("its first report").position, Some(at(1, 7)));
-        copy.replica.handle(Input::Verified(end, matches), now);
-        copy.replica.handle(Input::Saved(group, 3, written), now);
-        let position = (matches && written).then(|| at(1, 20));
-        assert_eq!(asked(&mut copy).expect("a report").position, position);
+        asked(&mut copy);
+        copy.replica.handle(Input::Verified(end, matches), copy.now);
+        copy.replica.handle(Input::Saved(copy.group, 3, false), copy.now);
+        let request = asked(&mut copy).map(|it| it.position);
+        assert_eq!(request, (protocol == PROTOCOLS.max).then_some(None));
     }
 }
 
 #[test]
 fn a_request_outlasts_a_save_that_another_resync_has_interrupted() {
-    let mut copy = Copy::at(7);
-    let (group, end, now) = (copy.group, copy.end(3, 20), copy.now);
-    copy.begins(3);
-    copy.hears(Message::ResyncEnd(end));
-    copy.replica.handle(Input::Verified(end, true), now);
-    copy.replica.defer(&[group].into_iter().collect());
+    let mut copy = saving(Copy::at(7));
+    skip_records(&mut copy);
     copy.replica.resume(|_| true);
-    assert!(asked(&mut copy).is_none());
     copy.begins(4);
     copy.replica.resume(|_| true);
     assert_eq!(asked(&mut copy).expect("a request").position, None, "the save may have failed");

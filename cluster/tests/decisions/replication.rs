@@ -319,6 +319,18 @@ fn writers_are_held_back_while_a_copy_is_far_behind_but_not_for_ever() {
 }
 
 #[test]
+fn a_report_after_a_resync_may_be_ahead_of_the_records_that_were_passed_in() {
+    let mut pair = Pair::formed();
+    pair.log(1, 1);
+    pair.has(None);
+    let (id, to, group) = (pair.started_resync().unwrap(), pair.replica.node, pair.group);
+    pair.primary.handle(Input::ResyncSent(to, group, id, at(1, 5)), pair.now);
+    pair.says(Message::ResyncDone(ResyncDone { group, id, complete: true }));
+    pair.has(Some(at(1, 5)));
+    assert_eq!((pair.resyncs(), pair.primary.acked_by(to, group)), (0, Some(Seq(5))));
+}
+
+#[test]
 fn a_report_after_a_failed_resync_does_not_end_the_back_off() {
     let mut pair = Pair::formed();
     pair.log(1, 1);
