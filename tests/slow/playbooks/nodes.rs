@@ -232,8 +232,9 @@ fn commits_stop_lagging_when_a_busy_cache_has_left_their_replica() {
         nodes.until_well();
         let mut lags_beside_the_cache = || {
             cache.send_command(&["SET", "page", &value]);
-            let lags = [(); 2].map(|()| commit_lags(&nodes, &mut queue));
-            (cache.line() == "+OK").then(|| lags != [Some(false); 2])
+            let [first, second] = [(); 2].map(|()| commit_lags(&nodes, &mut queue));
+            let is_stored = cache.line() == "+OK";
+            is_stored.then_some(first? | second?)
         };
         let what = format!("a high lag is {lags} with the cache on node {primary}");
         eventually(&what, || lags_beside_the_cache() == Some(lags));
@@ -245,7 +246,7 @@ fn commit_lags(nodes: &Nodes, client: &mut Client) -> Option<bool> {
     client.send_command(&["INCR", "jobs"]);
     let lag = || nodes.metric(1, "crabcache_sync_commit_lag_seconds");
     let sent = boot_millis();
-    let mut looks = std::iter::repeat_with(lag).take_while(|_| boot_millis() - sent < 600);
-    let was_high = looks.any(|lag| lag > 0.25);
+    let was_high =
+        std::iter::from_fn(|| (boot_millis() - sent < 600).then(lag)).any(|lag| lag > 0.25);
     client.line().starts_with(':').then_some(was_high)
 }
