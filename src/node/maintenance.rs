@@ -98,7 +98,8 @@ impl OverheadMeter {
         let sample = MemorySample {
             limit,
             resident: self.resident.bytes(),
-            data: engine.accounted_bytes() + simulation_bytes,
+            data: engine.accounted_bytes() + engine.fragmented_bytes() + simulation_bytes,
+            reserved: engine.reserved_bytes(),
             large_collections: engine.large_collection_bytes() + engine.search_bytes(),
             known: shared.scripting.runtime_bytes()
                 + shared.buffers.used()

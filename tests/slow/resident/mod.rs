@@ -80,10 +80,11 @@ fn a_node_without_a_limit_returns_the_memory_of_deleted_collections() {
 mod quiet {
     use super::phases::{Phase, Type};
     use super::{Growth, LIMIT, MEMORY, Workload, shift};
+    use crate::stalls::move_databases;
     use crabcache::clock::boot_millis;
     use testkit::acl::ok;
-    use testkit::nodes::Nodes;
-    use testkit::{Node, Rng, Slots, eventually, seed};
+    use testkit::nodes::{Nodes, answered};
+    use testkit::{Client, Node, Rng, Slots, eventually, seed};
 
     fn single_node(policy: &str) {
         let _slots = Slots::all();
@@ -126,42 +127,73 @@ mod quiet {
         }
     }
 
+    /// Writes indexed hashes, and returns their keys.
+    fn write_indexed_hashes(client: &mut Client, count: usize, dimensions: usize) -> Vec<String> {
+        let vector = format!("VECTOR FLAT 6 TYPE FLOAT32 DIM {dimensions} DISTANCE_METRIC L2");
+        ok(client, &format!("FT.CREATE all SCHEMA tags TAG text TEXT vector {vector}"));
+        let (mut random, vector) = (Rng::with_seed(seed()), "AAAA".repeat(dimensions));
+        let mut word = || format!("{:x}", random.u128(..));
+        let keys = Vec::from_iter((0..count).map(|_| word()));
+        for keys in keys.chunks(100) {
+            let lines = keys.iter().map(|key| {
+                let [tags, text] = [8, 8].map(|n| Vec::from_iter((0..n).map(|_| word())).join(","));
+                format!("HSET {key} tags {tags} text {text} vector {vector}\r\n")
+            });
+            client.send(lines.collect::<String>());
+            client.skip(100);
+        }
+        assert!(client.info("mem_search") > LIMIT / 4);
+        keys
+    }
+
+    /// The survivors keep the pages of the index resident.
+    fn delete_three_quarters(client: &mut Client, keys: &[String]) {
+        for keys in keys.chunks(4) {
+            client.run(&["DEL", &keys[0], &keys[1], &keys[2]]);
+        }
+        // The node stops checking its memory a second after the last change.
+        let end = boot_millis() + 2000;
+        eventually("a pause", || boot_millis() >= end);
+    }
+
+    fn strings(percent: usize) -> Phase {
+        Phase::Fill { kind: Type::Text, elements: 1, element_bytes: 3000, percent }
+    }
+
     #[test]
     fn indexed_hashes_and_then_strings() {
         let _slots = Slots::all();
         for policy in ["noeviction", "allkeys-lru"] {
             let node = Node::start(&[MEMORY, &format!("memory.policy={policy}")]);
             let (mut growth, mut client) = (Growth::of(node.process()), node.connect());
-            let vector = "VECTOR FLAT 6 TYPE FLOAT32 DIM 256 DISTANCE_METRIC L2";
-            ok(&mut client, &format!("FT.CREATE all SCHEMA tags TAG text TEXT vector {vector}"));
-            let (mut random, vector) = (Rng::with_seed(seed()), "A".repeat(1024));
-            let mut word = || format!("{:x}", random.u128(..));
-            let keys = Vec::from_iter((0..60_000).map(|_| word()));
-            for keys in keys.chunks(100) {
-                let lines = keys.iter().map(|key| {
-                    let [tags, text] =
-                        [8, 8].map(|n| Vec::from_iter((0..n).map(|_| word())).join(","));
-                    format!("HSET {key} tags {tags} text {text} vector {vector}\r\n")
-                });
-                client.send(lines.collect::<String>());
-                client.skip(100);
-            }
-            assert!(client.info("mem_search") > LIMIT / 4);
+            let keys = write_indexed_hashes(&mut client, 60_000, 256);
             if policy == "noeviction" {
-                // The survivors keep the pages of the index resident.
-                for keys in keys.chunks(4) {
-                    client.run(&["DEL", &keys[0], &keys[1], &keys[2]]);
-                }
-                // The node stops checking its memory a second after the last change.
-                let end = boot_millis() + 2000;
-                eventually("a pause", || boot_millis() >= end);
+                delete_three_quarters(&mut client, &keys);
             }
-            let strings =
-                Phase::Fill { kind: Type::Text, elements: 1, element_bytes: 3000, percent: 110 };
-            Workload::new(node.address().port(), LIMIT).run(strings);
+            Workload::new(node.address().port(), LIMIT).run(strings(110));
             let peak = growth.peak_bytes() as f64 / LIMIT as f64;
             assert!((0.9..=1.15).contains(&peak), "{policy}: {peak}");
         }
+    }
+
+    #[test]
+    fn the_gaps_of_an_index_and_the_backlog_for_a_dead_node_both_count() {
+        let _slots = Slots::all();
+        let mut nodes = Nodes::start(3, &[MEMORY, "memory.policy=allkeys-lru", "wal.policy=async"]);
+        // The previous primary becomes the replica.
+        [2, 1].into_iter().for_each(|node| move_databases(&nodes, node));
+        let mut growth = Growth::of(nodes.process(2));
+        let mut client = Client::connect(nodes.standalone_port(1));
+        let keys = write_indexed_hashes(&mut client, 60_000, 4);
+        delete_three_quarters(&mut client, &keys);
+        Workload::new(nodes.standalone_port(1), LIMIT).run(strings(50));
+
+        nodes.kill(1);
+        let mut client = Client::connect(nodes.standalone_port(2));
+        eventually("the failover", || answered(&mut client, &["SET", "probe", "1"]) == "+OK");
+        Workload::new(nodes.standalone_port(2), LIMIT).run(strings(200));
+        let peak = growth.peak_bytes() as f64 / LIMIT as f64;
+        assert!((0.9..=1.15).contains(&peak), "{peak}");
     }
 
     #[test]

@@ -74,7 +74,7 @@ pub struct Fragmentation {
 struct PresumedGaps {
     /// Its size in the last sample.
     heap_data: u64,
-    /// What it has freed and not taken again, as far as the slack has shown it ever since.
+    /// What it has freed and not taken again, capped by the lowest excess slack since then.
     freed: u64,
     peak: ResidentPeak,
     /// The part of it that counts against the limit.

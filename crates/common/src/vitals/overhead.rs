@@ -20,9 +20,11 @@ pub struct MemorySample {
     pub limit: u64,
     /// Anonymous resident memory beyond that of the idle process.
     pub resident: u64,
-    /// What the engine counts.
+    /// What the engine counts, including gaps between heap data.
     pub data: u64,
-    /// The part of it in large collections, which live in the general allocator.
+    /// Free memory that the databases with data may not use.
+    pub reserved: u64,
+    /// The part of the data in large collections, which live in the general allocator.
     pub large_collections: u64,
     /// Script runtimes, connection buffers and unread messages.
     pub known: u64,
@@ -53,7 +55,8 @@ impl Overhead {
 
         let sustained = self.recent.iter().copied().min().unwrap_or(0);
         // A node that has evicted nothing yet, or cannot, keeps most of its limit for data.
-        let is_full = evicts && data + self.bytes >= limit - limit / FULL_FREE_PART;
+        let is_full =
+            evicts && data + sample.reserved + self.bytes >= limit - limit / FULL_FREE_PART;
         let most = if is_full { limit } else { self.bytes.max(limit / OVERHEAD_EARLY_PART) };
         let counts_all = sample.owns_process && counts_measured_memory(limit);
         let explained = if counts_all { limit } else { known + large_collections / SLACK_PART };
@@ -133,6 +136,12 @@ mod tests {
         assert_eq!(settle(&mut Overhead::default(), sample(1400, 1000)), 75);
         let refusing = MemorySample { evicts: false, ..sample(1500, 1200) };
         assert_eq!(settle(&mut Overhead::default(), refusing), 75);
+    }
+
+    #[test]
+    fn a_node_is_full_if_only_reserved_memory_is_free() {
+        let reserving = MemorySample { reserved: 150 * MIB, ..sample(1400, 1000) };
+        assert_eq!(settle(&mut Overhead::default(), reserving), 325);
     }
 
     #[test]

@@ -148,16 +148,21 @@ impl Engine {
         self.pool.turnover.notify_at.store(self.turnover_bytes().saturating_add(bytes), Relaxed);
     }
 
-    /// Has the callback also run once the data has grown by this much, or not for `None`.
+    /// Has the callback also run once the data has grown by this much. `None` disables that.
     pub fn notify_after_growth(&self, bytes: Option<u64>) {
         let charged = bytes.map_or(0, |bytes| self.pool.charged() + bytes);
         self.pool.turnover.notify_at_charged.store(charged, Relaxed);
     }
 
-    /// Reports fragmented memory that counts against the limit. It is a part of the overhead that
-    /// [`Engine::set_overhead_bytes`] reports, so the larger of the two counts.
+    /// Reports fragmented memory that counts against the limit. It is added to the overhead that
+    /// [`Engine::set_overhead_bytes`] reports.
     pub fn set_fragmented_bytes(&self, bytes: u64) {
         self.pool.set_fragmented(bytes);
+    }
+
+    /// What [`Engine::set_fragmented_bytes`] has reported.
+    pub fn fragmented_bytes(&self) -> u64 {
+        self.pool.fragmented()
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) struct Pool {
     pinned_charged: AtomicU64,
     /// … and a bit for each of those that has taken anything, at its number.
     pinned_in_use: AtomicU32,
-    /// Memory outside the engine that counts against the limit.
+    /// Memory outside the engine that counts against the limit, other than gaps.
     overhead: AtomicU64,
     /// Gaps in the general allocator that count against the limit.
     fragmented: AtomicU64,
@@ -188,11 +188,18 @@ impl Pool {
     pub(super) fn overhead(&self) -> u64 {
         let limit = self.limit();
         let measured = self.overhead.load(Relaxed).min(limit / OVERHEAD_PART);
-        let all = measured.max(self.fragmented.load(Relaxed)) + self.clients.total();
+        let all = measured + self.fragmented() + self.clients.total();
         all.min(limit - limit / DATA_PART_MIN)
     }
 
+    pub(super) fn fragmented(&self) -> u64 {
+        self.fragmented.load(Relaxed)
+    }
+
+    /// New gaps may have been measured as other overhead, and must not count twice.
     pub(super) fn set_fragmented(&self, bytes: u64) {
+        let new = bytes.saturating_sub(self.fragmented());
+        self.overhead.update(Relaxed, Relaxed, |other| other.saturating_sub(new));
         self.fragmented.store(bytes, Relaxed);
     }
 

@@ -102,6 +102,15 @@ impl Engine {
         caches.map(|share| share.weight()).sum::<u64>() >= self.pool.limit() / OVERHEAD_PART
     }
 
+    /// The free memory that is kept for database 0 while other databases hold data.
+    #[doc(hidden)]
+    pub fn reserved_bytes(&self) -> u64 {
+        match self.pool.is_shared() {
+            true => self.pool.spread_shortfall().max(0).unsigned_abs(),
+            false => 0,
+        }
+    }
+
     /// How much memory a database could get on this node, replicas included, by the sizes at the
     /// last [`Engine::rebalance`]; `None` without a memory limit. Takes no lock of a shard.
     pub fn share_bytes(&self, database: Database) -> Option<u64> {

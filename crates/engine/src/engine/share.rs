@@ -393,6 +393,17 @@ mod tests {
     }
 
     #[test]
+    fn gaps_count_beside_other_overhead_but_not_twice() {
+        let pool = pool(1200);
+        pool.set_overhead(200);
+        pool.set_fragmented(150);
+        assert_eq!(pool.free(), 1000);
+        pool.set_fragmented(400);
+        pool.set_overhead(100);
+        assert_eq!(pool.free(), 700);
+    }
+
+    #[test]
     fn replicas_that_arrive_while_the_ceiling_is_computed_raise_it() {
         let pool = pool(1000);
         let spread = share(&pool, 0);
