@@ -83,11 +83,13 @@ impl Compactor {
     /// Measures the node's memory, and reports what is fragmented.
     fn sample(&mut self) -> HeapSample {
         let engine = &self.shared.engine;
+        let other_overhead = engine.overhead_bytes().saturating_sub(engine.fragmented_bytes());
         let sample = HeapSample {
             limit: engine.max_memory(),
             resident: self.resident.bytes(),
             accounted: engine.accounted_bytes(),
             heap_data: engine.heap_data_bytes(),
+            unavailable: other_overhead + engine.reserved_bytes(),
             turnover: engine.collection_turnover_bytes(),
         };
         // Loading must not evict for the sake of its own buffers.

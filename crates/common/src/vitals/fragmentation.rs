@@ -18,6 +18,8 @@ pub struct HeapSample {
     pub accounted: u64,
     /// The part of it in the general allocator: large collections, indexes and tables of clients.
     pub heap_data: u64,
+    /// The part of the limit that is reserved, or taken by overhead other than gaps.
+    pub unavailable: u64,
     /// By how much the large collections have grown and shrunk so far.
     pub turnover: u64,
 }
@@ -91,7 +93,8 @@ impl Fragmentation {
         let limit = sample.limit.unwrap_or(0);
         let growth = peak.growth(sample.resident, limit);
         if growth > 0 {
-            let without_eviction = limit.saturating_sub(sample.accounted).max(*counted);
+            let without_eviction =
+                limit.saturating_sub(sample.accounted + sample.unavailable).max(*counted);
             *counted = without_eviction + EVICTED_GROWTH_TIMES * growth;
         }
         *counted = sample.excess().min(*freed).min(*counted);
@@ -160,7 +163,13 @@ mod tests {
     /// A node of 640 MiB, of which 40 are not counted. A step is 10 MiB.
     fn sample(resident: u64, accounted: u64, turnover: u64) -> HeapSample {
         let [resident, accounted, turnover] = [resident, accounted, turnover].map(|it| it * MIB);
-        HeapSample { limit: Some(640 * MIB), resident, accounted, heap_data: 0, turnover }
+        HeapSample {
+            limit: Some(640 * MIB),
+            resident,
+            accounted,
+            turnover,
+            ..HeapSample::default()
+        }
     }
 
     fn returnable(mib: u64) -> Gaps {
@@ -220,6 +229,16 @@ mod tests {
         // The node has evicted for the first 40 MiB, which has left 40 more.
         let small_peak = [(680, 640, 600), (720, 640, 560), (720, 600, 520), (721, 600, 519)];
         assert_eq!(counted_without_a_pass(small_peak), [0, 40, 40, 48]);
+    }
+
+    #[test]
+    fn memory_that_other_overhead_has_taken_is_not_free_for_gaps() {
+        let mut state = Fragmentation::default();
+        state.observe(&HeapSample { heap_data: 600 * MIB, ..sample(680, 640, 1) });
+        let after_evictions =
+            HeapSample { heap_data: 500 * MIB, unavailable: 100 * MIB, ..sample(681, 540, 1) };
+        state.observe(&after_evictions);
+        assert_eq!(state.counted_bytes(&after_evictions), 8 * MIB);
     }
 
     #[test]
