@@ -187,6 +187,11 @@ impl<'a> Share<'a> {
         is_low(self.free_in_node(), self.pool.limit()) || is_low(self.free_below_cap(), self.cap())
     }
 
+    /// Whether the node is loading its data under a memory limit.
+    pub(super) fn is_loading(self) -> bool {
+        self.pool.is_loading()
+    }
+
     /// Whether the node is loading a log and has not used up the debt that it tolerates for that.
     pub(super) fn is_tolerating_debt(self) -> bool {
         let tolerated = self.pool.tolerated_debt();

@@ -277,6 +277,23 @@ fn a_build_on_a_full_node_evicts_or_waits_for_memory() {
 }
 
 #[test]
+fn documents_that_are_written_during_a_build_count_with_their_index_at_once() {
+    let count = request(TAGS, "*", "LIMIT 0 0");
+    for policy in [Policy::NoEviction, Policy::AllKeysLru] {
+        let [building, built] = [(); 2].map(|()| limited(policy));
+        [&building, &built].into_iter().for_each(|engine| define(engine, &[TAGS]));
+        upkeep(&built, NOW);
+        let [during, after] = [&building, &built].map(fill);
+        assert!(during < after + after / 10, "{policy:?}: {during} and {after} documents");
+
+        building.set_limits(Some(8 * LIMIT), None);
+        upkeep(&building, NOW);
+        let (found, _) = search(&building, &count, NOW);
+        assert_eq!(command(&building, "dbsize"), Reply::Integer(found as i64));
+    }
+}
+
+#[test]
 fn indexes_and_large_hashes_count_towards_what_replicas_can_hold() {
     let used = [(&[TAGS][..], 1000), (&[], 20_000)].map(|(indexes, bytes)| {
         let engine = Engine::new(&EngineOptions { shards: 1, ..Default::default() });

@@ -1,9 +1,10 @@
 //! Fills a new search index with the keys that a shard already has, in bounded steps.
 //!
-//! Writes update only the keys that the build has passed. No step runs while a node loads its data,
-//! so an index never takes memory that the data needs at a restart.
+//! Writes always update the keys that the build has passed. No step runs while a node loads its
+//! data, so an index never takes memory that the data needs at a restart.
 
 use crate::command::Time;
+use crate::engine::pool::NO_LIMIT;
 use crate::engine::{Full, Key, Store};
 use crate::limits::{INDEX_BUILD_BYTES_MAX, INDEX_DOCUMENT_WORK_BYTES, INDEX_NAME_WORK_BYTES};
 
@@ -29,6 +30,15 @@ impl Build {
 }
 
 impl Store {
+    /// Whether a write indexes its key although a build has not passed it. Otherwise a primary with
+    /// a slow build would accept more documents than a replica with a complete index can hold.
+    pub(super) fn may_index_ahead_of_builds(&self) -> bool {
+        let share = self.share();
+        share.bound() != NO_LIMIT
+            && !share.is_loading()
+            && (share.evicts_all() || share.debt() == 0)
+    }
+
     /// Performs a step of the first build that can continue, and returns whether there was one.
     pub(in crate::engine::store) fn build_indexes_step(&mut self, now: Time) -> bool {
         (0..self.search.entries.len()).any(|at| {

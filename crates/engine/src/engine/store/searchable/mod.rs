@@ -155,8 +155,10 @@ impl Store {
     /// Indexes a collection without the fields that have expired by `now`.
     pub(super) fn index_live_fields(&mut self, key: &Key<'_>, now: Time) {
         let local = self.local(key.group());
+        let is_building = self.search.entries.iter().any(|entry| entry.build.is_some());
+        let is_early = is_building && self.may_index_ahead_of_builds();
         self.index_key(key, now, |entry| {
-            entry.build.as_ref().is_none_or(|it| it.has_passed(local, key))
+            is_early || entry.build.as_ref().is_none_or(|it| it.has_passed(local, key))
         });
     }
 
