@@ -373,13 +373,13 @@ fn a_drain_keeps_the_copies_that_only_a_lost_node_could_take() {
 #[cfg(debug_assertions)]
 fn mutants_of_the_waits_in_failovers_and_drains_are_caught() {
     use crate::expect_caught;
-    use cluster::mutant::Mutant::*;
+    use cluster::mutant::Mutant;
     expect_caught(
-        &[LatePositionIsIgnored, SilentReplicaBlocksFailover],
+        &[Mutant::LatePositionIsIgnored, Mutant::SilentReplicaBlocksFailover],
         a_failover_waits_for_a_silent_node_only_for_a_while,
     );
     expect_caught(
-        &[DrainDropsNeededCopy],
+        &[Mutant::DrainDropsNeededCopy],
         a_drain_keeps_the_copies_that_only_a_lost_node_could_take,
     );
 }

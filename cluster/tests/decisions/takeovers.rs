@@ -236,38 +236,45 @@ fn a_primary_keeps_a_running_replica_in_sync_while_it_cannot_accept_writes() {
 #[cfg(debug_assertions)]
 fn mutants_of_these_decisions_are_caught() {
     use crate::expect_caught;
-    use cluster::mutant::Mutant::*;
+    use cluster::mutant::Mutant;
     expect_caught(
-        &[ShorterLogSucceeds, FaultyReplicaSucceeds, FaultyVotersAllowTakeover],
+        &[
+            Mutant::ShorterLogSucceeds,
+            Mutant::FaultyReplicaSucceeds,
+            Mutant::FaultyVotersAllowTakeover,
+        ],
         a_failing_primary_is_replaced_only_by_a_sound_replica_with_the_most_records,
     );
     expect_caught(
-        &[TakeoverIgnoresLearners],
+        &[Mutant::TakeoverIgnoresLearners],
         a_learner_with_more_records_than_the_replica_replaces_a_failing_primary,
     );
     expect_caught(
-        &[CutOffPrimaryAwaitsSoundReplica],
+        &[Mutant::CutOffPrimaryAwaitsSoundReplica],
         a_faulty_replica_replaces_a_primary_that_is_cut_off_only_if_it_has_more_records,
     );
     expect_caught(
-        &[SidelinedPrimaryWaits],
+        &[Mutant::SidelinedPrimaryWaits],
         a_sidelined_primary_does_not_wait_for_a_successor_that_is_down,
     );
     expect_caught(
-        &[RepairsComeFirst],
+        &[Mutant::RepairsComeFirst],
         groups_leave_sidelined_primaries_before_replicas_are_rebuilt,
     );
-    expect_caught(&[FaultyLeaderStays], a_faulty_leader_with_a_broken_link_yields_to_an_equal);
     expect_caught(
-        &[OnlyBestVoterChallenges],
+        &[Mutant::FaultyLeaderStays],
+        a_faulty_leader_with_a_broken_link_yields_to_an_equal,
+    );
+    expect_caught(
+        &[Mutant::OnlyBestVoterChallenges],
         the_voters_that_are_better_than_the_leader_challenge_it_in_turn,
     );
     expect_caught(
-        &[LeaselessRemovesReplicas],
+        &[Mutant::LeaselessRemovesReplicas],
         a_primary_keeps_its_replica_in_sync_until_it_is_sure_of_its_lease,
     );
     expect_caught(
-        &[StalledPrimaryKeepsReplicas, OutdatedRemovalIsProposed],
+        &[Mutant::StalledPrimaryKeepsReplicas, Mutant::OutdatedRemovalIsProposed],
         a_primary_keeps_a_running_replica_in_sync_while_it_cannot_accept_writes,
     );
 }
