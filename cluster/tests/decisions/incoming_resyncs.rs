@@ -46,7 +46,7 @@ impl Copy {
         ResyncEnd { group, id, position, time, counted: time, items: 0, digest: 0 }
     }
 
-    /// A record comes; whether it is to be carried out.
+    /// Delivers a record, and returns whether the replica applies it.
     fn takes_record(&mut self, seq: u64) -> bool {
         let (mut bytes, mut applied) = (Vec::new(), false);
         let mut frame = FrameWriter::begin(&mut bytes, STREAM_SALT);
@@ -62,7 +62,7 @@ impl Copy {
         applied
     }
 
-    /// Whether its sender is told that the copy is of no use.
+    /// Whether the replica tells the primary that it has refused this resync.
     fn is_refused(&mut self, id: u64) -> bool {
         let done = ResyncDone { group: self.group, id, complete: false };
         let told = Output::Send(self.primary.node, Message::ResyncDone(done));
@@ -87,7 +87,7 @@ fn what_a_node_had_counts_until_the_new_copy_is_whole() {
     assert_eq!(copy.replica.position(group), Some(at(1, 7)));
     copy.replica.handle(Input::Verified(end, true), now);
     assert_eq!(copy.replica.position(group), Some(at(1, 20)));
-    // What had to go before is not there any more.
+    // A replica that has dropped its old data has no position.
     copy.begins(4);
     copy.replica.void(group);
     assert_eq!(copy.replica.position(group), None);
@@ -103,7 +103,7 @@ fn a_copy_of_which_parts_are_missing_is_not_gone_on_with() {
     assert!(!copy.replica.takes_chunk(primary.node, group, 3));
     copy.replica.handle(Input::PeerUp(primary), copy.now);
     copy.hears(Message::ResyncEnd(copy.end(3, 20)));
-    // Whoever sent it hears that, and does not wait.
+    // The refusal tells the primary to stop waiting.
     assert!(copy.is_refused(3));
     copy.hears(Message::ResyncEnd(copy.end(3, 20)));
     assert!(!copy.is_to_be_verified());
@@ -150,7 +150,7 @@ fn who_lacks_items_asks_for_all_of_them_and_counts_meanwhile() {
     copy.replica.handle(Input::Verified(end, true), now);
     copy.replica.handle(Input::PeerDown(primary.node), now);
     copy.replica.handle(Input::PeerUp(primary), now);
-    // It has it, but not on disk: that it says to nobody who would count it.
+    // The replica has the data, but does not report its position until it is on disk.
     assert_eq!(copy.replica.position(group), Some(at(1, 20)));
     assert!(asked(&mut copy).is_none());
     copy.replica.handle(Input::Saved(group, 3, true), now);
@@ -160,7 +160,7 @@ fn who_lacks_items_asks_for_all_of_them_and_counts_meanwhile() {
 #[test]
 fn a_copy_is_told_once_it_is_on_disk() {
     for written in [true, false] {
-        let mut copy = Copy::at(7);
+        let mut copy = saving(Copy::at(7));
         let (group, now) = (copy.group, copy.now);
         let done = |copy: &mut Copy| {
             let outputs: Vec<Output> = std::iter::from_fn(|| copy.replica.poll()).collect();
@@ -169,10 +169,6 @@ fn a_copy_is_told_once_it_is_on_disk() {
                 _ => None,
             })
         };
-        copy.begins(3);
-        let end = copy.end(3, 20);
-        copy.hears(Message::ResyncEnd(end));
-        copy.replica.handle(Input::Verified(end, true), now);
         assert_eq!(done(&mut copy), None);
         copy.replica.handle(Input::Saved(group, 2, true), now);
         assert_eq!(done(&mut copy), None, "that was another one");
