@@ -86,6 +86,7 @@ pub enum Mutant {
     OutdatedRemovalIsProposed,
     EachAttemptIsAFault,
     OnlyWithdrawalsBackOff,
+    AbsenceRepairsLink,
 }
 
 thread_local! {

@@ -22,6 +22,9 @@ const UNANSWERED_MAX: u32 = 30;
 const RECENT_PROBES: u32 = 8;
 /// The replies that prove a link without losses. Each unanswered probe requires two more.
 const PROOF_REPLIES: u64 = 3;
+/// A broken link stays broken if its node counts as down for fewer heartbeats than this. Lost
+/// heartbeats cause such short absences, and finding the link broken again would take seconds.
+const ABSENCE_HEARTBEATS: u64 = 30;
 
 /// This node's data links to some replication partners.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +32,8 @@ pub(super) struct DataLinks {
     up: BTreeMap<NodeId, Link>,
     /// Replies on these show that a node still runs, although it counts as down.
     down: BTreeMap<NodeId, Link>,
+    /// Broken links to nodes that have just gone down, kept in case they return soon.
+    suspended: BTreeMap<NodeId, Link>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -88,14 +93,22 @@ impl Link {
 }
 
 impl DataLinks {
-    /// Chooses the links to watch. A node that goes down or comes up starts with a clean record.
+    /// Chooses the links to watch. A node that goes down or comes up starts with a clean record,
+    /// unless it returns to a broken link after a short absence.
     pub(super) fn follow(&mut self, cluster: &Published) {
-        let before = std::mem::take(self);
+        let DataLinks { up: mut earlier, down, mut suspended } = std::mem::take(self);
         let Some(me) = cluster.me else { return };
+        earlier.append(&mut suspended);
         // A broken link stays watched when its groups have moved away, or they would move back.
-        let broken = before.up.iter().filter(|(node, it)| {
+        let broken = earlier.iter().filter(|(node, it)| {
             it.broken_since.is_some() && cluster.state.member(**node).is_some()
         });
+        let absent = broken.clone().filter(|(node, _)| cluster.down.contains(node));
+        if !Mutant::AbsenceRepairsLink.is_on() {
+            // Replies during the absence must not count as a proof that begins later.
+            let without_replies = |link: &Link| Link { replies: None, fresh_replies: 0, ..*link };
+            suspended.extend(absent.map(|(node, link)| (*node, without_replies(link))));
+        }
         let broken: BTreeSet<NodeId> = broken.map(|(node, _)| *node).collect();
         let partners = &cluster.state.partners(me.node) - &broken;
         let watched = |known: &BTreeMap<NodeId, Link>, is_down| {
@@ -105,7 +118,7 @@ impl DataLinks {
             let link = |node: &NodeId| (*node, known.get(node).copied().unwrap_or_default());
             nodes.take(WATCHED_MAX).map(link).collect()
         };
-        *self = DataLinks { up: watched(&before.up, false), down: watched(&before.down, true) };
+        *self = DataLinks { up: watched(&earlier, false), down: watched(&down, true), suspended };
     }
 
     /// Takes the number of each node's replies so far, and returns the nodes that are due for a
@@ -117,6 +130,7 @@ impl DataLinks {
         heartbeat_ms: u64,
         now: Millis,
     ) -> Vec<NodeId> {
+        self.suspended.retain(|_, link| now.since(link.probed) < ABSENCE_HEARTBEATS * heartbeat_ms);
         let mut due = Vec::new();
         for (links, is_up) in [(&mut self.up, true), (&mut self.down, false)] {
             for (&node, link) in links {

@@ -224,6 +224,27 @@ fn single_cut_link_is_reported_and_causes_no_failover() {
 }
 
 #[test]
+fn broken_link_stays_broken_through_a_short_absence_only() {
+    for (absence_ms, is_remembered) in [(200, true), (2500, true), (3500, false)] {
+        let mut world = World::new(3, 2);
+        let reports_link = |world: &World| !world.nodes[&id(1)].reports.own.broken_links.is_empty();
+        world.can_commit = false;
+        world.cut_link(1, 2);
+        world.run(5000);
+        for _ in 0..absence_ms / STEP_MS {
+            world.cluster.down.insert(id(2));
+            world.run(STEP_MS);
+            assert!(!reports_link(&world), "only links to nodes that are up are reported");
+        }
+        world.run(STEP_MS);
+        assert_eq!(reports_link(&world), is_remembered, "{absence_ms} ms");
+        world.heal();
+        world.run(1000);
+        assert!(!reports_link(&world), "{absence_ms} ms");
+    }
+}
+
+#[test]
 fn slow_links_and_time_without_cpu_are_no_fault() {
     let mut world = World::new(3, 2);
     world.reply_every = 25;
@@ -339,9 +360,12 @@ fn group_is_handed_over_only_to_a_node_that_is_fit() {
 
 #[test]
 #[cfg(debug_assertions)]
-fn mutants_of_the_back_off_are_caught() {
+fn mutants_are_caught() {
     use crate::expect_caught;
-    use cluster::mutant::Mutant::{EachAttemptIsAFault, OnlyWithdrawalsBackOff};
+    use cluster::mutant::Mutant::{
+        AbsenceRepairsLink, EachAttemptIsAFault, OnlyWithdrawalsBackOff,
+    };
+    expect_caught(&[AbsenceRepairsLink], broken_link_stays_broken_through_a_short_absence_only);
     expect_caught(&[EachAttemptIsAFault], repeated_attempts_during_one_fault_count_once);
     expect_caught(
         &[OnlyWithdrawalsBackOff],
