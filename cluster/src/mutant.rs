@@ -87,6 +87,13 @@ pub enum Mutant {
     EachAttemptIsAFault,
     OnlyWithdrawalsBackOff,
     AbsenceRepairsLink,
+    SaveHidesGap,
+    SaveDropsRequest,
+    SaveDropsAcknowledgement,
+    InterruptedSaveCounts,
+    FailedResyncIsNotRepeated,
+    ResyncEndIsUnknown,
+    ReportEndsBackOff,
 }
 
 thread_local! {

@@ -76,7 +76,9 @@ impl<P: Piece> Replication<P> {
                 Fit::Next => self.deferred.insert(group),
                 Fit::Known => peer.acks.insert(group),
                 // The primary streams, so it has cancelled that resync and ignores its result.
-                Fit::Gap if held.is_saving() => self.deferred.insert(group),
+                Fit::Gap if held.is_saving() && !Mutant::SaveHidesGap.is_on() => {
+                    self.deferred.insert(group);
+                }
                 Fit::Gap if self.deferred.contains(group) => {}
                 Fit::Gap if held.asked.is_none_or(|at| now.since(at) >= ASK_RETRY_MS) => {
                     held.asked = Some(now);
@@ -113,7 +115,7 @@ impl<P: Piece> Replication<P> {
     /// Requests the skipped records of the groups that can take them now.
     pub fn resume(&mut self, mut is_ready: impl FnMut(Group) -> bool) {
         for group in self.deferred.clone().iter().filter(|group| is_ready(*group)) {
-            if !self.held(group).is_saving() {
+            if !self.held(group).is_saving() || Mutant::SaveDropsRequest.is_on() {
                 self.deferred.remove(group);
                 self.ask(group);
             }

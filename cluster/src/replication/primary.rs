@@ -233,13 +233,15 @@ impl<P: Piece> Replication<P> {
             return;
         }
         // A resync can end with records that have not been passed in yet.
-        let last = led.last.max(self.acked_by(from, group).unwrap_or_default());
+        let acked = self.acked_by(from, group).filter(|_| !Mutant::ResyncEndIsUnknown.is_on());
+        let last = led.last.max(acked.unwrap_or_default());
         let (base, epoch) = (led.base, led.epoch);
         let continues = |at: &Position| at.epoch == epoch && at.seq <= last || Some(*at) == base;
         let at = have.position.filter(|at| continues(at) || self.tries_catch_up(from, group, *at));
         // A replica also reports after a failed resync, which must not end the back-off.
         let is_backing_off = |link: &&Link| matches!(link.state, LinkState::Queued(at) if at > now);
-        let backing_off = self.link(from, group).filter(is_backing_off).cloned();
+        let link = self.link(from, group).filter(|_| !Mutant::ReportEndsBackOff.is_on());
+        let backing_off = link.filter(is_backing_off).cloned();
         self.unlink(from, group, now);
         if at.is_some_and(|at| self.stream(from, group, at.seq, now)) {
             return;

@@ -168,7 +168,7 @@ impl<P: Piece> Replication<P> {
                 let held = &mut self.groups[usize::from(group.number())];
                 let is_settled = held.follows(node) && held.have(group).is_some();
                 peer.acks.remove(group);
-                if held.is_saving() {
+                if held.is_saving() && !Mutant::SaveDropsAcknowledgement.is_on() {
                     peer.unstored.insert(group);
                 }
                 let Some(mut acked) = held.acked(group).filter(|_| is_settled) else { continue };
@@ -211,7 +211,7 @@ impl<P: Piece> Replication<P> {
         };
         if is_wanted && !is_outdated && held.follows(from) && held.epoch == begin.epoch {
             // The result of a save is no longer awaited, so its position must not be reported.
-            held.needs_resync |= held.is_saving();
+            held.needs_resync |= held.is_saving() && !Mutant::InterruptedSaveCounts.is_on();
             // Keep the old data until the resync is complete: it may be the last replica.
             held.transfer = Transfer::Receiving { id: begin.id };
             held.requested_discard = None;
@@ -316,7 +316,7 @@ impl<P: Piece> Replication<P> {
     /// Requests another resync, because the primary ignores the failure of one that it has
     /// cancelled. Older primaries would retry without a back-off, so they are not asked.
     fn ask_after_failure(&mut self, group: Group) {
-        if self.reports_progress {
+        if self.reports_progress && !Mutant::FailedResyncIsNotRepeated.is_on() {
             self.ask(group);
         }
     }

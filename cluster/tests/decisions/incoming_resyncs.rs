@@ -12,7 +12,7 @@ use cluster::replication::{Input, Output, Replication};
 use cluster::slot::Group;
 use cluster::time::Millis;
 
-/// The side of a replica whose copy of the group stands at a record of the primary's epoch.
+/// A replica whose position is a record of the primary's epoch.
 struct Copy {
     group: Group,
     primary: Member,
@@ -76,7 +76,7 @@ impl Copy {
 }
 
 #[test]
-fn what_a_node_had_counts_until_the_new_copy_is_whole() {
+fn the_old_position_counts_until_a_resync_is_verified() {
     let mut copy = Copy::at(7);
     let (group, primary, now) = (copy.group, copy.primary.node, copy.now);
     copy.begins(3);
@@ -95,7 +95,7 @@ fn what_a_node_had_counts_until_the_new_copy_is_whole() {
 }
 
 #[test]
-fn a_copy_of_which_parts_are_missing_is_not_gone_on_with() {
+fn a_resync_that_a_disconnection_has_interrupted_is_refused() {
     let mut copy = Copy::at(7);
     let (group, primary) = (copy.group, copy.primary);
     copy.begins(3);
@@ -112,12 +112,12 @@ fn a_copy_of_which_parts_are_missing_is_not_gone_on_with() {
 }
 
 #[test]
-fn who_gets_records_instead_of_a_copy_takes_them_and_keeps_them() {
+fn records_that_arrive_during_a_resync_are_applied_and_kept() {
     let mut copy = Copy::at(7);
     copy.begins(3);
     // The primary was asked again, and found the records.
     assert!(copy.takes_record(8) && copy.takes_record(9));
-    // Or they were on their way when it gave up on them: then it waits for what becomes of this.
+    // If they were sent before the resync began, the primary still waits for its result.
     let (primary, group) = (copy.primary.node, copy.group);
     copy.replica.handle(Input::ResyncRefused(primary, group, 3), copy.now);
     assert!(copy.is_refused(3));
@@ -138,7 +138,7 @@ fn asked(copy: &mut Copy) -> Option<Have> {
 }
 
 #[test]
-fn who_lacks_items_asks_for_all_of_them_and_counts_meanwhile() {
+fn an_incomplete_replica_requests_a_resync_and_keeps_its_position_meanwhile() {
     let mut copy = Copy::at(7);
     let (group, primary, now) = (copy.group, copy.primary, copy.now);
     copy.replica.set_incomplete(group);
@@ -158,7 +158,7 @@ fn who_lacks_items_asks_for_all_of_them_and_counts_meanwhile() {
 }
 
 #[test]
-fn a_copy_is_told_once_it_is_on_disk() {
+fn a_resync_is_confirmed_once_it_is_on_disk() {
     for written in [true, false] {
         let mut copy = saving(Copy::at(7));
         let (group, now) = (copy.group, copy.now);
@@ -249,4 +249,27 @@ fn a_request_outlasts_a_save_that_another_resync_has_interrupted() {
     copy.begins(4);
     copy.replica.resume(|_| true);
     assert_eq!(asked(&mut copy).expect("a request").position, None, "the save may have failed");
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn mutants_are_caught() {
+    use crate::expect_caught;
+    use cluster::mutant::Mutant;
+    expect_caught(
+        &[Mutant::SaveHidesGap, Mutant::SaveDropsRequest],
+        records_that_are_missed_during_a_save_are_requested_afterwards,
+    );
+    expect_caught(
+        &[Mutant::SaveDropsAcknowledgement],
+        a_synchronous_record_that_arrives_during_a_save_is_acknowledged_afterwards,
+    );
+    expect_caught(
+        &[Mutant::FailedResyncIsNotRepeated],
+        a_replica_asks_again_after_a_wrong_digest_or_a_failed_save,
+    );
+    expect_caught(
+        &[Mutant::InterruptedSaveCounts],
+        a_request_outlasts_a_save_that_another_resync_has_interrupted,
+    );
 }

@@ -424,3 +424,18 @@ fn groups_that_are_handed_over_together_are_one_proposal() {
     }
     assert_eq!(proposed, [10]);
 }
+
+#[test]
+#[cfg(debug_assertions)]
+fn mutants_are_caught() {
+    use crate::expect_caught;
+    use cluster::mutant::Mutant;
+    expect_caught(
+        &[Mutant::ResyncEndIsUnknown],
+        a_report_after_a_resync_may_be_ahead_of_the_records_that_were_passed_in,
+    );
+    expect_caught(
+        &[Mutant::ReportEndsBackOff],
+        a_report_after_a_failed_resync_does_not_end_the_back_off,
+    );
+}
