@@ -1,13 +1,14 @@
 //! Search indexes follow every way in which items change. The crate `search` tests the queries.
 
 use crate::engine_large::{NOW, command, logging, records};
-use crate::engine_ops::{run, words};
+use crate::engine_ops::{run, run_by, words};
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::record::{Epoch, GroupTime, Seq};
 use cluster::slot::Group;
 use crabcache_engine::engine::{
-    ClientTable, Engine, EngineOptions, Followed, Payload, Policy, Query, QueryStop,
+    Access, ClientTable, Duty, Engine, EngineOptions, Followed, Payload, Policy, Query, QueryStop,
+    Reach, When,
 };
 use crabcache_protocol::command::Time;
 use crabcache_protocol::command::reply::Reply;
@@ -147,6 +148,8 @@ fn queries_equal_a_scan_on_primaries_replicas_and_restarted_nodes() {
                 define(&primary, &[HASHES, DOCUMENTS]);
             }
             for _ in 0..10 {
+                // Writes index ahead of a build only under a memory limit.
+                primary.set_limits(random.bool().then_some(1 << 30), max_items);
                 run(&primary, &words(&random_command(&mut random)), now);
                 primary.lock(random.usize(..2)).store().upkeep(now);
                 now.0 += random.u64(..10);
@@ -193,9 +196,15 @@ fn a_query_covers_only_its_groups_and_notices_when_one_leaves() {
 
 const LIMIT: u64 = 4 << 20;
 const TAGS: &str = "tags SCHEMA tags TAG";
+const ONE: Reply = Reply::Integer(1);
 
 fn limited(policy: Policy) -> Engine {
     Engine::new(&EngineOptions { shards: 2, max_memory: Some(LIMIT), policy, ..Default::default() })
+}
+
+fn index_bytes(engine: &Engine) -> u64 {
+    engine.rebalance();
+    engine.search_bytes()
 }
 
 /// Writes more than fits, in hashes whose tags are all different. Returns the number of keys.
@@ -286,11 +295,65 @@ fn documents_that_are_written_during_a_build_count_with_their_index_at_once() {
         let [during, after] = [&building, &built].map(fill);
         assert!(during < after + after / 10, "{policy:?}: {during} and {after} documents");
 
-        building.set_limits(Some(8 * LIMIT), None);
-        upkeep(&building, NOW);
+        // The build needs no memory for documents that are indexed already.
+        building.set_limits(Some(LIMIT / 2), None);
         let (found, _) = search(&building, &count, NOW);
         assert_eq!(command(&building, "dbsize"), Reply::Integer(found as i64));
     }
+}
+
+#[test]
+fn a_document_that_was_indexed_ahead_of_a_build_stays_current() {
+    let engine = limited(Policy::NoEviction);
+    define(&engine, &[TAGS]);
+    let write = |tag| {
+        for key in ["changed", "flushed"] {
+            command(&engine, &format!("hset {key} tags {tag}"));
+        }
+    };
+    write("old");
+    engine.set_limits(None, None);
+    engine.clear_group(engine.key(b"flushed").group());
+    write("new");
+    let found = |query| search(&engine, &request(TAGS, query, "LIMIT 0 0"), NOW).0;
+    assert_eq!(["@tags:{old}", "@tags:{new}"].map(found), [0, 2]);
+}
+
+#[test]
+fn small_changes_in_a_transaction_do_not_index_old_documents_beyond_the_limit() {
+    for policy in [Policy::NoEviction, Policy::AllKeysLru] {
+        let engine = limited(policy);
+        fill(&engine);
+        (0..5000).step_by(8).for_each(|key| _ = command(&engine, &format!("del {key}")));
+        let keys = (0..5000).filter(|key| command(&engine, &format!("exists {key}")) == ONE);
+        let keys = Vec::from_iter(keys);
+        upkeep(&engine, NOW);
+        define(&engine, &[TAGS]);
+        let when = When { now: NOW, duty: Duty::Any, access: Access::Counted };
+        let changed = engine.transact(Reach::All, when, |unit| {
+            unit.admit();
+            for key in &keys {
+                let change = words(&format!("hincrby {key} visits 1"));
+                let reply = run_by(&change, NOW, |it, out| unit.run(it, out).expect("locked"));
+                assert_eq!(reply, ONE, "{policy:?}");
+            }
+        });
+        assert!(changed.is_ok());
+        let bytes = index_bytes(&engine);
+        assert!(bytes < LIMIT / 3, "{policy:?}: {bytes} bytes");
+    }
+}
+
+#[test]
+fn documents_are_not_indexed_while_a_node_loads_them() {
+    let engine = limited(Policy::NoEviction);
+    engine.open_log();
+    define(&engine, &[TAGS]);
+    command(&engine, "hset loaded tags a");
+    assert_eq!(index_bytes(&engine), 0);
+    engine.start_log();
+    command(&engine, "hset written tags a");
+    assert!(index_bytes(&engine) > 0);
 }
 
 #[test]

@@ -161,6 +161,11 @@ impl Index {
         self.field_bytes = heap::buffer(&self.fields) + contents;
     }
 
+    /// Whether the key has a document that is not hidden. It may be expired or invalid.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.find(key).is_some_and(|number| !self.is_hidden(&self.documents[number]))
+    }
+
     /// Changes when a document expires. An unknown key is ignored.
     pub fn set_deadline(&mut self, key: &[u8], deadline: Option<u64>) {
         if let Some(number) = self.find(key) {

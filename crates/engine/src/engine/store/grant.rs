@@ -334,7 +334,7 @@ impl Store {
         if self.is_loading() { now.min(self.account.now) } else { now }
     }
 
-    fn is_loading(&mut self) -> bool {
+    pub(super) fn is_loading(&mut self) -> bool {
         self.journal().is_some_and(|journal| journal.is_off())
     }
 

@@ -1,10 +1,11 @@
 //! Fills a new search index with the keys that a shard already has, in bounded steps.
 //!
-//! Writes always update the keys that the build has passed. No step runs while a node loads its
-//! data, so an index never takes memory that the data needs at a restart.
+//! Writes always update the keys that the build has passed or the index contains, so every entry is
+//! current. No step runs while a node loads its data, so an index never takes memory that the data
+//! needs at a restart.
 
 use crate::command::Time;
-use crate::engine::pool::NO_LIMIT;
+use crate::engine::pool::signed;
 use crate::engine::{Full, Key, Store};
 use crate::limits::{INDEX_BUILD_BYTES_MAX, INDEX_DOCUMENT_WORK_BYTES, INDEX_NAME_WORK_BYTES};
 
@@ -32,11 +33,14 @@ impl Build {
 impl Store {
     /// Whether a write indexes its key although a build has not passed it. Otherwise a primary with
     /// a slow build would accept more documents than a replica with a complete index can hold.
-    pub(super) fn may_index_ahead_of_builds(&self) -> bool {
-        let share = self.share();
-        share.bound() != NO_LIMIT
-            && !share.is_loading()
-            && (share.evicts_all() || share.debt() == 0)
+    pub(super) fn may_index_ahead_of_builds(&mut self) -> bool {
+        if !self.has_memory_limit() || self.share().is_loading() || self.is_loading() {
+            return false;
+        }
+        // Writes reserve nothing for the older part of a document, so its entry may not be charged
+        // to the pool yet.
+        let overdraft = if self.share().evicts_all() { self.overdraft_max() } else { 0 };
+        signed(self.missing_for(0)) <= self.share().free() + signed(overdraft)
     }
 
     /// Performs a step of the first build that can continue, and returns whether there was one.
@@ -95,9 +99,12 @@ impl Store {
         seen
     }
 
-    /// Indexes a key if it still exists, and returns its size.
+    /// Indexes a key unless it is gone or a write has indexed it, and returns the bytes read.
     fn index_listed(&mut self, at: usize, allowance: usize, name: &[u8]) -> Result<usize, Full> {
         let (key, entry) = (self.key(name), &self.search.entries[at]);
+        if entry.index.contains(name) {
+            return Ok(0);
+        }
         let Some(bytes) = self.item_bytes(&key, Time(0)) else { return Ok(0) };
         let (serial, growth) = (entry.serial, entry.index.estimate(name.len(), bytes as usize));
         // Eviction has to keep up, so the build also pauses while the node owes too much.

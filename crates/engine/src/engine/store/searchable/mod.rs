@@ -158,7 +158,9 @@ impl Store {
         let is_building = self.search.entries.iter().any(|entry| entry.build.is_some());
         let is_early = is_building && self.may_index_ahead_of_builds();
         self.index_key(key, now, |entry| {
-            is_early || entry.build.as_ref().is_none_or(|it| it.has_passed(local, key))
+            is_early
+                || entry.build.as_ref().is_none_or(|it| it.has_passed(local, key))
+                || entry.index.contains(key.bytes)
         });
     }
 
