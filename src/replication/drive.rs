@@ -50,11 +50,13 @@ impl Drive {
         let ReplicatorOptions { on_roles, on_modes, traffic, .. } = options;
         let ReplicatorOptions { engine, propose, save_copy, on_copied, .. } = options;
         let part = |max: u64| (max / limits::BACKLOG_PART).max(limits::BACKLOG_ACKED_BYTES_MIN);
+        let small = |max| limits::SMALL_BACKLOG_BYTES_MIN.max(max / limits::SMALL_BACKLOG_PART);
         let options = DriverOptions {
             restored,
             damaged,
-            backlog_bytes,
+            backlog_bytes: engine.max_memory().map_or(backlog_bytes, small).min(backlog_bytes),
             acked_bytes: engine.max_memory().map_or(backlog_bytes, part),
+            resync_bytes: backlog_bytes,
             cores: machine::cores(),
             on_roles,
             on_modes,

@@ -8,6 +8,11 @@ pub const BACKLOG_PART: u64 = 50;
 pub const BACKLOG_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// The same minimum for records that all replicas have acknowledged.
 pub const BACKLOG_ACKED_BYTES_MIN: u64 = 2 * 1024 * 1024;
+/// A fast writer fills the backlog before the node has measured it and evicted as much. On a small
+/// node it therefore takes only this part of the memory limit, …
+pub const SMALL_BACKLOG_PART: u64 = 16;
+/// … or this much if that is more.
+pub const SMALL_BACKLOG_BYTES_MIN: u64 = 8 * 1024 * 1024;
 /// Writers stop when a queue of unsent changes is as large as the backlog. Writes that were under
 /// way may still fill it up to the node's memory limit, or to this size if that is more, …
 pub const UNSENT_BYTES_MIN: u64 = 64 * 1024 * 1024;

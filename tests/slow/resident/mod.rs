@@ -194,9 +194,9 @@ mod quiet {
         let mut client = Client::connect(nodes.standalone_port(2));
         eventually("the failover", || answered(&mut client, &["SET", "probe", "1"]) == "+OK");
         Workload::new(nodes.standalone_port(2), LIMIT).run(strings(200));
-        // A fast writer can fill the backlog before it is measured, so the peak may be higher.
-        let resident = growth.bytes() as f64 / LIMIT as f64;
-        assert!((0.8..=1.1).contains(&resident), "{resident}");
+        let [peak, last] = [growth.peak_bytes(), growth.bytes()].map(|it| it as f64 / LIMIT as f64);
+        println!("peak {peak:.3}, at the end {last:.3}");
+        assert!(peak <= 1.15 && (0.8..=1.1).contains(&last), "peak {peak}, at the end {last}");
     }
 
     #[test]

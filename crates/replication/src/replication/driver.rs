@@ -68,6 +68,9 @@ pub struct DriverOptions {
     pub backlog_bytes: u64,
     /// The same for records that all replicas have acknowledged.
     pub acked_bytes: u64,
+    /// The memory that a resync may use on a full node: for a copy beside the old one, or for
+    /// changes that wait to be sent.
+    pub resync_bytes: u64,
     /// The number of processors, which limits the pace of resyncs.
     pub cores: usize,
     /// Called when this node starts or stops serving groups.

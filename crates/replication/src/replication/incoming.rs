@@ -170,8 +170,8 @@ impl<H: Host> Driver<H> {
     /// Whether there is memory to stage this much, and to apply it afterwards.
     fn can_stage(&mut self, group: Group, bytes: u64) -> bool {
         self.intake.fits(group, bytes * STAGED_GROWTH)
-            && (bytes <= self.options.backlog_bytes
-                || bytes <= self.options.backlog_bytes + self.free_bytes() / STAGED_GROWTH)
+            && (bytes <= self.options.resync_bytes
+                || bytes <= self.options.resync_bytes + self.free_bytes() / STAGED_GROWTH)
     }
 
     /// Unused memory below the node's limit, as of a moment ago; 0 without a limit.

@@ -116,7 +116,7 @@ impl<H: Host> Driver<H> {
 
     /// Publishes the write delay caused by lagging replicas, if it has changed.
     pub(super) fn publish_delay(&mut self) {
-        let (mut state, bytes_max) = (self.host.lock(), self.options.backlog_bytes);
+        let (mut state, bytes_max) = (self.host.lock(), self.options.resync_bytes);
         let of_backlog = state.core.as_ref().map_or(0, Core::delay_ms);
         let of_resync = |it: &mut Outgoing| it.delay_ms(bytes_max, of_backlog, self.host.now());
         state.resync_delay_ms = self.resyncs.values_mut().map(of_resync).max().unwrap_or(0);

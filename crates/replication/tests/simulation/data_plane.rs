@@ -64,6 +64,7 @@ impl DataPlane {
             restored: disk.0.iter().map(|(group, replica)| (*group, replica.position)).collect(),
             damaged: Default::default(),
             backlog_bytes: BACKLOG_BYTES,
+            resync_bytes: BACKLOG_BYTES,
             acked_bytes: ACKED_BYTES,
             cores: 2,
             on_roles: Box::new(|| {}),
