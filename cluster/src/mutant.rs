@@ -94,6 +94,7 @@ pub enum Mutant {
     FailedResyncIsNotRepeated,
     ResyncEndIsUnknown,
     ReportEndsBackOff,
+    WithdrawnIsReady,
 }
 
 thread_local! {

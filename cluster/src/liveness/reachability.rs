@@ -84,6 +84,8 @@ pub struct Reachability {
     pub failing: BTreeSet<NodeId>,
     /// The nodes that report any fault of their own.
     pub faulty: BTreeSet<NodeId>,
+    /// Those of them that have just given up their leases, and do not count as down yet.
+    pub withdrawn: BTreeSet<NodeId>,
     /// Whether no majority of the voters has answered this node's last heartbeats.
     pub is_unanswered: bool,
 }
@@ -99,12 +101,13 @@ impl Reachability {
         };
         let failing = reporting(|report| report.keeps_failing);
         let faulty: BTreeSet<NodeId> = reporting(|report| report.fitness.fault().is_some());
+        let withdrawn = reporting(|report| report.fitness.is_withdrawn());
         let mut links = reports.flat_map(|(_, report)| &report.broken_links);
         let is_confirmed = links.any(|(node, ms)| up.contains(node) && *ms >= confirm_ms)
             && !Mutant::PlacementIgnoresLinks.is_on();
         let sidelined = is_confirmed.then(|| fewest_to_sideline(state, &data, &faulty));
         let sidelined = sidelined.filter(|nodes| 2 * nodes.len() < up.len()).unwrap_or_default();
-        Reachability { data, sidelined, failing, faulty, ..Reachability::default() }
+        Reachability { data, sidelined, failing, faulty, withdrawn, ..Reachability::default() }
     }
 
     /// Whether no broken data link is known between these nodes.
@@ -120,7 +123,9 @@ impl Reachability {
         let primaries: BTreeSet<_> = configs.filter_map(|(_, it)| Some(it.primary?.node)).collect();
         let reaches_all = |node| primaries.iter().all(|primary| self.connects(node, *primary));
         let is_up = |node| cluster.state.member(node).is_some() && !cluster.down.contains(&node);
-        let has_better = cluster.state.nodes.keys().any(|&node| is_up(node) && reaches_all(node));
+        let has_lease = |node| !self.withdrawn.contains(&node) || Mutant::WithdrawnIsReady.is_on();
+        let is_better = |&node: &NodeId| is_up(node) && has_lease(node) && reaches_all(node);
+        let has_better = cluster.state.nodes.keys().any(is_better);
         reaches_all(me.node)
             || !(has_better || self.sidelined.contains(&me.node))
             || Mutant::ReadyWithBrokenLink.is_on()

@@ -5,7 +5,9 @@
 use cluster::control::{
     Change, ControlCommand, ControlState, GroupChange, Health, Position, Settings, plan,
 };
-use cluster::liveness::{Challenge, Fault, Impairments, Reachability, Withdrawal};
+use cluster::liveness::{
+    Challenge, Fault, Fitness, Impairment, Impairments, Reachability, Withdrawal,
+};
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::published::Published;
 use cluster::record::Seq;
@@ -233,10 +235,28 @@ fn a_primary_keeps_a_running_replica_in_sync_while_it_cannot_accept_writes() {
 }
 
 #[test]
+fn a_node_with_a_broken_link_stays_ready_once_the_only_better_one_has_withdrawn() {
+    let Cluster { state, health, .. } = Cluster::new(3, 2);
+    let cluster = Published { me: state.member(id(1)), ..Published::of(state) };
+    let is_ready = |fitness| {
+        let broken = Impairment { broken_links: vec![(id(2), 0)], ..Impairment::default() };
+        let reports = [(id(1), broken), (id(3), Impairment { fitness, ..Impairment::default() })];
+        Reachability::of_data(&cluster.state, &health.up, &reports.into()).admits_clients(&cluster)
+    };
+    let fault = Fault::LogFailing;
+    let third_node = [Fitness::Fit, Fitness::Faulty(fault), Fitness::Withdrawn(fault)];
+    assert_eq!(third_node.map(is_ready), [false, false, true]);
+}
+
+#[test]
 #[cfg(debug_assertions)]
 fn mutants_of_these_decisions_are_caught() {
     use crate::expect_caught;
     use cluster::mutant::Mutant;
+    expect_caught(
+        &[Mutant::WithdrawnIsReady],
+        a_node_with_a_broken_link_stays_ready_once_the_only_better_one_has_withdrawn,
+    );
     expect_caught(
         &[
             Mutant::ShorterLogSucceeds,
