@@ -142,8 +142,12 @@ pub const UPKEEP_MS_MIN: u64 = 10;
 pub const UPKEEP_MS_MAX: u64 = 128;
 /// The same for the shard of a pinned database that holds no memory.
 pub const UPKEEP_UNUSED_MS: u64 = 1000;
-/// Steps of upkeep in a row before a pause of a millisecond.
+/// Runs of upkeep in a row before a pause of a millisecond.
 pub const UPKEEP_ROUNDS_MAX: u32 = 64;
+/// Upkeep that long rounds have delayed continues for this part of the delay, …
+pub const UPKEEP_DELAY_PART: u64 = 8;
+/// … but at most this long.
+pub const UPKEEP_CATCH_UP_NANOS_MAX: u64 = 20_000_000;
 /// Longest wait of upkeep for a shard that another thread uses.
 pub const UPKEEP_LOCK_US_MAX: u64 = 200;
 /// Signals to end that come so soon after the first are the same request.

@@ -18,7 +18,7 @@ pub(super) struct Upkeep {
     home: Vec<usize>,
     /// The shards of the current pass.
     shards: Vec<usize>,
-    /// The steps of the current pass that have left more to do.
+    /// The runs of the current pass that have left more to do.
     steps: u32,
     /// Whether the last step has left more to do.
     has_more: bool,
@@ -79,16 +79,25 @@ impl Upkeep {
     /// Ends the long pause of a dormant worker.
     #[cold]
     pub(super) fn resume(&mut self) {
-        (self.due, self.pace_ms, self.rest_ms) = (0, UPKEEP_MS_MIN, 0);
+        (self.due, self.pace_ms, self.rest_ms) = (clock::monotonic_nanos(), UPKEEP_MS_MIN, 0);
     }
 
-    /// Performs the next step.
+    /// Performs the next step, or several if it is late.
     #[inline(never)]
     pub(super) fn run(&mut self, worker: &Worker) {
+        let began = clock::monotonic_nanos();
+        worker.metrics().beat(began);
         if !self.is_in_pass() {
             self.begin_pass(worker);
         }
-        self.has_more = step(worker, self.shards.iter().copied());
+        // With thousands of busy clients, one step per round would be too few to keep up.
+        let until = began + catch_up_nanos(began.saturating_sub(self.due));
+        loop {
+            self.has_more = step(worker, self.shards.iter().copied());
+            if !self.has_more || clock::monotonic_nanos() >= until {
+                break;
+            }
+        }
         if self.has_more && self.steps < limits::UPKEEP_ROUNDS_MAX {
             self.steps += 1;
             self.due = clock::monotonic_nanos() + limits::ROUNDS_NANOS_MAX;
@@ -103,7 +112,6 @@ impl Upkeep {
     }
 
     fn begin_pass(&mut self, worker: &Worker) {
-        worker.metrics().beat(clock::monotonic_nanos());
         clock::compare();
         worker.shared.load.dormant.leave(worker.index);
         self.unused_ms += self.pace_ms;
@@ -168,6 +176,11 @@ fn next_pace_ms(pace_ms: u64, batches: u64) -> u64 {
         true => UPKEEP_MS_MIN,
         false => (pace_ms * 2).clamp(UPKEEP_MS_MIN, UPKEEP_MS_MAX),
     }
+}
+
+/// For how long steps follow each other if the first one is this late.
+fn catch_up_nanos(delay_nanos: u64) -> u64 {
+    (delay_nanos / limits::UPKEEP_DELAY_PART).min(limits::UPKEEP_CATCH_UP_NANOS_MAX)
 }
 
 /// Performs one bounded step on each of these shards, and returns whether there is more to do.
