@@ -101,7 +101,8 @@ impl Compactor {
     }
 
     fn report(&self, sample: &HeapSample) {
-        self.shared.engine.set_fragmented_bytes(self.fragmentation.counted_bytes(sample));
+        let counted = self.fragmentation.counted_bytes(sample);
+        self.shared.engine.set_fragmented_bytes(counted, sample.excess());
         self.shared.metrics.compaction.fragmented_bytes.set(self.fragmentation.bytes(sample));
         allocator::discard_large_blocks(self.fragmentation.has_lasting_gaps(sample));
     }

@@ -203,6 +203,9 @@ pub const SPREAD_MIN_PART_MAX: u64 = 4;
 pub const SHARE_TOLERANCE_PART: u64 = 64;
 /// The measured memory outside the engine displaces at most this part of the limit.
 pub const OVERHEAD_PART: u64 = 4;
+/// The buffers of a busy node do not shrink with its limit. If a small node holds only caches, they
+/// may displace up to this much instead, provided that the same amount remains for data.
+pub const OVERHEAD_BUSY_BYTES: u64 = 64 * 1024 * 1024;
 /// Together with fragmented memory and the tables of clients, it leaves this part to data.
 pub const DATA_PART_MIN: u64 = 4;
 /// Most bytes of a shard's keys and small values, since its index has offsets of 36 bits.

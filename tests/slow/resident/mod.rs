@@ -200,6 +200,30 @@ mod quiet {
     }
 
     #[test]
+    fn many_pipelining_clients_on_forwarding_ports() {
+        const PIPELINE: usize = 10;
+        let _slots = Slots::all();
+        let nodes = Nodes::start(3, &[MEMORY, "server.workers=2", "wal.policy=async"]);
+        let growths = [1, 2, 3].map(|node| Growth::of(nodes.process(node)));
+        let connect = |number: u16| Client::connect(nodes.forward_port(1 + number % 3));
+        let mut clients = Vec::from_iter((0..1500).map(connect));
+        let (mut random, value) = (Rng::with_seed(seed()), "v".repeat(1000));
+        let round = |_| {
+            for client in &mut clients {
+                let write = |_| format!("HSET {} field {value}\r\n", random.u32(..));
+                client.send((0..PIPELINE).map(write).collect::<String>());
+            }
+            clients.iter_mut().for_each(|client| client.skip(PIPELINE));
+            growths.iter().map(|it| it.bytes() as f64 / LIMIT as f64).fold(0.0, f64::max)
+        };
+        let mut when_full = Vec::from_iter((0..22).map(round)).split_off(13);
+        // Nothing is evicted for a short peak, such as the requests of one round.
+        when_full.sort_by(f64::total_cmp);
+        println!("{when_full:.3?}");
+        assert!((0.9..=1.15).contains(&when_full[when_full.len() / 2]), "{when_full:?}");
+    }
+
+    #[test]
     fn evicting_node() {
         single_node("allkeys-tinylfu");
     }

@@ -35,7 +35,7 @@ impl HeapSample {
 
     /// The slack that may count against the limit. None does under a small limit, since other
     /// memory is easily mistaken for gaps.
-    fn excess(&self) -> u64 {
+    pub fn excess(&self) -> u64 {
         match self.limit.is_some_and(counts_measured_memory) {
             true => self.slack_beyond_allowance(),
             false => 0,

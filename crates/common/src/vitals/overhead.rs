@@ -10,6 +10,8 @@ use crate::limits::{
 const SLACK_PART: u64 = 2;
 /// A node is full when less than this part of its limit is free.
 const FULL_FREE_PART: u64 = 32;
+/// Before a cache is full, this part of its limit may go uncounted beyond the allowance.
+const TOLERATED_PART: u64 = 32;
 /// Resident memory has fallen when it is this part of the limit below its peak.
 const FALLEN_PART: u64 = 64;
 
@@ -57,8 +59,13 @@ impl Overhead {
         // A node that has evicted nothing yet, or cannot, keeps most of its limit for data.
         let is_full =
             evicts && data + sample.reserved + self.bytes >= limit - limit / FULL_FREE_PART;
-        let most = if is_full { limit } else { self.bytes.max(limit / OVERHEAD_EARLY_PART) };
         let counts_all = sample.owns_process && counts_measured_memory(limit);
+        let mut early = self.bytes.max(limit / OVERHEAD_EARLY_PART);
+        if evicts && counts_all {
+            // Otherwise the process would far exceed the limit before the node is full.
+            early = early.max(sustained.saturating_sub(limit / TOLERATED_PART));
+        }
+        let most = if is_full { limit } else { early };
         let explained = if counts_all { limit } else { known + large_collections / SLACK_PART };
         self.bytes = sustained.min(explained).min(most);
         self.bytes
@@ -136,6 +143,15 @@ mod tests {
         assert_eq!(settle(&mut Overhead::default(), sample(1400, 1000)), 75);
         let refusing = MemorySample { evicts: false, ..sample(1500, 1200) };
         assert_eq!(settle(&mut Overhead::default(), refusing), 75);
+    }
+
+    #[test]
+    fn much_overhead_counts_before_a_cache_is_full_but_not_on_a_node_that_cannot_evict() {
+        for (evicts, expected) in [(true, [75, 287]), (false, [75, 75])] {
+            let own = |mib| MemorySample { evicts, owns_process: true, ..sample(mib, 800) };
+            let counted = [970, 1200].map(|mib| settle(&mut Overhead::default(), own(mib)));
+            assert_eq!(counted, expected);
+        }
     }
 
     #[test]

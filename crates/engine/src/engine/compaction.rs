@@ -155,9 +155,9 @@ impl Engine {
     }
 
     /// Reports fragmented memory that counts against the limit. It is added to the overhead that
-    /// [`Engine::set_overhead_bytes`] reports.
-    pub fn set_fragmented_bytes(&self, bytes: u64) {
-        self.pool.set_fragmented(bytes);
+    /// [`Engine::set_overhead_bytes`] reports, as far as both fit into `all_overhead`.
+    pub fn set_fragmented_bytes(&self, bytes: u64, all_overhead: u64) {
+        self.pool.set_fragmented(bytes, all_overhead);
     }
 
     /// What [`Engine::set_fragmented_bytes`] has reported.

@@ -354,11 +354,6 @@ impl Engine {
         self.lock(0).store().overdraft_max()
     }
 
-    /// Reports memory outside the engine that counts against the limit, up to a quarter of it.
-    pub fn set_overhead_bytes(&self, bytes: u64) {
-        self.pool.set_overhead(bytes);
-    }
-
     /// The memory of the tables that the node keeps for its clients.
     #[doc(hidden)]
     pub fn client_memory(&self) -> &Arc<ClientMemory> {

@@ -11,8 +11,8 @@ use super::huge_replicas::Loan;
 use super::layout::Layout;
 use super::share::Ledger;
 use crate::limits::{
-    DATA_PART_MIN, LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_PART, RETAINED_PART, SPREAD_MIN_PART,
-    SPREAD_MIN_PART_MAX, STANDBY_EXTRA_PART,
+    DATA_PART_MIN, LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_BUSY_BYTES, OVERHEAD_PART,
+    RETAINED_PART, SPREAD_MIN_PART, SPREAD_MIN_PART_MAX, STANDBY_EXTRA_PART,
 };
 use cluster::database::{DATABASES, Database};
 use cluster::mutant::Mutant;
@@ -187,7 +187,8 @@ impl Pool {
     /// The memory outside the engine that counts against the limit.
     pub(super) fn overhead(&self) -> u64 {
         let limit = self.limit();
-        let measured = self.overhead.load(Relaxed).min(limit / OVERHEAD_PART);
+        let of_small_node = limit.saturating_sub(OVERHEAD_BUSY_BYTES).min(OVERHEAD_BUSY_BYTES);
+        let measured = self.overhead.load(Relaxed).min(of_small_node.max(limit / OVERHEAD_PART));
         let all = measured + self.fragmented() + self.clients.total();
         all.min(limit - limit / DATA_PART_MIN)
     }
@@ -197,9 +198,10 @@ impl Pool {
     }
 
     /// New gaps may have been measured as other overhead, and must not count twice.
-    pub(super) fn set_fragmented(&self, bytes: u64) {
-        let new = bytes.saturating_sub(self.fragmented());
-        self.overhead.update(Relaxed, Relaxed, |other| other.saturating_sub(new));
+    pub(super) fn set_fragmented(&self, bytes: u64, all_overhead: u64) {
+        if bytes > self.fragmented() {
+            self.overhead.fetch_min(all_overhead.saturating_sub(bytes), Relaxed);
+        }
         self.fragmented.store(bytes, Relaxed);
     }
 

@@ -401,9 +401,10 @@ mod tests {
     fn gaps_count_beside_other_overhead_but_not_twice() {
         let pool = pool(1200);
         pool.set_overhead(200);
-        pool.set_fragmented(150);
+        pool.set_fragmented(150, 200);
         assert_eq!(pool.free(), 1000);
-        pool.set_fragmented(400);
+        pool.set_fragmented(400, 480);
+        assert_eq!(pool.free(), 750, "these gaps were not measured as other overhead");
         pool.set_overhead(100);
         assert_eq!(pool.free(), 700);
     }
