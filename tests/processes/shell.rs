@@ -6,9 +6,11 @@ use testkit::nodes::Nodes;
 
 #[test]
 fn commands_reach_the_nodes_of_their_keys() {
+    // Placement is random, and with few keys a node may lead none of them.
+    const KEYS: usize = 100;
     let nodes = Nodes::start(3, &[]);
     let mut input = String::from("hello 3\n");
-    for number in 0..20 {
+    for number in 0..KEYS {
         input += &format!("hset key:{number} field {number}\nhgetall key:{number}\n");
     }
     let file = nodes.folder(1).join("commands");
@@ -17,7 +19,7 @@ fn commands_reach_the_nodes_of_their_keys() {
     let done = command.stdin(File::open(&file).expect("a file")).output().expect("it runs");
     let (out, err) = (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
     assert!(done.status.success(), "{out}{err}");
-    for number in 0..20 {
+    for number in 0..KEYS {
         assert!(out.contains(&format!("1# \"field\" => \"{number}\"\n")), "{out}");
     }
     for node in 1..=3 {
