@@ -19,7 +19,7 @@ pub(super) struct Upkeep {
     /// The shards of the current pass.
     shards: Vec<usize>,
     /// The runs of the current pass that have left more to do.
-    steps: u32,
+    runs: u32,
     /// Whether the last step has left more to do.
     has_more: bool,
     /// When the next step is due, in monotonic nanoseconds.
@@ -44,7 +44,7 @@ impl Upkeep {
         Upkeep {
             home: home_shards(worker, worker.index).collect(),
             shards: Vec::new(),
-            steps: 0,
+            runs: 0,
             has_more: false,
             due: clock::monotonic_nanos() + UPKEEP_MS_MIN * MS,
             pace_ms: UPKEEP_MS_MIN,
@@ -73,7 +73,7 @@ impl Upkeep {
     /// Whether the next step should run before it is due, as soon as no connection has work.
     #[inline]
     pub(super) fn is_in_pass(&self) -> bool {
-        self.steps > 0
+        self.runs > 0
     }
 
     /// Ends the long pause of a dormant worker.
@@ -98,8 +98,8 @@ impl Upkeep {
                 break;
             }
         }
-        if self.has_more && self.steps < limits::UPKEEP_ROUNDS_MAX {
-            self.steps += 1;
+        if self.has_more && self.runs < limits::UPKEEP_ROUNDS_MAX {
+            self.runs += 1;
             self.due = clock::monotonic_nanos() + limits::ROUNDS_NANOS_MAX;
         } else {
             self.end_pass(worker);
@@ -125,7 +125,7 @@ impl Upkeep {
     }
 
     fn end_pass(&mut self, worker: &Worker) {
-        let has_worked = std::mem::take(&mut self.steps) > 0;
+        let has_worked = std::mem::take(&mut self.runs) > 0;
         let total = worker.metrics().batches.get();
         let batches = total - std::mem::replace(&mut self.batches, total);
         // Occasional health checks by clients do not count as activity.
