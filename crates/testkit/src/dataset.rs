@@ -86,6 +86,16 @@ pub fn write(client: &mut Client, databases: &[u8], count: usize) {
     }
 }
 
+/// Like [`write()`], and waits until each key has a replica, so that a crash cannot lose it.
+#[track_caller]
+pub fn write_replicated(client: &mut Client, databases: &[u8], count: usize) {
+    write(client, &[], count);
+    for &database in databases {
+        write_keys(client, database, count);
+        assert_ne!(run(client, &[vec!["WAIT", "1", "60000"]]), [Reply::Integer(0)], "no replica");
+    }
+}
+
 /// Fails unless everything that [`write()`] stored is there.
 #[track_caller]
 pub fn verify(client: &mut Client, databases: &[u8], count: usize) {

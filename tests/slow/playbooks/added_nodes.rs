@@ -55,7 +55,7 @@ fn a_second_node_holds_the_replicas_of_a_single_one() {
 fn a_new_node_restores_the_copies_and_the_vote_of_a_dead_one() {
     let mut cluster = Growing::start(&[""; 3], &["cluster.sync_databases=16"]);
     cluster.nodes.operate(1, &["config", "set", "min_isr=3"]);
-    dataset::write(&mut cluster.nodes.plain(1), DATABASES, KEYS);
+    dataset::write_replicated(&mut cluster.nodes.plain(1), DATABASES, KEYS);
     cluster.nodes.kill(3);
     let codes = ["below_min_isr", "few_copies", "quorum_risk"];
     codes.iter().for_each(|code| until_finding(&cluster.nodes, 1, code, true));
