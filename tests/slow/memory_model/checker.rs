@@ -45,6 +45,8 @@ pub(super) struct Checker {
     pub(super) counts: Counts,
     /// Whether groups may be changing nodes, or lack a replica.
     pub(super) is_disrupted: bool,
+    /// Whether a node that the checker no longer samples is handing over its groups.
+    pub(super) has_stopping_node: bool,
     /// The primary of each slot when the disruption began, unless that node has stopped since.
     steady_primaries: Vec<Option<u16>>,
     /// The last usage of each node.
@@ -61,6 +63,7 @@ impl Checker {
             policy: "allkeys-tinylfu",
             counts: Counts::default(),
             is_disrupted: false,
+            has_stopping_node: false,
             steady_primaries: Vec::new(),
             usage: BTreeMap::new(),
             demand: BTreeMap::new(),
@@ -242,12 +245,18 @@ impl Checker {
             self.servers.refresh_slots();
             nodes = self.servers.connected();
         }
+        // A node that stops keeps its data, but may evict only in the groups that it still leads.
+        let may_be_stopping =
+            self.has_stopping_node && self.steady_primaries[unit.keys()[0].slot()].is_none();
         let mut sizes = Vec::new();
         let is_justified = nodes.into_iter().any(|node| {
             let (demand, evictable) = (self.demand[&node][0], self.evictable_bytes(node, unit));
             sizes.push((node, demand, evictable));
             demand >= FULL_BYTES + evictable
         });
+        if !is_justified && may_be_stopping {
+            return println!("the node that is stopping may have refused a unit");
+        }
         assert!(
             is_justified,
             "{error:?} at {port:?} for {working_bytes} bytes that fit: {unit:?}\n\

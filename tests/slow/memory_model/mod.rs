@@ -135,7 +135,9 @@ impl Run {
                 self.checker.forget_node(node);
                 self.checker.servers.nodes.signal(node, "TERM");
                 if self.count > 1 {
+                    self.checker.has_stopping_node = true;
                     self.run_units(UNITS_PER_FAULT);
+                    self.checker.has_stopping_node = false;
                 }
                 self.checker.servers.nodes.ended(node);
                 self.start(node);
