@@ -9,7 +9,7 @@ use super::extents::Extents;
 use super::headroom::headroom_bytes;
 use super::huge_replicas::Loan;
 use super::layout::Layout;
-use super::share::Ledger;
+use super::share::{Ledger, Share};
 use crate::limits::{
     DATA_PART_MIN, LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_BUSY_BYTES, OVERHEAD_PART,
     RETAINED_PART, SPREAD_MIN_PART, SPREAD_MIN_PART_MAX, STANDBY_EXTRA_PART,
@@ -36,6 +36,8 @@ pub(super) struct Pool {
     pinned_in_use: AtomicU32,
     /// Memory outside the engine that counts against the limit, other than gaps.
     overhead: AtomicU64,
+    /// Whether all databases with data had an `allkeys` policy at the last report of overhead.
+    holds_only_caches: AtomicBool,
     /// Gaps in the general allocator that count against the limit.
     fragmented: AtomicU64,
     pub(super) clients: Arc<ClientMemory>,
@@ -99,6 +101,7 @@ impl Pool {
             pinned_charged: AtomicU64::new(0),
             pinned_in_use: AtomicU32::new(0),
             overhead: AtomicU64::new(0),
+            holds_only_caches: AtomicBool::new(false),
             fragmented: AtomicU64::new(0),
             clients: Arc::new(ClientMemory::new(turnover.clone())),
             turnover,
@@ -187,8 +190,9 @@ impl Pool {
     /// The memory outside the engine that counts against the limit.
     pub(super) fn overhead(&self) -> u64 {
         let limit = self.limit();
-        let of_small_node = limit.saturating_sub(OVERHEAD_BUSY_BYTES).min(OVERHEAD_BUSY_BYTES);
-        let measured = self.overhead.load(Relaxed).min(of_small_node.max(limit / OVERHEAD_PART));
+        let busy = if self.holds_only_caches.load(Relaxed) { OVERHEAD_BUSY_BYTES } else { 0 };
+        let most = limit.saturating_sub(busy).min(busy).max(limit / OVERHEAD_PART);
+        let measured = self.overhead.load(Relaxed).min(most);
         let all = measured + self.fragmented() + self.clients.total();
         all.min(limit - limit / DATA_PART_MIN)
     }
@@ -207,6 +211,7 @@ impl Pool {
 
     /// Reports the memory outside the engine.
     pub(super) fn set_overhead(&self, bytes: u64) {
+        self.holds_only_caches.store(self.lenders(None).all(Share::evicts_all), Relaxed);
         self.overhead.store(bytes, Relaxed);
     }
 

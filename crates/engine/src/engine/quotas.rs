@@ -95,9 +95,7 @@ impl Engine {
     /// Reports memory outside the engine that counts against the limit, up to a quarter of it. On a
     /// small node that holds only caches, up to 64 MiB count, provided that as much remains.
     pub fn set_overhead_bytes(&self, bytes: u64) {
-        let holds_only_caches = self.pool.lenders(None).all(|share| share.evicts_all());
-        let most = if holds_only_caches { bytes } else { self.pool.limit() / OVERHEAD_PART };
-        self.pool.set_overhead(bytes.min(most));
+        self.pool.set_overhead(bytes);
     }
 
     /// Whether eviction could make up for the largest overhead that counts against the limit, so

@@ -101,10 +101,11 @@ impl Store {
 
     /// Indexes a key unless it is gone or a write has indexed it, and returns the bytes read.
     fn index_listed(&mut self, at: usize, allowance: usize, name: &[u8]) -> Result<usize, Full> {
-        let (key, entry) = (self.key(name), &self.search.entries[at]);
+        let entry = &self.search.entries[at];
         if entry.index.contains(name) {
             return Ok(0);
         }
+        let key = self.key(name);
         let Some(bytes) = self.item_bytes(&key, Time(0)) else { return Ok(0) };
         let (serial, growth) = (entry.serial, entry.index.estimate(name.len(), bytes as usize));
         // Eviction has to keep up, so the build also pauses while the node owes too much.
