@@ -65,6 +65,8 @@ struct Request {
     outcome: Option<Outcome>,
 }
 
+/// What an empty reply means.
+const UNCONFIRMED: &str = "the primary has lost its lease or its replicas";
 const INDEXES: u64 = FORWARD_CHANNEL_REQUESTS_MAX as u64;
 
 impl Request {
@@ -193,7 +195,7 @@ impl Table {
     fn deliver(&self, node: NodeId, mut frame: Bytes) -> Option<()> {
         let tag = frame.try_get_u64_le().ok()?;
         let outcome = match frame.is_empty() {
-            true => Err(NotDone::unknown(PeerError::Refused.to_string())),
+            true => Err(NotDone::unknown(UNCONFIRMED)),
             false => outcome(take(&mut frame).as_ref()),
         };
         let mut state = self.state.lock();
