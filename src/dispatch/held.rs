@@ -1,5 +1,6 @@
 //! Counts the memory that a node holds for the requests of other nodes: waiting requests, held
-//! replies, those of scripts from when they end, and long replies until they are delivered.
+//! replies, those of scripts from when they end, and long replies until they are delivered. A
+//! worker's window for forwarded commands uses the same counter.
 
 use super::MessageBuffer;
 use crate::limits::{FORWARD_HELD_BYTES_MAX, FORWARD_REPLY_BYTES_MAX};
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// The total of a node, however many lanes it has. Clones share it.
+/// A total, such as that of all lanes of a node. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HeldBytes(Arc<AtomicUsize>);
 
@@ -33,13 +34,17 @@ impl HeldBytes {
         Bytes::from_owner(HeldReply { _held: self.add(reply.len()), reply: MessageBuffer(reply) })
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.load(Relaxed)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.load(Relaxed) == 0
+        self.bytes() == 0
     }
 
     /// Whether further requests are refused.
     pub(crate) fn is_full(&self) -> bool {
-        self.0.load(Relaxed) >= FORWARD_HELD_BYTES_MAX
+        self.bytes() >= FORWARD_HELD_BYTES_MAX
     }
 }
 

@@ -51,6 +51,17 @@ pub const FORWARD_CHANNEL_REQUESTS_MAX: usize = 16 * 1024;
 pub const FORWARD_BATCH_REPLY_BYTES_MAX: usize = 256 * 1024;
 /// Memory of waiting requests and undelivered replies at which a node refuses those on its lanes.
 pub const FORWARD_HELD_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// The windows of all workers for unanswered forwarded commands have this part of the client
+/// buffers. Copies, futures and the primary's buffers take several times as much.
+pub(crate) const WINDOW_PART: u64 = 8;
+/// The smallest window of a worker.
+pub(crate) const WINDOW_BYTES_MIN: usize = 1024 * 1024;
+/// Input up to this size is read even while the window is full, and does not count in it.
+pub(crate) const WINDOW_EXEMPT_BYTES: usize = 1024;
+/// A request takes at most this part of it, so that one large value does not stop all others.
+pub(crate) const WINDOW_REQUEST_PART: usize = 4;
+/// After a window has been full for this long, the requests in it stop counting.
+pub(crate) const WINDOW_STALL_MS: u64 = 250;
 /// Most request buffers that a worker keeps for reuse.
 pub const FORWARD_SPARES_MAX: usize = 128;
 /// Largest buffer that is kept for reuse.

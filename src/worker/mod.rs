@@ -78,6 +78,7 @@ use pipeline::batch::Tools;
 use pipeline::request::{ForwardRequest, SpareRequests};
 use scheduler::connections::Connections;
 use scheduler::event_loop::EventLoop;
+use scheduler::forward_window::ForwardWindow;
 use scheduler::handover::Newcomer;
 use scheduler::relief::Listeners;
 use std::cell::{Cell, RefCell};
@@ -257,6 +258,8 @@ pub(crate) struct Worker {
     parting: Cell<usize>,
     /// Number of connections that wait for the reply to a forwarded command.
     forwarding: Cell<usize>,
+    /// Its queue has the index and the client of each connection that waits.
+    window: ForwardWindow<(usize, Arc<Client>)>,
     /// The commands with which the running batch ends, until its connection takes them.
     staged: Cell<Option<Box<ForwardRequest>>>,
     spare_requests: SpareRequests,
@@ -329,6 +332,7 @@ pub fn run(options: WorkerOptions) -> io::Result<()> {
             spare: Spare::new(),
             parting: Cell::new(0),
             forwarding: Cell::new(0),
+            window: ForwardWindow::default(),
             staged: Cell::new(None),
             spare_requests: SpareRequests::default(),
             until_hot: Cell::new(0),

@@ -1,8 +1,9 @@
 //! Forwarding between real nodes, whose workers send and execute the commands themselves.
 
+use crabcache::clock::boot_millis;
 use std::thread;
 use testkit::nodes::{Nodes, answered};
-use testkit::{Client, eventually};
+use testkit::{Client, eventually, resp};
 
 /// A cluster without replicas. Node 1 has another number of workers than the others.
 fn start(sets: &[&str]) -> Nodes {
@@ -121,4 +122,60 @@ fn clients_that_do_not_read_get_no_more_than_the_buffers_hold() {
         assert!(unsent <= 16 << 20, "{unsent} bytes");
     }
     (0..12).for_each(|_| clients[0].expect(bulk(&value)));
+}
+
+/// Each of many clients repeats a request for a node that has frozen meanwhile. With its reply, the
+/// request has at least 48,000 bytes.
+fn check_window(request: impl Fn(&str, &str) -> (Vec<u8>, String)) {
+    const CLIENTS: u64 = 300;
+    // The window of this node has 2 MiB, and opens again after 250 ms without replies.
+    const CLIENTS_PER_WINDOW: u64 = 48;
+    let nodes = start(&["memory.max_memory=128MiB"]);
+    let [frozen, healthy] = [3, 1].map(|node| keys_of(&nodes, node).next().expect("a key"));
+    let (mut other, value) = (nodes.plain(2), "v".repeat(48_000));
+    other.check(&["SET", &frozen, &value], "+OK\r\n");
+    let mut short = nodes.plain(2);
+    short.check(&["GET", &frozen], &bulk(&value));
+    let (request, reply) = request(&frozen, &value);
+    let mut clients = Vec::from_iter((0..CLIENTS).map(|_| nodes.plain(2)));
+    clients.iter_mut().for_each(|client| client.send(&request));
+    clients.iter_mut().for_each(|client| client.expect(&reply));
+
+    nodes.pause(3);
+    let began_ms = boot_millis();
+    clients.iter_mut().for_each(|client| client.send(&request));
+    other.send_command(&["SET", &healthy, &value]);
+    // Short commands overtake the queue, also after a long reply.
+    short.check(&["PING"], "+PONG\r\n");
+    short.check(&["APPEND", &healthy, ""], ":");
+    let mut admin = nodes.client(2);
+    let mut forwarded = || {
+        let list = admin.text(&["CLIENT", "LIST"]);
+        let count = list.lines().filter(|line| line.contains(" flags=b")).count() as u64;
+        let windows = 1 + (boot_millis() - began_ms) / 250;
+        assert!(count <= windows * CLIENTS_PER_WINDOW, "{count} clients in {windows} windows");
+        count
+    };
+    assert!(forwarded() < CLIENTS, "short commands have waited for the window");
+    eventually("all requests are forwarded", || forwarded() >= CLIENTS);
+    other.expect("+OK\r\n");
+    nodes.signal(3, "CONT");
+    clients.iter_mut().for_each(|client| client.expect(&reply));
+}
+
+#[test]
+fn long_requests_are_forwarded_one_window_at_a_time() {
+    check_window(|key, value| (resp(&["SET", key, value]), "+OK\r\n".into()));
+}
+
+#[test]
+fn pipelines_are_forwarded_one_window_at_a_time() {
+    check_window(|key, value| {
+        (resp(&["SET", key, &value[..1000]]).repeat(48), "+OK\r\n".repeat(48))
+    });
+}
+
+#[test]
+fn requests_for_long_replies_are_forwarded_one_window_at_a_time() {
+    check_window(|key, value| (resp(&["GET", key]), bulk(value)));
 }

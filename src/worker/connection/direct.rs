@@ -22,13 +22,15 @@ pub(crate) struct Sent {
     /// `None` once the forwarder has taken it back.
     ticket: Option<Ticket>,
     worker: Rc<Worker>,
-    _counted: (Waiting, Counted),
+    _counted: (Option<Waiting>, Counted),
 }
 
 /// Where the replies to a request arrive.
 enum Ticket {
     Whole(RequestTag),
     Split(Box<dyn SplitRequest>),
+    /// Nowhere yet, because the request waits for the worker's window.
+    Queued,
 }
 
 impl Drop for Sent {
@@ -45,6 +47,11 @@ impl Connection {
     /// Sends the request for which execution has paused, if any, and returns what to wait for.
     pub(super) fn send_direct(&mut self, pause: Pause) -> Pause {
         let Some(mut request) = self.state.direct.take() else { return pause };
+        if self.has_full_window() && !self.sender.is_behind() && self.expects_long_reply(&request) {
+            self.queue_for_window();
+            return self.keep_sent(request, Ticket::Queued, None);
+        }
+        request.enter_window(&self.worker, self.rest.len() + self.state.expected_reply_bytes());
         let forwarder = self.worker.shared.others.direct.get();
         // An ordinary wait keeps sending earlier replies.
         let ticket = forwarder.filter(|_| !self.sender.is_behind()).and_then(|forwarder| {
@@ -56,15 +63,24 @@ impl Connection {
                 Scope::Everywhere => None,
             }
         });
-        if ticket.is_none() {
-            return self.wait_as_usual(request);
-        }
+        let Some(ticket) = ticket else { return self.wait_as_usual(request) };
         let is_blocking = matches!(request.purpose, Purpose::Blocking(_));
         if is_blocking {
             self.stop_timer();
         }
-        let counted = (Waiting::new(self, !is_blocking), Counted::new(&self.worker));
-        request.sent = Some(Sent { ticket, worker: self.worker.clone(), _counted: counted });
+        let waiting = Waiting::new(self, !is_blocking);
+        self.keep_sent(request, ticket, Some(waiting))
+    }
+
+    #[inline]
+    fn keep_sent(
+        &mut self,
+        mut request: Box<ForwardRequest>,
+        ticket: Ticket,
+        waiting: Option<Waiting>,
+    ) -> Pause {
+        let (worker, _counted) = (self.worker.clone(), (waiting, Counted::new(&self.worker)));
+        request.sent = Some(Sent { ticket: Some(ticket), worker, _counted });
         self.state.direct = Some(request);
         Pause::Event
     }
@@ -103,6 +119,12 @@ impl Connection {
                 forwarder.receive(*tag, request.commands.commands.len())
             }
             Some((Ticket::Split(split), _)) => split.receive(),
+            Some((Ticket::Queued, _)) if self.is_queued_for_window() => DirectReplies::Pending,
+            Some((Ticket::Queued, _)) => {
+                request.sent = None;
+                self.state.direct = Some(request);
+                return Break(self.send_direct(Pause::Reply));
+            }
             None => DirectReplies::Unusual,
         };
         match replies {
@@ -113,6 +135,7 @@ impl Connection {
             DirectReplies::Unusual => Break(self.wait_as_usual(request)),
             DirectReplies::Ready(replies) => {
                 request.sent.iter_mut().for_each(|sent| sent.ticket = None);
+                self.state.note_forwarded_reply(replies.len());
                 worker.shared.note_forwarded_writes(&request.caller, &request.commands);
                 self.use_replies(desk, worker, request, replies)
             }
@@ -164,7 +187,7 @@ impl Connection {
             supply_sources(shared, caller, commands, |commands| match ticket {
                 Some(Ticket::Split(split)) => split.resume(caller, commands),
                 Some(Ticket::Whole(tag)) => direct.resume(tag, caller, commands),
-                None => forwarder.forward(caller, commands),
+                Some(Ticket::Queued) | None => forwarder.forward(caller, commands),
             })
         })
     }

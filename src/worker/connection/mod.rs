@@ -25,6 +25,7 @@ pub(crate) mod state;
 mod tcp;
 mod tls;
 pub(crate) mod wait;
+mod window;
 
 use super::clients::{Client, Entry};
 use super::connection::gate::GatedReplies;
@@ -166,6 +167,7 @@ impl Connection {
             || self.held.is_some()
             || self.state.direct.is_some()
             || self.sender.is_behind()
+            || self.has_full_window()
             || shared.load.is_moving(self.worker.index)
             || self.client().is_ended()
             || self.client().is_timed()
@@ -424,6 +426,10 @@ impl Connection {
     /// Reads bytes and executes them.
     #[inline]
     fn input(&mut self, desk: &mut Desk) -> ControlFlow<Pause, Next> {
+        if self.has_full_window() && self.has_long_input() {
+            self.queue_for_window();
+            return Break(Pause::Event);
+        }
         if self.ready {
             return Continue(self.execute_rest(desk));
         }

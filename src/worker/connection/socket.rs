@@ -32,10 +32,25 @@ pub(crate) fn is_delivered(socket: RawFd) -> bool {
 }
 
 fn undelivered_bytes(socket: RawFd) -> usize {
-    let mut unacknowledged: libc::c_int = 0;
-    // SAFETY: this request changes nothing, and writes at most one `c_int`.
-    let result = unsafe { libc::ioctl(socket, libc::TIOCOUTQ, &raw mut unacknowledged) };
-    if result == 0 { unacknowledged as usize } else { 0 }
+    queued_bytes(socket, Direction::Output)
+}
+
+#[derive(Clone, Copy)]
+enum Direction {
+    Input,
+    Output,
+}
+
+/// The bytes in one of the system's queues for a socket.
+fn queued_bytes(socket: RawFd, direction: Direction) -> usize {
+    let request = match direction {
+        Direction::Input => libc::FIONREAD,
+        Direction::Output => libc::TIOCOUTQ,
+    };
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: both requests change nothing, and write at most one `c_int`.
+    let result = unsafe { libc::ioctl(socket, request, &raw mut bytes) };
+    if result == 0 { bytes as usize } else { 0 }
 }
 
 impl Socket {
@@ -144,6 +159,11 @@ impl Socket {
     /// The number of written bytes that the client's system has not acknowledged.
     pub(super) fn undelivered_bytes(&self) -> usize {
         undelivered_bytes(self.tcp.stream.as_raw_fd())
+    }
+
+    /// About how many bytes could be read now. Takes a system call.
+    pub(super) fn unread_bytes(&self) -> usize {
+        self.early_bytes() + queued_bytes(self.tcp.stream.as_raw_fd(), Direction::Input)
     }
 
     /// Whether reading is worth a try; if not, an event will come.

@@ -10,6 +10,7 @@ use crate::worker::pipeline::no_primary::Patience;
 use crate::worker::pipeline::postponed::Postponed;
 use crate::worker::pipeline::request::ForwardRequest;
 use crate::worker::pipeline::throttled::RateLimits;
+use crate::worker::scheduler::forward_window::WindowTicket;
 use crate::worker::session::{Replies, Session};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -43,6 +44,8 @@ pub(crate) struct ConnectionState {
     pub(crate) commands_max: u16,
     /// Milliseconds of its next wait for a shard that a script holds; they grow.
     pub(crate) locked_out_ms: u8,
+    /// The size of its last reply from another node in KiB, as the estimate for the next one.
+    reply_kib: u8,
     /// Whether the command that is held back is one that waits for something to take.
     pub(crate) holds_taker: bool,
     /// Whether its requests and replies are translated.
@@ -58,6 +61,8 @@ pub(crate) struct RareState {
     pub(crate) settings: Settings,
     /// Round of the log in which it last requested a wake-up.
     pub(crate) gate_round: u64,
+    /// Its position in the queue of the worker's window for forwarded commands.
+    pub(super) window_ticket: WindowTicket,
     /// When its current wait for a primary began, in monotonic nanoseconds.
     pub(crate) primary_wait_nanos: u64,
     /// Its user, unless that is unrestricted. Each batch clones the `Rc`, which unlike the shared
@@ -88,6 +93,7 @@ impl ConnectionState {
             rare: Box::new(RareState {
                 settings,
                 gate_round: 0,
+                window_ticket: WindowTicket::default(),
                 primary_wait_nanos: 0,
                 user: None,
                 parked: None,
@@ -100,6 +106,7 @@ impl ConnectionState {
             is_checked: true,
             commands_max: 1,
             locked_out_ms: 1,
+            reply_kib: 0,
             holds_taker: false,
             is_limited: false,
             is_restricted: false,
@@ -211,6 +218,18 @@ impl ConnectionState {
         } else {
             (query_bytes_max, "server.query_limit")
         }
+    }
+
+    /// Notes the length of a reply from another node.
+    #[inline]
+    pub(super) fn note_forwarded_reply(&mut self, bytes: usize) {
+        self.reply_kib = u8::try_from(bytes / 1024).unwrap_or(u8::MAX);
+    }
+
+    /// The likely length of its next reply from another node.
+    #[inline]
+    pub(super) fn expected_reply_bytes(&self) -> usize {
+        usize::from(self.reply_kib) * 1024
     }
 
     /// Restarts decoding at a command's first byte.

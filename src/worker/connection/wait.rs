@@ -257,6 +257,9 @@ impl Connection {
             }
             let is_written = !pending.is_wanted || self.answer(|out| out.raw(&bytes)).is_ok();
             let len = bytes.len();
+            if is_forwarded {
+                self.state.note_forwarded_reply(len);
+            }
             drop(bytes);
             // The next part is not requested before the client has received this one.
             if !is_written || self.make_space_for_reply(len).await.is_err() {

@@ -225,6 +225,7 @@ impl Batch<'_> {
         }
         let tracked = shared.others.track(session.database, read);
         let client = session.client.clone();
+        request.enter_window(self.worker, 0);
         request.wait_as_usual(self.worker, session, |forwarding| {
             let replies = script_hashes::forward(shared, &client, caller, forwarding);
             match tracked {

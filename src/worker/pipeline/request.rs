@@ -3,9 +3,12 @@
 
 use super::forwarded_wait::BlockedCommand;
 use super::pause::Pause;
+use crate::clock;
 use crate::command::spec::Spec;
-use crate::dispatch::{Caller, command_index};
-use crate::limits::{FORWARD_SPARE_BYTES_MAX, FORWARD_SPARES_MAX};
+use crate::dispatch::{Buffers, Caller, Held, command_index};
+use crate::limits::{
+    FORWARD_SPARE_BYTES_MAX, FORWARD_SPARES_MAX, WINDOW_BYTES_MIN, WINDOW_EXEMPT_BYTES, WINDOW_PART,
+};
 use crate::resp::{Forwarding, Routed, Scope, Version};
 use crate::worker::connection::direct::Sent;
 use crate::worker::scheduler::connections::MovableBell;
@@ -23,6 +26,8 @@ pub(crate) struct ForwardRequest {
     pub(crate) bell: Arc<MovableBell>,
     /// Set once it was sent without a future.
     pub(crate) sent: Option<Sent>,
+    /// Its bytes in the worker's window, until the first replies arrive.
+    pub(crate) in_window: Option<Held>,
 }
 
 /// What the replies to a request are for.
@@ -45,6 +50,17 @@ impl ForwardRequest {
         self.commands.commands.push(Routed { spec, scope, end: self.commands.requests.len() });
     }
 
+    /// Counts the request in the worker's window, with `other_bytes` for the input that waits
+    /// behind it and for its reply.
+    #[inline]
+    pub(crate) fn enter_window(&mut self, worker: &Worker, other_bytes: usize) {
+        let bytes = self.commands.requests.len() + other_bytes;
+        if bytes > WINDOW_EXEMPT_BYTES && !matches!(self.purpose, Purpose::Blocking(_)) {
+            let (size, now_ms) = (worker.window_size(), clock::boot_millis());
+            self.in_window = Some(worker.window.add(bytes, size, now_ms));
+        }
+    }
+
     /// Makes the session wait for the replies that `send` returns. Returns the pause for that.
     pub(crate) fn wait_as_usual(
         mut self: Box<ForwardRequest>,
@@ -54,9 +70,14 @@ impl ForwardRequest {
     ) -> Pause {
         let commands = std::mem::replace(&mut self.commands, no_commands());
         let purpose = std::mem::take(&mut self.purpose);
+        let mut in_window = self.in_window.take();
         worker.recycle(self);
         let indexes = commands.commands.iter().map(|it| command_index(it.spec)).collect();
-        let replies = send(commands);
+        let mut replies = send(commands);
+        if in_window.is_some() {
+            // Later parts wait for the client, which must not be able to keep the window full.
+            replies = Box::pin(replies.inspect(move |_| drop(in_window.take())));
+        }
         match purpose {
             Purpose::Client => session.answer_in_parts(indexes, replies),
             Purpose::Blocking(waiting) => {
@@ -83,6 +104,12 @@ impl ForwardRequest {
 pub(crate) struct SpareRequests(RefCell<Vec<Box<ForwardRequest>>>);
 
 impl Worker {
+    /// The size of its window for forwarded commands, in bytes.
+    pub(crate) fn window_size(&self) -> usize {
+        let of_node = Buffers::bytes_max(self.shared.engine.max_memory()) / WINDOW_PART;
+        (of_node as usize / self.shared.load.active()).max(WINDOW_BYTES_MIN)
+    }
+
     /// An empty request of this caller.
     pub(crate) fn new_request(&self, caller: Caller) -> Box<ForwardRequest> {
         let mut request = self.spare_requests.0.borrow_mut().pop().unwrap_or_else(|| {
@@ -93,6 +120,7 @@ impl Worker {
                 purpose: Purpose::Client,
                 bell,
                 sent: None,
+                in_window: None,
             })
         });
         request.caller = caller;
@@ -101,7 +129,7 @@ impl Worker {
     }
 
     pub(crate) fn recycle(&self, mut request: Box<ForwardRequest>) {
-        (request.sent, request.purpose) = (None, Purpose::Client);
+        (request.sent, request.in_window, request.purpose) = (None, None, Purpose::Client);
         let Forwarding { commands, requests, is_transaction, hang_up, .. } = &mut request.commands;
         commands.clear();
         requests.clear();

@@ -315,8 +315,23 @@ impl EventLoop {
             (passes, turns) = (passes + 1, turns + self.woken.len());
             self.serve_woken(worker);
         }
+        if worker.window.is_in_use() {
+            self.serve_window(worker);
+        }
         lanes.inspect(|lanes| lanes.end_round(worker.index));
         self.lanes.update(worker, self.poll.get_ref().registry(), &self.round_waker);
+    }
+
+    /// Gives turns to the connections that wait for the window, as long as that has space.
+    #[cold]
+    fn serve_window(&mut self, worker: &Rc<Worker>) {
+        for _ in 0..limits::ROUND_EVENTS_MAX {
+            let admitted = worker.window.admit(worker.window_size(), clock::boot_millis());
+            let Some((index, _)) = admitted else { return };
+            self.woken.push(index);
+            self.serve_woken(worker);
+        }
+        self.round_waker.wake_by_ref();
     }
 
     /// Gives a turn to each connection in `woken`, and then polls the tasks that they have woken.

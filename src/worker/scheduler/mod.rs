@@ -5,6 +5,7 @@ pub(crate) mod connections;
 pub(crate) mod demand;
 mod dormant;
 pub(crate) mod event_loop;
+pub(crate) mod forward_window;
 pub(crate) mod handover;
 mod lanes;
 pub(crate) mod load;

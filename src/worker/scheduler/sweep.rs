@@ -14,6 +14,8 @@ use std::time::Duration;
 pub(super) fn sweep(worker: &Worker, lease: &mut LeaseWatch) {
     let settings = worker.shared.status.settings();
     let now = clock::monotonic_nanos();
+    // These clients wait for the node, so they are not idle.
+    worker.window.for_each_queued(|(_, client)| client.heard_nanos.set(now));
     let late = worker.shared.clients.late(worker.index, |client| overdue(client, &settings, now));
     for (client, reason) in late {
         close(worker, &client, reason, now);
