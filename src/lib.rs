@@ -28,6 +28,7 @@ pub mod node;
 
 #[doc(inline)]
 pub use crabcache_common::config;
+use crabcache_common::free_memory;
 #[doc(inline)]
 pub use crabcache_engine::engine;
 #[doc(inline)]

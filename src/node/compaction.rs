@@ -4,8 +4,8 @@
 
 use super::resident::Resident;
 use crate::clock;
-use crate::dispatch::return_free_memory;
 use crate::engine::Compaction;
+use crate::free_memory;
 use crate::limits::{COMPACTION_CHECK_MS, COMPACTION_CHECKS, COMPACTION_SLICE_NANOS};
 use crate::vitals::{Fragmentation, Gaps, HeapSample};
 use crate::worker::{Shared, allocator};
@@ -119,7 +119,7 @@ impl Compactor {
             while census.is_none() && clock::monotonic_nanos() - began < COMPACTION_SLICE_NANOS {
                 census = shared.engine.compact_step(&mut compaction);
             }
-            return_free_memory();
+            free_memory::return_now();
             let sample = self.sample();
             if let Some(census) = census {
                 meter.moved_bytes.add(census.moved);

@@ -5,8 +5,9 @@
 use super::compaction::CompactionThread;
 use super::resident::Resident;
 use crate::clock;
+use crate::free_memory;
 use crate::insight::Collector;
-use crate::limits::{OVERHEAD_CHANGE_PART, OVERHEAD_SAMPLE_MS, REBALANCE_MS};
+use crate::limits::{OVERHEAD_CHANGE_PART, OVERHEAD_SAMPLE_MS, OVERHEAD_SETTLED_MS, REBALANCE_MS};
 use crate::messages::Sweep;
 use crate::server::Server;
 use crate::vitals::{MemorySample, Overhead};
@@ -49,7 +50,7 @@ impl Maintenance {
 fn run(shared: &Shared, server: &Server, mut meter: OverheadMeter, stopped: &mpsc::Receiver<()>) {
     let mut collector = Collector::new(&shared.insight, &shared.engine, clock::boot_millis());
     let (mut rebalance_due_ms, mut measure_due_ms) = (0, 0);
-    let mut tracking_sweep = Sweep::default();
+    let (mut tracking_sweep, mut settled_at_ms) = (Sweep::default(), None);
     loop {
         let now_ms = clock::boot_millis();
         if now_ms >= rebalance_due_ms {
@@ -65,6 +66,15 @@ fn run(shared: &Shared, server: &Server, mut meter: OverheadMeter, stopped: &mps
         }
         if now_ms >= measure_due_ms {
             let is_changing = meter.measure(shared, collector.bytes());
+            if is_changing {
+                settled_at_ms = Some(now_ms + OVERHEAD_SETTLED_MS);
+            } else if settled_at_ms.take_if(|at_ms| now_ms >= *at_ms).is_some()
+                && shared.engine.overhead_bytes() > 0
+            {
+                // The buffers of a past load would otherwise keep displacing data.
+                free_memory::request_return();
+                free_memory::return_now();
+            }
             let pause_ms = if is_changing { OVERHEAD_SAMPLE_MS } else { REBALANCE_MS };
             measure_due_ms = rebalance_due_ms.min(clock::boot_millis() + pause_ms);
         }

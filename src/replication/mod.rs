@@ -17,6 +17,7 @@ mod streams;
 
 use crate::clock;
 use crate::engine::Engine;
+use crate::free_memory;
 use crate::limits;
 use crate::nonblocking::NonBlocking;
 use crate::peer::{self, Answer, Endpoint, Handler, Receiver};
@@ -315,6 +316,7 @@ fn runtime() -> io::Result<Runtime> {
     tokio::runtime::Builder::new_current_thread()
         .thread_name("data-pool")
         .max_blocking_threads(limits::flows::POOL_THREADS_MAX)
+        .on_thread_park(free_memory::return_if_requested)
         .enable_all()
         .build()
 }

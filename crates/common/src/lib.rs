@@ -6,6 +6,7 @@ pub mod acl;
 pub mod clock;
 pub mod config;
 pub mod folder;
+pub mod free_memory;
 pub mod insight;
 pub mod limits;
 pub mod logging;

@@ -5,7 +5,8 @@
 //! messages, which cannot be freed in parts.
 
 use super::{Pace, QUERY_TIMED_OUT};
-use crate::dispatch::{BufferCharge, NodeContext, return_free_memory};
+use crate::dispatch::{BufferCharge, NodeContext};
+use crate::free_memory;
 use crate::limits::queries::{
     MESSAGE_FREED_BYTES_MAX, MESSAGES_DISCARDED_BYTES_MAX, RESULTS_DISCARDED_MAX,
     RESULTS_PART_BYTES, RESULTS_PURGED_BYTES_MIN,
@@ -67,7 +68,7 @@ impl<T: Send + 'static> Charged<T> {
     /// pages for this, so a query that never had many rows skips it.
     pub(crate) fn purge(&self) {
         if self.peak_bytes >= RESULTS_PURGED_BYTES_MIN {
-            return_free_memory();
+            free_memory::return_now();
         }
     }
 
@@ -146,7 +147,7 @@ fn start_thread() -> Queue {
                 Discarded::Value(value) => {
                     drop(value);
                     // The allocator would leave this to the next thread that allocates.
-                    return_free_memory();
+                    free_memory::return_now();
                 }
                 Discarded::Marker(marker) => drop(marker),
             }

@@ -2,7 +2,7 @@
 
 use super::sweep::sweep;
 use crate::clock;
-use crate::dispatch::return_free_memory;
+use crate::free_memory;
 use crate::limits::{self, UPKEEP_MS_MAX, UPKEEP_MS_MIN};
 use crate::worker::Worker;
 use crate::worker::connection::outage::LeaseWatch;
@@ -133,7 +133,7 @@ impl Upkeep {
         self.rest_ms = if rests { self.rest_ms + self.pace_ms } else { 0 };
         self.was_busy |= !rests;
         if self.was_busy && self.rest_ms >= limits::UPKEEP_REST_MS {
-            return_free_memory();
+            free_memory::return_now();
             self.was_busy = false;
         }
         self.pace_ms = match (self.has_more, has_worked) {

@@ -3,6 +3,7 @@
 
 use super::{Driver, Lanes};
 use crate::clock::{self, Timer};
+use crate::free_memory;
 use crate::limits::lanes::{STANDBY_BELL_MS, STANDBY_HURRIED_CHECKS, STANDBY_MS};
 use std::io;
 use std::os::fd::RawFd;
@@ -172,6 +173,7 @@ pub(super) fn run(lanes: &Lanes) {
         let events = standby.flags.swap(0, Ordering::SeqCst);
         let waiting = (0..lanes.count()).all(|lane| lanes.presence(lane).is_waiting());
         check(lanes, &mut watches, &mut rounds);
+        free_memory::return_if_requested();
         match pace.next(events, watches.iter().all(|watch| *watch == Watch::Served), waiting) {
             Pause::Sleep if standby.listen(RING_IF_USED | RING_IF_HURRIED) => sleep(lanes),
             Pause::Long if standby.listen(RING_IF_HURRIED) => {

@@ -11,7 +11,7 @@ use crate::wal::collect::{Ages, Collector, Marks, wants_snapshot};
 use crate::wal::gather::Gather;
 use crate::wal::lane::{Lane, LaneError};
 use crate::wal::segment::{FileKind, version_for};
-use crate::{clock, limits, logging};
+use crate::{clock, free_memory, limits, logging};
 use cluster::replication::Mark;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -91,6 +91,7 @@ impl Writer {
     pub(super) fn run(mut self, mut alarm: Alarm) {
         clock::wake_in_time();
         loop {
+            free_memory::return_if_requested();
             let ending = self.log.ending.load(Ordering::Acquire);
             if self.log.failing.load(Ordering::Relaxed) {
                 self.rest();
