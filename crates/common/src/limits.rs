@@ -104,7 +104,7 @@ pub const WAL_BUFFER_BYTES_LEAST: u64 = 2 * 1024 * 1024;
 
 // Bounds of the memory pool: overdrafts, eviction, and large values outside of the shards.
 
-/// Replaces [`OVERHEAD_PART`] on a node that cannot evict, or is not full and has little overhead.
+/// Overhead up to this part of the limit counts on any node, even a full one that cannot evict.
 pub const OVERHEAD_EARLY_PART: u64 = 16;
 /// Memory outside the engine counts only beyond this part of the limit, …
 pub const OVERHEAD_ALLOWANCE_PART: u64 = 16;

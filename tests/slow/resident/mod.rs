@@ -221,6 +221,47 @@ mod quiet {
         when_full.sort_by(f64::total_cmp);
         println!("{when_full:.3?}");
         assert!((0.9..=1.15).contains(&when_full[when_full.len() / 2]), "{when_full:?}");
+
+        let overhead =
+            || (1..=3).map(|n| nodes.client(n).info("mem_counted_overhead")).sum::<u64>();
+        let under_load = overhead();
+        eventually("idle threads return their buffers", || overhead() < under_load * 3 / 4);
+    }
+
+    /// A node that cannot evict, with a queue, and a function that takes 28 MiB beside the data.
+    fn queue_with_ballast_function() -> (Node, Growth, Client) {
+        let node = Node::start(&[MEMORY, "memory.policy=noeviction", "server.workers=1"]);
+        let (growth, mut client) = (Growth::of(node.process()), node.connect());
+        let library = "#!lua name=ballast\nlocal kept = {} \
+            redis.register_function{function_name = 'grow', flags = {'no-writes'}, callback = \
+            function() for n = 1, 28 * 256 do kept[n] = string.rep('x', 4000) .. n end return 1 end}";
+        client.run(&["FUNCTION", "LOAD", library]);
+        client.number(&[&["RPUSH", "{q}waiting"][..], &["job"; 100]].concat());
+        (node, growth, client)
+    }
+
+    #[test]
+    fn a_node_that_cannot_evict_leaves_space_for_its_overhead() {
+        let _slots = Slots::all();
+        let (node, mut growth, mut client) = queue_with_ballast_function();
+        client.number(&["FCALL", "grow", "0"]);
+        eventually("the overhead counts", || client.info("mem_counted_overhead") >= LIMIT / 16);
+        Workload::new(node.address().port(), LIMIT).run(strings(110));
+        let peak = growth.peak_bytes() as f64 / LIMIT as f64;
+        assert!((1.0..=1.15).contains(&peak), "{peak}");
+    }
+
+    #[test]
+    fn new_overhead_does_not_stop_the_consumers_of_a_full_queue() {
+        let _slots = Slots::all();
+        let (node, _, mut client) = queue_with_ballast_function();
+        Workload::new(node.address().port(), LIMIT).run(strings(110));
+        client.number(&["FCALL", "grow", "0"]);
+        eventually("the overhead counts", || client.info("mem_counted_overhead") >= LIMIT / 16);
+        let take = "return redis.call('RPUSH', KEYS[2], redis.call('LPOP', KEYS[1]))";
+        for taken in 1..=100 {
+            assert_eq!(client.number(&["EVAL", take, "2", "{q}waiting", "{q}active"]), taken);
+        }
     }
 
     #[test]

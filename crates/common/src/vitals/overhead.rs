@@ -10,7 +10,7 @@ use crate::limits::{
 const SLACK_PART: u64 = 2;
 /// A node is full when less than this part of its limit is free.
 const FULL_FREE_PART: u64 = 32;
-/// Before a cache is full, this part of its limit may go uncounted beyond the allowance.
+/// Before a node is full, this part of its limit may go uncounted beyond the allowance.
 const TOLERATED_PART: u64 = 32;
 /// Resident memory has fallen when it is this part of the limit below its peak.
 const FALLEN_PART: u64 = 64;
@@ -57,13 +57,17 @@ impl Overhead {
 
         let sustained = self.recent.iter().copied().min().unwrap_or(0);
         // A node that has evicted nothing yet, or cannot, keeps most of its limit for data.
-        let is_full =
-            evicts && data + sample.reserved + self.bytes >= limit - limit / FULL_FREE_PART;
+        let unused = limit.saturating_sub(data + sample.reserved);
+        let is_full = evicts && unused <= self.bytes + limit / FULL_FREE_PART;
         let counts_all = sample.owns_process && counts_measured_memory(limit);
         let mut early = self.bytes.max(limit / OVERHEAD_EARLY_PART);
-        if evicts && counts_all {
+        if counts_all {
             // Otherwise the process would far exceed the limit before the node is full.
             early = early.max(sustained.saturating_sub(limit / TOLERATED_PART));
+        }
+        if !evicts {
+            // A larger debt would use up the overdraft that the consumers of a queue need.
+            early = early.min(unused.max(limit / OVERHEAD_EARLY_PART));
         }
         let most = if is_full { limit } else { early };
         let explained = if counts_all { limit } else { known + large_collections / SLACK_PART };
@@ -146,12 +150,21 @@ mod tests {
     }
 
     #[test]
-    fn much_overhead_counts_before_a_cache_is_full_but_not_on_a_node_that_cannot_evict() {
-        for (evicts, expected) in [(true, [75, 287]), (false, [75, 75])] {
+    fn much_overhead_counts_before_a_node_is_full() {
+        for evicts in [true, false] {
             let own = |mib| MemorySample { evicts, owns_process: true, ..sample(mib, 800) };
             let counted = [970, 1200].map(|mib| settle(&mut Overhead::default(), own(mib)));
-            assert_eq!(counted, expected);
+            assert_eq!(counted, [75, 287]);
         }
+    }
+
+    #[test]
+    fn on_a_node_that_cannot_evict_much_overhead_takes_only_unused_memory() {
+        let mut overhead = Overhead::default();
+        let queue =
+            |mib| MemorySample { evicts: false, owns_process: true, ..sample(mib + 400, mib) };
+        let counted = [1200, 1050, 800, 1100].map(|mib| settle(&mut overhead, queue(mib)));
+        assert_eq!(counted, [75, 150, 287, 100]);
     }
 
     #[test]
