@@ -156,10 +156,15 @@ fn check_window(request: impl Fn(&str, &str) -> (Vec<u8>, String)) {
         assert!(count <= windows * CLIENTS_PER_WINDOW, "{count} clients in {windows} windows");
         count
     };
-    assert!(forwarded() < CLIENTS, "short commands have waited for the window");
-    eventually("all requests are forwarded", || forwarded() >= CLIENTS);
-    other.expect("+OK\r\n");
+    let mut first = 0;
+    eventually("a full window", || {
+        first = forwarded();
+        first > 0
+    });
+    assert!(first < CLIENTS - 10, "short commands have waited for the window");
+    eventually("the window opens again", || forwarded() > first + 10);
     nodes.signal(3, "CONT");
+    other.expect("+OK\r\n");
     clients.iter_mut().for_each(|client| client.expect(&reply));
 }
 
@@ -178,4 +183,17 @@ fn pipelines_are_forwarded_one_window_at_a_time() {
 #[test]
 fn requests_for_long_replies_are_forwarded_one_window_at_a_time() {
     check_window(|key, value| (resp(&["GET", key]), bulk(value)));
+}
+
+#[test]
+fn transactions_on_many_slots_are_forwarded_one_window_at_a_time() {
+    check_window(|key, value| {
+        let commands = [&["MULTI"][..], &["SET", key, value], &["DEL", "other"], &["EXEC"]];
+        (commands.map(resp).concat(), "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n:0\r\n".into())
+    });
+}
+
+#[test]
+fn values_that_need_several_reads_are_forwarded_one_window_at_a_time() {
+    check_window(|key, value| (resp(&["SET", key, &value.repeat(2)]), "+OK\r\n".into()));
 }

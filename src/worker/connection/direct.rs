@@ -47,11 +47,16 @@ impl Connection {
     /// Sends the request for which execution has paused, if any, and returns what to wait for.
     pub(super) fn send_direct(&mut self, pause: Pause) -> Pause {
         let Some(mut request) = self.state.direct.take() else { return pause };
-        if self.has_full_window() && !self.sender.is_behind() && self.expects_long_reply(&request) {
+        let reply_bytes = self.expected_reply_bytes(&request);
+        if reply_bytes > 0 && self.has_full_window() {
             self.queue_for_window();
             return self.keep_sent(request, Ticket::Queued, None);
         }
-        request.enter_window(&self.worker, self.rest.len() + self.state.expected_reply_bytes());
+        if !self.rest.is_empty() {
+            // The next command of a pipeline queues again.
+            self.state.rare.admitted_command = None;
+        }
+        request.enter_window(&self.worker, self.rest.len() + reply_bytes);
         let forwarder = self.worker.shared.others.direct.get();
         // An ordinary wait keeps sending earlier replies.
         let ticket = forwarder.filter(|_| !self.sender.is_behind()).and_then(|forwarder| {

@@ -426,12 +426,12 @@ impl Connection {
     /// Reads bytes and executes them.
     #[inline]
     fn input(&mut self, desk: &mut Desk) -> ControlFlow<Pause, Next> {
+        if self.ready {
+            return Continue(self.execute_rest(desk));
+        }
         if self.has_full_window() && self.has_long_input() {
             self.queue_for_window();
             return Break(Pause::Event);
-        }
-        if self.ready {
-            return Continue(self.execute_rest(desk));
         }
         if self.big.is_some() {
             return self.read_big(desk);
@@ -531,6 +531,7 @@ impl Connection {
         metrics.input_bytes_max.raise(query);
         metrics.output_bytes_max.raise(output);
         self.place.noted_bytes = query + output;
+        self.state.rare.admitted_command.take_if(|_| query == 0);
         // Large values are in the engine's account.
         let postponed = self.state.postponed.as_ref().map_or(0, |command| command.held_bytes());
         let queued = self.state.session.transaction.as_ref().map_or(0, |t| t.held_bytes());

@@ -2,7 +2,7 @@
 //! authentication. Knows no socket.
 
 use crate::acl::User;
-use crate::dispatch::{Caller, KeyRule, NodeFlags, Plan, Rules, Settings};
+use crate::dispatch::{Caller, Held, KeyRule, NodeFlags, Plan, Rules, Settings};
 use crate::limits;
 use crate::resp::{DecodeLimits, Decoder};
 use crate::worker::Worker;
@@ -63,6 +63,8 @@ pub(crate) struct RareState {
     pub(crate) gate_round: u64,
     /// Its position in the queue of the worker's window for forwarded commands.
     pub(super) window_ticket: WindowTicket,
+    /// The bytes of an incomplete command in that window, if it has waited in the queue.
+    pub(super) admitted_command: Option<Held>,
     /// When its current wait for a primary began, in monotonic nanoseconds.
     pub(crate) primary_wait_nanos: u64,
     /// Its user, unless that is unrestricted. Each batch clones the `Rc`, which unlike the shared
@@ -94,6 +96,7 @@ impl ConnectionState {
                 settings,
                 gate_round: 0,
                 window_ticket: WindowTicket::default(),
+                admitted_command: None,
                 primary_wait_nanos: 0,
                 user: None,
                 parked: None,
@@ -226,9 +229,9 @@ impl ConnectionState {
         self.reply_kib = u8::try_from(bytes / 1024).unwrap_or(u8::MAX);
     }
 
-    /// The likely length of its next reply from another node.
+    /// That length, rounded down to KiB, and at most 255 KiB.
     #[inline]
-    pub(super) fn expected_reply_bytes(&self) -> usize {
+    pub(super) fn last_reply_bytes(&self) -> usize {
         usize::from(self.reply_kib) * 1024
     }
 

@@ -1,9 +1,10 @@
 //! Decides whether a connection waits for its worker's window for forwarded commands. Long input
-//! waits in the socket, a large value before it is copied, and a read before its long reply is
-//! requested. Everything else is never delayed.
+//! waits in the socket, and a read waits before its long reply is requested. Nothing else counts
+//! while the window is full, so it always drains for those that wait.
 
 use super::Connection;
 use crate::limits::WINDOW_EXEMPT_BYTES;
+use crate::worker::pipeline::pause::Pause;
 use crate::worker::pipeline::request::{ForwardRequest, Purpose};
 
 impl Connection {
@@ -13,24 +14,25 @@ impl Connection {
         self.worker.window.is_full() && self.state.session.forwards
     }
 
-    /// Whether its next step would read long input, or execute a command with a large value.
+    /// Whether its next read would be long, and does not continue a command that was admitted.
     #[cold]
     pub(super) fn has_long_input(&self) -> bool {
-        match self.ready {
-            true => self.state.decoder.shared_bytes() > 0,
-            // A large value counts against the memory limit while it is received.
-            false if self.big.is_some() => false,
-            false => self.socket.is_readable() && self.socket.unread_bytes() > WINDOW_EXEMPT_BYTES,
-        }
+        self.state.session.authenticated
+            && self.state.rare.admitted_command.is_none()
+            && self.socket.is_readable()
+            && self.socket.unread_bytes() > WINDOW_EXEMPT_BYTES
     }
 
-    /// Whether a request only reads, and will probably get a long reply. A write is not delayed,
-    /// because it could take an element for a client that has hung up meanwhile.
-    #[cold]
-    pub(super) fn expects_long_reply(&self, request: &ForwardRequest) -> bool {
-        self.state.expected_reply_bytes() > 0
+    /// The likely length of the reply, if the request may wait for that reason; otherwise 0. A
+    /// write may not, because it could take an element for a client that has hung up meanwhile.
+    #[inline]
+    pub(super) fn expected_reply_bytes(&self, request: &ForwardRequest) -> usize {
+        let bytes = self.state.last_reply_bytes();
+        let may_wait = bytes > 0
             && matches!(request.purpose, Purpose::Client)
-            && !request.commands.commands.iter().any(|command| command.spec.is_write())
+            && !self.sender.is_behind()
+            && !request.commands.commands.iter().any(|command| command.spec.is_write());
+        if may_wait { bytes } else { 0 }
     }
 
     pub(super) fn is_queued_for_window(&self) -> bool {
@@ -44,5 +46,16 @@ impl Connection {
             let waiter = (self.index(), self.client().clone());
             self.state.rare.window_ticket = self.worker.window.enqueue(waiter);
         }
+    }
+
+    /// Performs that turn. A command that has not arrived whole keeps its place in the window.
+    pub(crate) fn admitted_turn(&mut self) -> Pause {
+        let pause = self.turn();
+        let is_incomplete = self.state.direct.is_none() && self.query_bytes() > 0;
+        if is_incomplete && matches!(pause, Pause::Event | Pause::Yield) {
+            let bytes = self.query_bytes() + self.big.as_ref().map_or(0, |big| big.missing());
+            self.state.rare.admitted_command = self.worker.enter_window(bytes);
+        }
+        pause
     }
 }

@@ -55,10 +55,11 @@ impl ForwardRequest {
     #[inline]
     pub(crate) fn enter_window(&mut self, worker: &Worker, other_bytes: usize) {
         let bytes = self.commands.requests.len() + other_bytes;
-        if bytes > WINDOW_EXEMPT_BYTES && !matches!(self.purpose, Purpose::Blocking(_)) {
-            let (size, now_ms) = (worker.window_size(), clock::boot_millis());
-            self.in_window = Some(worker.window.add(bytes, size, now_ms));
-        }
+        self.in_window = match self.purpose {
+            Purpose::Client => worker.enter_window(bytes),
+            Purpose::Transaction(_) => worker.enter_window_for_exec(bytes),
+            Purpose::Blocking(_) => None,
+        };
     }
 
     /// Makes the session wait for the replies that `send` returns. Returns the pause for that.
@@ -70,14 +71,10 @@ impl ForwardRequest {
     ) -> Pause {
         let commands = std::mem::replace(&mut self.commands, no_commands());
         let purpose = std::mem::take(&mut self.purpose);
-        let mut in_window = self.in_window.take();
+        let in_window = self.in_window.take();
         worker.recycle(self);
         let indexes = commands.commands.iter().map(|it| command_index(it.spec)).collect();
-        let mut replies = send(commands);
-        if in_window.is_some() {
-            // Later parts wait for the client, which must not be able to keep the window full.
-            replies = Box::pin(replies.inspect(move |_| drop(in_window.take())));
-        }
+        let replies = until_first_reply(in_window, send(commands));
         match purpose {
             Purpose::Client => session.answer_in_parts(indexes, replies),
             Purpose::Blocking(waiting) => {
@@ -98,6 +95,15 @@ impl ForwardRequest {
     }
 }
 
+/// Keeps bytes in the window until the first replies arrive. Later ones wait for the client, which
+/// must not be able to keep the window full.
+pub(super) fn until_first_reply(mut in_window: Option<Held>, replies: Later) -> Later {
+    match in_window {
+        Some(_) => Box::pin(replies.inspect(move |_| drop(in_window.take()))),
+        None => replies,
+    }
+}
+
 /// The memory of a worker's earlier requests, which later ones reuse.
 #[derive(Default)]
 #[expect(clippy::vec_box, reason = "the boxes are what is reused")]
@@ -108,6 +114,19 @@ impl Worker {
     pub(crate) fn window_size(&self) -> usize {
         let of_node = Buffers::bytes_max(self.shared.engine.max_memory()) / WINDOW_PART;
         (of_node as usize / self.shared.load.active()).max(WINDOW_BYTES_MIN)
+    }
+
+    /// Counts bytes in that window, unless they are few.
+    #[inline]
+    pub(crate) fn enter_window(&self, bytes: usize) -> Option<Held> {
+        let add = || self.window.add(bytes, self.window_size(), clock::boot_millis());
+        (bytes > WINDOW_EXEMPT_BYTES).then(add)
+    }
+
+    /// The same for a transaction, unless the window is full. Its commands may have arrived one by
+    /// one and never queued, so such transactions could otherwise keep the window full.
+    pub(super) fn enter_window_for_exec(&self, bytes: usize) -> Option<Held> {
+        if self.window.is_full() { None } else { self.enter_window(bytes) }
     }
 
     /// An empty request of this caller.

@@ -328,8 +328,11 @@ impl EventLoop {
         for _ in 0..limits::ROUND_EVENTS_MAX {
             let admitted = worker.window.admit(worker.window_size(), clock::boot_millis());
             let Some((index, _)) = admitted else { return };
-            self.woken.push(index);
-            self.serve_woken(worker);
+            if let Some(mut connection) = worker.connections.take_out(index, Ready::default()) {
+                let pause = connection.admitted_turn();
+                worker.connections.put_back(worker, index, connection, pause);
+            }
+            self.poll_tasks();
         }
         self.round_waker.wake_by_ref();
     }

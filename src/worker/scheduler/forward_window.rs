@@ -30,7 +30,7 @@ impl<T> Default for ForwardWindow<T> {
 
 impl<T> ForwardWindow<T> {
     /// Whether long requests must queue. Only [`ForwardWindow::admit`] ends that, so
-    /// no connection overtakes those that wait.
+    /// those that wait get the free space first.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
         self.full_since_ms.get().is_some()

@@ -16,6 +16,7 @@ use crate::resp::{Forwarding, Scope};
 use crate::worker::pipeline::execute::Batch;
 use crate::worker::pipeline::forwarded::{NO_FORWARDER, concerned};
 use crate::worker::pipeline::pause::Pause;
+use crate::worker::pipeline::request::until_first_reply;
 use crate::worker::pipeline::tracked;
 use crate::worker::session::{Call, Session};
 use crate::worker::{Audited, Later};
@@ -122,6 +123,7 @@ impl Batch<'_> {
         self.worker.metrics().commands_forwarded.add(commands.len() as u64);
         self.answer.array(commands.len());
         let blank = Forwarding::new(session.version, session.readonly);
+        let in_window = self.worker.enter_window_for_exec(queue.held_bytes());
         let parts = Parts { queue, steps, taken: 0, blank };
         let (version, caller) = (session.version, self.dispatch.caller);
         let replies = stream::iter(parts).flat_map(move |part| -> Later {
@@ -148,7 +150,7 @@ impl Batch<'_> {
             Some(registered) => Box::pin(registered.map(|()| replies).flatten_stream()),
             None => Box::pin(replies),
         };
-        session.answer_as_a_whole(commands, replies);
+        session.answer_as_a_whole(commands, until_first_reply(in_window, replies));
         Some(Pause::Reply)
     }
 
