@@ -15,8 +15,10 @@ const FULL_BYTES: u64 = LIMIT / 10 * 9;
 /// Number of samples in which the cause of an eviction may lie. A node repays an overdraft in the
 /// background, and its replicas shrink when other nodes evict.
 const RECENT_SAMPLES: usize = 3;
-/// The most huge keys that a primary evicts between two samples for a node with their replicas.
-const HUGE_EVICTIONS_MAX: u64 = 3;
+/// A primary evicts keys above this size for a node that their replicas have filled.
+const HUGE_KEY_BYTES: u64 = LIMIT / 64;
+/// The most such evictions between two samples that new data can hide.
+const HIDDEN_EVICTIONS_MAX: u64 = 3;
 
 /// What a client knows about a unit after its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -229,7 +231,9 @@ impl Checker {
             demand.truncate(RECENT_SAMPLES);
             let evictions = now.evictions - before.evictions;
             self.counts.evictions += evictions;
-            let allowed = if self.servers.factor > 1 { HUGE_EVICTIONS_MAX } else { 0 };
+            let huge_keys = before.bytes.saturating_sub(now.bytes) / HUGE_KEY_BYTES;
+            let allowed =
+                if self.servers.factor > 1 { huge_keys + HIDDEN_EVICTIONS_MAX } else { 0 };
             assert!(
                 evictions <= allowed || demand.iter().any(|bytes| *bytes >= FULL_BYTES),
                 "node {node} evicted below 90 %: {before:?}, then {now:?}, {demand:?}: {cause:?}"
