@@ -56,8 +56,10 @@ impl ForwardRequest {
     pub(crate) fn enter_window(&mut self, worker: &Worker, other_bytes: usize) {
         let bytes = self.commands.requests.len() + other_bytes;
         self.in_window = match self.purpose {
-            Purpose::Client => worker.enter_window(bytes),
-            Purpose::Transaction(_) => worker.enter_window_for_exec(bytes),
+            Purpose::Transaction(_) if other_bytes <= WINDOW_EXEMPT_BYTES => {
+                worker.enter_window_for_exec(bytes)
+            }
+            Purpose::Client | Purpose::Transaction(_) => worker.enter_window(bytes),
             Purpose::Blocking(_) => None,
         };
     }
