@@ -1,7 +1,8 @@
 //! Clients that write all before they read, that read late or never, and that ask for much at once:
 //! they get their answers, and the node stays within its memory.
 
-use testkit::{Client, Node, resp};
+use testkit::resident::Growth;
+use testkit::{Client, Node, eventually, resp};
 
 const MIB: usize = 1 << 20;
 
@@ -141,4 +142,33 @@ fn unread_answers_stay_within_the_bound() {
         let held = node.resident_bytes();
         assert!(held < most, "{} MiB while one reads", held >> 20);
     }
+}
+
+/// A pipeline of 56 KB with 50 short commands. Its empty lines make the node pause before them.
+fn pipeline_that_pauses() -> Vec<u8> {
+    [b"\r\n".repeat(2000), resp(&["SET", "key", &"v".repeat(1000)]).repeat(50)].concat()
+}
+
+#[test]
+fn short_commands_are_executed_while_other_clients_hold_all_buffers() {
+    let node = Node::start(&["memory.max_memory=128MiB"]);
+    let long = resp(&[&["DEL"][..], &["k".repeat(1000).as_str(); 31]].concat());
+    let mut stalled = Vec::from_iter((0..600).map(|_| node.connect()));
+    stalled.iter_mut().for_each(|client| client.send(&long[..30_000]));
+    let mut client = node.connect();
+    eventually("full buffers", || client.info("mem_clients_normal") >= 16 * MIB as u64);
+    write_then_read(&mut client, &pipeline_that_pauses(), &b"+OK\r\n".repeat(50));
+}
+
+#[test]
+fn the_start_of_a_command_does_not_keep_the_buffer_of_a_long_pipeline() {
+    let node = Node::start(&[]);
+    let growth = Growth::of(node.process());
+    let commands = [pipeline_that_pauses(), b"*1\r\n$4\r\nPI".into()].concat();
+    let mut clients = Vec::from_iter((0..600).map(|_| node.connect()));
+    for client in &mut clients {
+        write_then_read(client, &commands, &b"+OK\r\n".repeat(50));
+    }
+    assert!(growth.bytes() < 16 * MIB as u64, "{} bytes", growth.bytes());
+    clients.iter_mut().for_each(|client| write_then_read(client, b"NG\r\n", b"+PONG\r\n"));
 }

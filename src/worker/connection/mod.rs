@@ -520,6 +520,7 @@ impl Connection {
     /// Tells administrators and metrics how large the buffers are.
     #[cold]
     pub(crate) fn note_buffers(&mut self) {
+        self.trim_input();
         let early = self.socket.early_bytes() + self.socket.partial_bytes();
         let (query, output) = ((self.query_bytes() + early) as u64, self.sender.len() as u64);
         let client = &self.state.session.client;
