@@ -10,7 +10,7 @@ use crate::limits::queries::RESULTS_BYTES_MIN;
 use crate::limits::{
     BUFFERS_ANSWER_BYTES_MIN, BUFFERS_ANSWER_PART, BUFFERS_BYTES_MIN, BUFFERS_BYTES_UNBOUNDED,
     BUFFERS_COMMAND_BYTES_MIN, BUFFERS_COMMAND_PART, BUFFERS_COMMAND_TIMES, BUFFERS_PART,
-    BUFFERS_QUEUE_PART, TRACKING_PART,
+    BUFFERS_QUEUE_PART, BUFFERS_READ_BYTES_MIN, READ_BYTES, TRACKING_PART,
 };
 use crate::messages::TrackingLimits;
 use std::sync::Arc;
@@ -110,6 +110,11 @@ impl Left {
     #[inline]
     pub fn for_answers(self) -> usize {
         bytes(self.shared / BUFFERS_ANSWER_PART).max(BUFFERS_ANSWER_BYTES_MIN)
+    }
+
+    /// Most bytes of one read. A connection holds them if it has to wait, such as for replicas.
+    pub(crate) fn for_read(self) -> usize {
+        bytes(self.shared / BUFFERS_ANSWER_PART).clamp(BUFFERS_READ_BYTES_MIN, READ_BYTES)
     }
 
     /// Most bytes of the values that MIGRATE holds at once.

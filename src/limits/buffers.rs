@@ -13,6 +13,8 @@ pub const BUFFERS_BYTES_UNBOUNDED: u64 = 1024 * 1024 * 1024;
 pub const BUFFERS_ANSWER_PART: u64 = 4;
 /// … but for so many bytes, which each connection may have.
 pub const BUFFERS_ANSWER_BYTES_MIN: usize = 16 * 1024;
+/// Reads from clients shrink to this size while the buffers are full.
+pub(crate) const BUFFERS_READ_BYTES_MIN: usize = 4 * 1024;
 /// The queue of a transaction may take this part of what is left of the bound.
 pub const BUFFERS_QUEUE_PART: u64 = 2;
 /// Only commands that are not whole, and queues, may take the last part of the bound: this much.

@@ -258,6 +258,8 @@ pub(crate) struct Worker {
     parting: Cell<usize>,
     /// Number of connections that wait for the reply to a forwarded command.
     forwarding: Cell<usize>,
+    /// The size of a read from a client, as of the last change of a connection's buffers.
+    read_bytes: Cell<usize>,
     /// Its queue has the index and the client of each connection that waits.
     window: ForwardWindow<(usize, Arc<Client>)>,
     /// The commands with which the running batch ends, until its connection takes them.
@@ -332,6 +334,7 @@ pub fn run(options: WorkerOptions) -> io::Result<()> {
             spare: Spare::new(),
             parting: Cell::new(0),
             forwarding: Cell::new(0),
+            read_bytes: Cell::new(limits::READ_BYTES),
             window: ForwardWindow::default(),
             staged: Cell::new(None),
             spare_requests: SpareRequests::default(),

@@ -172,3 +172,19 @@ fn the_start_of_a_command_does_not_keep_the_buffer_of_a_long_pipeline() {
     assert!(growth.bytes() < 16 * MIB as u64, "{} bytes", growth.bytes());
     clients.iter_mut().for_each(|client| write_then_read(client, b"NG\r\n", b"+PONG\r\n"));
 }
+
+#[test]
+fn paused_pipelines_stay_in_their_sockets_once_the_buffers_are_full() {
+    const CLIENTS: u64 = 900;
+    let node = Node::start(&["memory.max_memory=128MiB", "server.workers=1"]);
+    let mut admin = node.connect();
+    admin.check(&["CLIENT", "PAUSE", "600000", "WRITE"], "+OK\r\n");
+    let commands = resp(&["SET", "key", &"v".repeat(1000)]).repeat(50);
+    let mut clients = Vec::from_iter((0..CLIENTS).map(|_| node.connect()));
+    clients.iter_mut().for_each(|client| client.send(&commands));
+    eventually("all clients wait", || admin.info("blocked_clients") == CLIENTS);
+    let held = admin.info("mem_clients_normal");
+    assert!(held <= 16 * MIB as u64, "{held} bytes");
+    admin.check(&["CLIENT", "UNPAUSE"], "+OK\r\n");
+    clients.iter_mut().for_each(|client| client.expect(b"+OK\r\n".repeat(50)));
+}

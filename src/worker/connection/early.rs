@@ -8,11 +8,6 @@ use std::io;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::task::Poll;
 
-/// An input buffer may have this many times the size of its contents, …
-const SPARE_INPUT_TIMES: usize = 4;
-/// … plus this much.
-const SPARE_INPUT_BYTES: usize = 1024;
-
 impl Connection {
     /// Whether there are so many unsent replies that no more commands are executed.
     pub(crate) fn is_full(&self) -> bool {
@@ -70,13 +65,6 @@ impl Connection {
         let room = self.worker.shared.buffers_left().for_command();
         // Input that is ready may be many short commands, and executing them frees its space.
         if self.command_bytes() > room && !self.ready { Break(Pause::NoRoom) } else { Continue(()) }
-    }
-
-    /// Frees most of the input buffer once little of it is in use, since only that part is counted.
-    pub(super) fn trim_input(&mut self) {
-        if self.rest.capacity() > SPARE_INPUT_TIMES * self.rest.len() + SPARE_INPUT_BYTES {
-            self.rest.shrink_to_fit();
-        }
     }
 
     /// Bytes of the incomplete command. Between two commands they are 0, whatever memory the

@@ -4,6 +4,7 @@
 pub(crate) mod accept;
 pub(crate) mod arrival;
 pub(crate) mod backlog;
+mod buffers;
 mod deliver;
 pub(crate) mod direct;
 mod early;
@@ -177,7 +178,7 @@ impl Connection {
         }
         shared.check_log();
         // The end of the stream and errors can be read again later.
-        match self.socket.read(buffer) {
+        match self.socket.read(&mut buffer[..self.worker.read_bytes.get()]) {
             Poll::Ready(Ok(n)) if n > 0 => Some(n),
             _ => None,
         }
@@ -429,20 +430,20 @@ impl Connection {
         if self.ready {
             return Continue(self.execute_rest(desk));
         }
+        let mut most = self.worker.read_bytes.get();
         if self.has_full_window() && self.has_long_input() {
-            self.queue_for_window();
-            return Break(Pause::Event);
+            most = self.finish_command_or_queue()?;
         }
         if self.big.is_some() {
             return self.read_big(desk);
         }
         let kept = self.rest.len();
         if kept > limits::READ_BYTES / 2 {
-            return self.read_long(desk);
+            return self.read_long(desk, most);
         }
         desk.read[..kept].copy_from_slice(&self.rest);
         let end = match self.state.session.authenticated {
-            true => desk.read.len(),
+            true => desk.read.len().min(kept + most),
             false => kept + limits::READ_BYTES_UNAUTHENTICATED,
         };
         let n = received(self.socket.read(&mut desk.read[kept..end]))?;
@@ -459,8 +460,8 @@ impl Connection {
 
     /// Reads more of a long command, whose bytes are collected in a separate buffer.
     #[cold]
-    fn read_long(&mut self, desk: &mut Desk) -> ControlFlow<Pause, Next> {
-        let n = received(self.socket.read(&mut desk.read))?;
+    fn read_long(&mut self, desk: &mut Desk, most: usize) -> ControlFlow<Pause, Next> {
+        let n = received(self.socket.read(&mut desk.read[..most]))?;
         self.heard(n);
         self.rest.extend_from_slice(&desk.read[..n]);
         Continue(self.execute_rest(desk))
@@ -515,29 +516,6 @@ impl Connection {
             Next::Pause(pause @ (Pause::Reply | Pause::Answer)) => Break(self.send_direct(pause)),
             Next::Pause(pause) => Break(pause),
         }
-    }
-
-    /// Tells administrators and metrics how large the buffers are.
-    #[cold]
-    pub(crate) fn note_buffers(&mut self) {
-        self.trim_input();
-        let early = self.socket.early_bytes() + self.socket.partial_bytes();
-        let (query, output) = ((self.query_bytes() + early) as u64, self.sender.len() as u64);
-        let client = &self.state.session.client;
-        client.query_bytes.set(query);
-        client.output_bytes.set(output);
-        let metrics = self.worker.metrics();
-        metrics.buffer_bytes.sub(self.place.noted_bytes);
-        metrics.buffer_bytes.add(query + output);
-        metrics.input_bytes_max.raise(query);
-        metrics.output_bytes_max.raise(output);
-        self.place.noted_bytes = query + output;
-        self.state.rare.admitted_command.take_if(|_| query == 0);
-        // Large values are in the engine's account.
-        let postponed = self.state.postponed.as_ref().map_or(0, |command| command.held_bytes());
-        let queued = self.state.session.transaction.as_ref().map_or(0, |t| t.held_bytes());
-        let counted = self.command_bytes() + early + postponed + queued + self.sender.own_bytes();
-        self.place.count((counted + self.translated_bytes()) as u64);
     }
 }
 

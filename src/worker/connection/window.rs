@@ -6,6 +6,7 @@ use super::Connection;
 use crate::limits::WINDOW_EXEMPT_BYTES;
 use crate::worker::pipeline::pause::Pause;
 use crate::worker::pipeline::request::{ForwardRequest, Purpose};
+use std::ops::ControlFlow::{self, Break, Continue};
 
 impl Connection {
     /// Whether its next commands may be forwarded while the window is full.
@@ -21,6 +22,18 @@ impl Connection {
             && self.state.rare.admitted_command.is_none()
             && self.socket.is_readable()
             && self.socket.unread_bytes() > WINDOW_EXEMPT_BYTES
+    }
+
+    /// Queues, or returns the size of a read that cannot get far into the next command. A connection
+    /// must hold little while it waits, so it first finishes a command of which it has much.
+    #[cold]
+    pub(super) fn finish_command_or_queue(&mut self) -> ControlFlow<Pause, usize> {
+        let values = self.state.decoder.shared_bytes() + self.big.as_ref().map_or(0, |it| it.len());
+        if self.rest.len() + values > WINDOW_EXEMPT_BYTES {
+            return Continue(WINDOW_EXEMPT_BYTES);
+        }
+        self.queue_for_window();
+        Break(Pause::Event)
     }
 
     /// The likely length of the reply, if the request may wait for that reason; otherwise 0. A
