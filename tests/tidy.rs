@@ -17,6 +17,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("limits", &[]),
     ("logging", &[]),
     ("folder", &[]),
+    ("free_memory", &[]),
     ("nonblocking", &[]),
     ("spare", &["limits"]),
     ("command", &["limits"]),
@@ -32,20 +33,23 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("script", &["engine", "command", "clock", "folder", "limits"]),
     ("config", &["acl", "engine", "folder", "limits"]),
     ("audit", &["config", "clock", "limits"]),
-    ("wal", &["config", "engine", "command", "metrics", "clock", "folder", "logging", "limits"]),
+    ("wal", &[
+        "config", "engine", "command", "metrics", "clock", "folder", "free_memory", "logging",
+        "limits",
+    ]),
     ("guard", &["config", "clock", "limits"]),
     ("security", &["config", "clock", "folder", "logging"]),
     ("trace", &["security", "config", "clock", "limits"]),
-    ("peer", &["security", "clock", "logging", "limits"]),
+    ("peer", &["security", "clock", "free_memory", "logging", "limits"]),
     ("control", &["peer", "security", "clock", "folder", "nonblocking", "logging", "limits"]),
     ("replication", &[
         "peer", "wal", "security", "config", "engine", "command", "clock", "nonblocking", "logging",
-        "limits",
+        "free_memory", "limits",
     ]),
     ("catalog", &["engine", "limits"]),
     ("dispatch", &[
         "trace", "acl", "audit", "wal", "config", "messages", "script", "engine", "resp", "command",
-        "metrics", "clock", "nonblocking", "limits", "catalog",
+        "metrics", "clock", "nonblocking", "free_memory", "limits", "catalog",
     ]),
     (
         "forward",
@@ -54,7 +58,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("worker", &[
         "insight", "trace", "acl", "audit", "dispatch", "wal", "security", "config", "messages",
         "script", "engine", "resp", "command", "metrics", "clock", "spare", "limits", "guard",
-        "memcached", "peer",
+        "memcached", "peer", "free_memory",
     ]),
     ("standby", &[
         "worker", "dispatch", "replication", "wal", "security", "config", "engine", "resp",
@@ -77,7 +81,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "standby", "insight", "trace", "acl", "api", "control", "guard", "http", "server", "worker",
         "forward", "dispatch", "replication", "peer", "wal", "security", "config", "messages",
         "engine", "script", "resp", "command", "vitals", "metrics", "clock", "folder",
-        "nonblocking", "limits", "catalog",
+        "nonblocking", "free_memory", "limits", "catalog",
     ]),
     ("cli", &[
         "insight", "node", "engine", "command", "wal", "security", "config", "resp", "vitals",

@@ -24,8 +24,8 @@ impl Connection {
             && self.socket.unread_bytes() > WINDOW_EXEMPT_BYTES
     }
 
-    /// Queues, or returns the size of a read that cannot get far into the next command. A connection
-    /// must hold little while it waits, so it first finishes a command of which it has much.
+    /// Queues, or returns the size of a short read. A connection must hold little while it waits,
+    /// so it first finishes a command of which it has received much.
     #[cold]
     pub(super) fn finish_command_or_queue(&mut self) -> ControlFlow<Pause, usize> {
         let values = self.state.decoder.shared_bytes() + self.big.as_ref().map_or(0, |it| it.len());

@@ -234,7 +234,7 @@ mod quiet {
         let (growth, mut client) = (Growth::of(node.process()), node.connect());
         let library = "#!lua name=ballast\nlocal kept = {} \
             redis.register_function{function_name = 'grow', flags = {'no-writes'}, callback = \
-            function() for n = 1, 28 * 256 do kept[n] = string.rep('x', 4000) .. n end return 1 end}";
+            function() for n = 1, 28 * 256 do kept[n] = ('x'):rep(4000) .. n end return 1 end}";
         client.run(&["FUNCTION", "LOAD", library]);
         client.number(&[&["RPUSH", "{q}waiting"][..], &["job"; 100]].concat());
         (node, growth, client)
