@@ -258,7 +258,7 @@ pub(crate) struct Worker {
     parting: Cell<usize>,
     /// Number of connections that wait for the reply to a forwarded command.
     forwarding: Cell<usize>,
-    /// The size of a read from a client, as of the last change of a connection's buffers.
+    /// The size of a read from a client, which shrinks while the node's buffers are full.
     read_bytes: Cell<usize>,
     /// Its queue has the index and the client of each connection that waits.
     window: ForwardWindow<(usize, Arc<Client>)>,

@@ -1,6 +1,7 @@
 //! Counts a connection's buffers in the metrics and in the node's limit on all of them.
 
 use super::Connection;
+use crate::worker::Worker;
 
 /// An input buffer may have this many times the size of its contents, …
 const SPARE_INPUT_TIMES: usize = 4;
@@ -32,6 +33,13 @@ impl Connection {
         let queued = self.state.session.transaction.as_ref().map_or(0, |t| t.held_bytes());
         let counted = self.command_bytes() + early + postponed + queued + self.sender.own_bytes();
         self.place.count((counted + self.translated_bytes()) as u64);
-        self.worker.read_bytes.set(self.worker.shared.buffers_left().for_read());
+        self.worker.update_read_bytes();
+    }
+}
+
+impl Worker {
+    /// Adapts the size of its reads to the free space in the buffers.
+    pub(crate) fn update_read_bytes(&self) {
+        self.read_bytes.set(self.shared.buffers_left().for_read());
     }
 }

@@ -49,14 +49,6 @@ impl Big {
         (Big::Skipped { left: len - taken }, taken)
     }
 
-    /// Number of bytes that it will still store.
-    pub(crate) fn missing(&self) -> usize {
-        match self {
-            Big::Kept { buffer, filled, .. } => buffer.len() - filled,
-            Big::Skipped { .. } => 0,
-        }
-    }
-
     /// Number of received bytes.
     pub(crate) fn len(&self) -> usize {
         match self {

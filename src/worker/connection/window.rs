@@ -1,6 +1,6 @@
 //! Decides whether a connection waits for its worker's window for forwarded commands. Long input
-//! waits in the socket, and a read waits before its long reply is requested. Nothing else counts
-//! while the window is full, so it always drains for those that wait.
+//! waits in the socket, and a read waits before its long reply is requested. A command that has
+//! partly arrived is finished first.
 
 use super::Connection;
 use crate::limits::WINDOW_EXEMPT_BYTES;
@@ -66,8 +66,8 @@ impl Connection {
         let pause = self.turn();
         let is_incomplete = self.state.direct.is_none() && self.query_bytes() > 0;
         if is_incomplete && matches!(pause, Pause::Event | Pause::Yield) {
-            let bytes = self.query_bytes() + self.big.as_ref().map_or(0, |big| big.missing());
-            self.state.rare.admitted_command = self.worker.enter_window(bytes);
+            // Counting what is still to come would let a few slow clients fill the window.
+            self.state.rare.admitted_command = self.worker.enter_window(self.query_bytes());
         }
         pause
     }

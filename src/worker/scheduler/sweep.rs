@@ -21,6 +21,7 @@ pub(super) fn sweep(worker: &Worker, lease: &mut LeaseWatch) {
         close(worker, &client, reason, now);
     }
     close_denied(worker);
+    worker.update_read_bytes();
     lease.check(worker);
     worker.publish_waits(now);
     worker.scripts.maintain(&worker.shared.scripting);
