@@ -197,3 +197,42 @@ fn transactions_on_many_slots_are_forwarded_one_window_at_a_time() {
 fn values_that_need_several_reads_are_forwarded_one_window_at_a_time() {
     check_window(|key, value| (resp(&["SET", key, &value.repeat(2)]), "+OK\r\n".into()));
 }
+
+/// Many clients queue behind a full window, and then stall after this input about a local key.
+fn check_stalled_clients(input: impl Fn(&str) -> Vec<u8>) {
+    const CLIENTS: usize = 50;
+    let nodes = start(&["memory.max_memory=128MiB"]);
+    let [frozen, local] = [3, 2].map(|node| keys_of(&nodes, node).next().expect("a key"));
+    let (mut admin, value) = (nodes.client(2), "v".repeat(600_000));
+    admin.check(&["SET", &local, &value], "+OK\r\n");
+    let mut count = |is_counted: fn(&str) -> bool| {
+        admin.text(&["CLIENT", "LIST"]).lines().filter(|line| is_counted(line)).count()
+    };
+    let [mut writers, mut clients] = [4, CLIENTS].map(|count| {
+        let mut clients = Vec::from_iter((0..count).map(|_| nodes.plain(2)));
+        clients.iter_mut().for_each(|client| client.check(&["PING"], "+PONG\r\n"));
+        clients
+    });
+    let input = input(&local);
+
+    nodes.pause(3);
+    writers.iter_mut().for_each(|writer| writer.send_command(&["SET", &frozen, &value]));
+    eventually("a full window", || count(|line| line.contains(" flags=b")) == writers.len());
+    clients.iter_mut().for_each(|client| client.send(&input));
+    let mut admitted = || count(|line| !line.contains(" qbuf=0 "));
+    eventually("the window opens again", || admitted() > 0);
+    // Each of these requests takes a round of the worker.
+    let are_all_admitted = (0..5).any(|_| admitted() == CLIENTS);
+    nodes.signal(3, "CONT");
+    assert!(are_all_admitted, "stalled clients have filled the window");
+}
+
+#[test]
+fn clients_that_do_not_read_leave_the_window_free() {
+    check_stalled_clients(|key| resp(&["GET", key]).repeat(3000));
+}
+
+#[test]
+fn slow_uploads_leave_the_window_free() {
+    check_stalled_clients(|key| resp(&["SET", key, &"v".repeat(600_000)])[..4000].to_vec());
+}

@@ -52,10 +52,6 @@ impl Connection {
             self.queue_for_window();
             return self.keep_sent(request, Ticket::Queued, None);
         }
-        if !self.rest.is_empty() {
-            // The next command of a pipeline queues again.
-            self.state.rare.admitted_command = None;
-        }
         request.enter_window(&self.worker, self.rest.len() + reply_bytes);
         let forwarder = self.worker.shared.others.direct.get();
         // An ordinary wait keeps sending earlier replies.

@@ -1,6 +1,6 @@
 //! Decides whether a connection waits for its worker's window for forwarded commands. Long input
-//! waits in the socket, and a read waits before its long reply is requested. A command that has
-//! partly arrived is finished first.
+//! waits in the socket, and a read waits before its long reply is requested. A long command
+//! that has been partly read is finished first.
 
 use super::Connection;
 use crate::limits::WINDOW_EXEMPT_BYTES;
@@ -64,8 +64,8 @@ impl Connection {
     /// Performs that turn. A command that has not arrived whole keeps its place in the window.
     pub(crate) fn admitted_turn(&mut self) -> Pause {
         let pause = self.turn();
-        let is_incomplete = self.state.direct.is_none() && self.query_bytes() > 0;
-        if is_incomplete && matches!(pause, Pause::Event | Pause::Yield) {
+        let awaits_input = !self.ready && self.state.direct.is_none() && !self.sender.is_behind();
+        if awaits_input && self.query_bytes() > 0 && matches!(pause, Pause::Event | Pause::Yield) {
             // Counting what is still to come would let a few slow clients fill the window.
             self.state.rare.admitted_command = self.worker.enter_window(self.query_bytes());
         }
