@@ -236,3 +236,57 @@ fn clients_that_do_not_read_leave_the_window_free() {
 fn slow_uploads_leave_the_window_free() {
     check_stalled_clients(|key| resp(&["SET", key, &"v".repeat(600_000)])[..4000].to_vec());
 }
+
+/// A client is admitted with the first half of a request. The second half arrives together with
+/// the start of a long command, which must wait for the window again.
+fn check_admission_ends(nodes: &Nodes, request: &[u8], reply: &str) {
+    let [frozen, local] = [3, 2].map(|node| keys_of(nodes, node).nth(1).expect("a key"));
+    let connect = |name: &str| {
+        let mut client = nodes.plain(2);
+        client.check(&["CLIENT", "SETNAME", name], "+OK\r\n");
+        client
+    };
+    let mut writers = ["first", "second"].map(|name| [name; 4].map(connect));
+    let (mut client, mut admin) = (connect("subject"), nodes.client(2));
+    let mut count = |name: &str, field: &str| {
+        let (list, name) = (admin.text(&["CLIENT", "LIST"]), format!(" name={name} "));
+        list.lines().filter(|line| line.contains(&name) && line.contains(field)).count()
+    };
+    let filler = resp(&["SET", &frozen, &"v".repeat(600_000)]);
+    let next = resp(&["SET", &local, &"v".repeat(8000)]);
+    let (head, tail) = request.split_at(request.len() / 2);
+
+    nodes.pause(3);
+    writers[0].iter_mut().for_each(|writer| writer.send(&filler));
+    eventually("a full window", || count("first", " flags=b") == 4);
+    client.send(head);
+    eventually("the client is admitted", || count("subject", " qbuf=0 ") == 0);
+    let began_ms = boot_millis();
+    writers[1].iter_mut().for_each(|writer| writer.send(&filler));
+    eventually("the window is full again", || count("second", " flags=b") == 4);
+    client.send([tail, &next[..100]].concat());
+    client.expect(reply);
+    client.send(&next[100..]);
+    client.expect("+OK\r\n");
+    let has_opened = boot_millis() - began_ms >= 250 || count("second", " flags=b") < 4;
+    nodes.signal(3, "CONT");
+    assert!(has_opened, "the next command has overtaken the queue");
+}
+
+#[test]
+fn the_command_behind_a_forwarded_transaction_waits_for_the_window() {
+    let nodes = start(&["memory.max_memory=128MiB"]);
+    let (key, value) = (keys_of(&nodes, 1).next().expect("a key"), "v".repeat(8000));
+    let request = [&["MULTI"][..], &["SET", &key, &value], &["EXEC"]].map(resp).concat();
+    check_admission_ends(&nodes, &request, "+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n");
+}
+
+#[test]
+fn the_command_behind_a_write_that_wakes_a_client_waits_for_the_window() {
+    let nodes = start(&["memory.max_memory=128MiB"]);
+    let (key, mut consumer) = (keys_of(&nodes, 2).next().expect("a key"), nodes.client(2));
+    consumer.send_command(&["BLPOP", &key, "0"]);
+    let mut admin = nodes.client(2);
+    eventually("a blocked client", || admin.text(&["CLIENT", "LIST"]).contains(" flags=b"));
+    check_admission_ends(&nodes, &resp(&["RPUSH", &key, &"v".repeat(8000)]), ":1\r\n");
+}

@@ -304,6 +304,10 @@ impl Connection {
     #[inline]
     fn executed(&mut self, desk: &mut Desk, next: Next, worker: &Worker) -> ControlFlow<Pause> {
         self.state.session.show_transaction();
+        if matches!(next, Next::Pause(_)) && !self.rest.is_empty() {
+            // The admitted command has arrived. Those behind it queue again for the window.
+            self.state.rare.admitted_command = None;
+        }
         if desk.tools.held.is_some()
             && let Some(condition) = desk.tools.held.take()
         {
@@ -505,10 +509,6 @@ impl Connection {
     /// Goes on after the replies were sent or held, unless the connection must pause.
     #[cold]
     fn go_on(&mut self, next: Next) -> ControlFlow<Pause> {
-        if matches!(next, Next::Pause(_)) && !self.rest.is_empty() {
-            // The admitted command has arrived. Those behind it queue again for the window.
-            self.state.rare.admitted_command = None;
-        }
         match next {
             Next::Read => Continue(()),
             Next::ReadValue { kept, len } => self.begin_big(kept, len),
