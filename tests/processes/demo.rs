@@ -148,7 +148,9 @@ fn demo_stops_with_its_shell_unless_it_runs_under_nohup() {
         let (dir, base) = (tempfile::tempdir().unwrap(), free_base());
         let line =
             format!("{prefix} \"$0\" demo --nodes 1 --dir \"$1\" --port-base {base} & read x");
-        let mut shell = Command::new("sh");
+        // The tests themselves may run under nohup.
+        let mut shell = Command::new("env");
+        shell.args(["--default-signal=HUP", "sh"]);
         shell.args(["-c", &line, env!("CARGO_BIN_EXE_crabcache")]).arg(dir.path());
         let mut demo = Watched::start(shell.stdin(Stdio::piped()));
         demo.expect("Ctrl-C");
