@@ -124,6 +124,11 @@ fn clients_that_do_not_read_get_no_more_than_the_buffers_hold() {
     (0..12).for_each(|_| clients[0].expect(bulk(&value)));
 }
 
+/// The number of lines of CLIENT LIST that match.
+fn count_clients(admin: &mut Client, is_counted: impl Fn(&str) -> bool) -> usize {
+    admin.text(&["CLIENT", "LIST"]).lines().filter(|line| is_counted(line)).count()
+}
+
 /// Each of many clients repeats a request for a node that has frozen meanwhile. With its reply, the
 /// request has at least 48,000 bytes.
 fn check_window(request: impl Fn(&str, &str) -> (Vec<u8>, String)) {
@@ -150,8 +155,7 @@ fn check_window(request: impl Fn(&str, &str) -> (Vec<u8>, String)) {
     short.check(&["APPEND", &healthy, ""], ":");
     let mut admin = nodes.client(2);
     let mut forwarded = || {
-        let list = admin.text(&["CLIENT", "LIST"]);
-        let count = list.lines().filter(|line| line.contains(" flags=b")).count() as u64;
+        let count = count_clients(&mut admin, |line| line.contains(" flags=b")) as u64;
         let windows = 1 + (boot_millis() - began_ms) / 250;
         assert!(count <= windows * CLIENTS_PER_WINDOW, "{count} clients in {windows} windows");
         count
@@ -205,9 +209,6 @@ fn check_stalled_clients(input: impl Fn(&str) -> Vec<u8>) {
     let [frozen, local] = [3, 2].map(|node| keys_of(&nodes, node).next().expect("a key"));
     let (mut admin, value) = (nodes.client(2), "v".repeat(600_000));
     admin.check(&["SET", &local, &value], "+OK\r\n");
-    let mut count = |is_counted: fn(&str) -> bool| {
-        admin.text(&["CLIENT", "LIST"]).lines().filter(|line| is_counted(line)).count()
-    };
     let [mut writers, mut clients] = [4, CLIENTS].map(|count| {
         let mut clients = Vec::from_iter((0..count).map(|_| nodes.plain(2)));
         clients.iter_mut().for_each(|client| client.check(&["PING"], "+PONG\r\n"));
@@ -217,9 +218,11 @@ fn check_stalled_clients(input: impl Fn(&str) -> Vec<u8>) {
 
     nodes.pause(3);
     writers.iter_mut().for_each(|writer| writer.send_command(&["SET", &frozen, &value]));
-    eventually("a full window", || count(|line| line.contains(" flags=b")) == writers.len());
+    eventually("a full window", || {
+        count_clients(&mut admin, |line| line.contains(" flags=b")) == writers.len()
+    });
     clients.iter_mut().for_each(|client| client.send(&input));
-    let mut admitted = || count(|line| !line.contains(" qbuf=0 "));
+    let mut admitted = || count_clients(&mut admin, |line| !line.contains(" qbuf=0 "));
     eventually("the window opens again", || admitted() > 0);
     // Each of these requests takes a round of the worker.
     let are_all_admitted = (0..5).any(|_| admitted() == CLIENTS);
@@ -249,8 +252,8 @@ fn check_admission_ends(nodes: &Nodes, request: &[u8], reply: &str) {
     let mut writers = ["first", "second"].map(|name| [name; 4].map(connect));
     let (mut client, mut admin) = (connect("subject"), nodes.client(2));
     let mut count = |name: &str, field: &str| {
-        let (list, name) = (admin.text(&["CLIENT", "LIST"]), format!(" name={name} "));
-        list.lines().filter(|line| line.contains(&name) && line.contains(field)).count()
+        let name = format!(" name={name} ");
+        count_clients(&mut admin, |line| line.contains(&name) && line.contains(field))
     };
     let filler = resp(&["SET", &frozen, &"v".repeat(600_000)]);
     let next = resp(&["SET", &local, &"v".repeat(8000)]);
@@ -287,6 +290,6 @@ fn the_command_behind_a_write_that_wakes_a_client_waits_for_the_window() {
     let (key, mut consumer) = (keys_of(&nodes, 2).next().expect("a key"), nodes.client(2));
     consumer.send_command(&["BLPOP", &key, "0"]);
     let mut admin = nodes.client(2);
-    eventually("a blocked client", || admin.text(&["CLIENT", "LIST"]).contains(" flags=b"));
+    eventually("a blocked client", || admin.info("blocked_clients") == 1);
     check_admission_ends(&nodes, &resp(&["RPUSH", &key, &"v".repeat(8000)]), ":1\r\n");
 }
