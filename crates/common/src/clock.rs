@@ -114,11 +114,16 @@ pub fn boot_millis_at(nanos: u64) -> u64 {
 /// `CRABCACHE_TEST_<name>`. In a release build this is the constant `default`.
 #[inline]
 pub fn timeout_ms<T: FromStr>(name: &str, default: T) -> T {
+    test_value(name).unwrap_or(default)
+}
+
+/// The value of the variable `CRABCACHE_TEST_<name>` in a debug build. Release builds ignore it.
+#[inline]
+pub(crate) fn test_value<T: FromStr>(name: &str) -> Option<T> {
     if !cfg!(debug_assertions) {
-        return default;
+        return None;
     }
-    let value = std::env::var(format!("CRABCACHE_TEST_{name}"));
-    value.ok().and_then(|value| value.parse().ok()).unwrap_or(default)
+    std::env::var(format!("CRABCACHE_TEST_{name}")).ok()?.parse().ok()
 }
 
 /// CPU time of this thread in nanoseconds. Needs a system call.

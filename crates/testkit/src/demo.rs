@@ -1,6 +1,7 @@
 //! `crabcache demo` as people run it: nodes as processes on loopback that are one cache and end
 //! with the test. Kills, brings back, adds; asks as clients and as operators do.
 
+use crate::length::next_placement;
 use crate::nodes::{STEADY, STEADY_AT_START, may_try_again};
 use crate::{Client, Slots, crabcache, eventually, ports, within_patience};
 use std::collections::BTreeMap;
@@ -91,7 +92,7 @@ impl Demo {
         let words = ["demo", "--dir", name, "--port-base", &port, "--memory", "32MiB"];
         let slots = Slots::for_this_test();
         let mut command = crabcache(&[&words, options].concat());
-        command.envs(timeouts.iter().copied());
+        command.envs(timeouts.iter().copied()).envs([next_placement()]);
         let (child, told) = told(command, "Ctrl-C").expect("a demo that starts");
         assert!(told.iter().any(|line| line.contains(" is ready after ")), "{told:#?}");
         Demo {

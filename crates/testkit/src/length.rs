@@ -1,6 +1,8 @@
-//! The length and the seed of simulations, property tests and model tests.
+//! The length and the seed of tests.
 
+use crate::process::test_name;
 use crate::variable;
+use std::cell::Cell;
 
 /// The share of the full length that runs unless `CRABCACHE_TEST_PERCENT` is set.
 const DEFAULT_PERCENT: u64 = 10;
@@ -24,9 +26,20 @@ pub fn shortened<T>(cases: impl IntoIterator<Item = T>) -> Vec<T> {
     cases
 }
 
-/// The seed of random commands: `CRABCACHE_SEED`, or 1.
+/// The seed of random commands and of the placement in clusters: `CRABCACHE_SEED`, or 1.
 pub fn seed() -> u64 {
     number("CRABCACHE_SEED").unwrap_or(1)
+}
+
+/// The variable with which a debug build creates a CA whose cluster has a repeatable placement. Its
+/// value depends on [`seed`], on the test's name, and on how many clusters the test has prepared.
+pub(crate) fn next_placement() -> (&'static str, String) {
+    thread_local! {
+        static CLUSTERS: Cell<u32> = const { Cell::new(0) };
+    }
+    let number = CLUSTERS.replace(CLUSTERS.get() + 1);
+    eprintln!("the placement of this cluster follows from CRABCACHE_SEED={}", seed());
+    ("CRABCACHE_TEST_PLACEMENT_SEED", format!("{} {} {number}", seed(), test_name()))
 }
 
 /// The number in an environment variable, such as `SEEDS`, if it is set.

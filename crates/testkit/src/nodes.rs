@@ -1,6 +1,7 @@
 //! A few nodes as processes that are one real cluster, for tests that kill, damage and restart
 //! them. Every node keeps its data in a folder of its own.
 
+use crate::length::next_placement;
 use crate::process::QUERY_TIMEOUT;
 use crate::{Client, Running, Slots, binary, crabcache, eventually, ports, resp};
 use serde_json::Value;
@@ -118,7 +119,8 @@ impl Nodes {
         let slots = if count < LARGE_CLUSTER { Slots::for_this_test() } else { Slots::all() };
         let dir = tempfile::tempdir().expect("a folder");
         let ca = dir.path().join("ca").display().to_string();
-        let done = crabcache(&["cluster", "ca", "init", "--dir", &ca]).output().expect("it runs");
+        let mut init = crabcache(&["cluster", "ca", "init", "--dir", &ca]);
+        let done = init.envs([next_placement()]).output().expect("it runs");
         assert!(done.status.success(), "{done:?}");
         let base = free_base(count);
         let sets = sets.iter().map(|set| (*set).to_owned()).collect();
@@ -497,7 +499,7 @@ impl Nodes {
     pub fn is_well(&self, number: u16) -> bool {
         self.status(number).is_some_and(|status| {
             let is_zero = |name: &str| {
-                // Nodes of older versions report no pinned groups.
+                // A cluster that an early release has stored may have no pinned groups yet.
                 status["groups"][name] == 0 && status["pinned_groups"][name].as_u64() <= Some(0)
             };
             status["cluster"].is_string()

@@ -4,6 +4,7 @@
 
 use super::identity::certificates;
 use super::name::{AUTHORITY, domain, of_authority, renewal_name, successor_name};
+use super::token::digest;
 use super::{ClusterId, Identity, NodeName, PemFile, SecurityError, files, tls, x509};
 use crate::clock;
 use cluster::topology::NodeId;
@@ -56,7 +57,11 @@ impl Authority {
             SecurityError::Make("the system's random number generator failed".into())
         })?;
         let cluster = ClusterId(u128::from_le_bytes(id));
-        Authority::self_signed(cluster, &authority_params(cluster)?)
+        // The placement of groups derives from the origin, so tests choose it to be repeatable.
+        match clock::test_value::<String>("PLACEMENT_SEED") {
+            Some(seed) => Authority::successor(cluster, digest(&[seed.as_bytes()])),
+            None => Authority::self_signed(cluster, &authority_params(cluster)?),
+        }
     }
 
     /// Creates another authority for an existing cluster, whose hash seed derives from `origin`.
