@@ -37,6 +37,7 @@ releases! {
     of_551afba: "551afba",
     of_8782606: "8782606",
     of_2a1dff51: "2a1dff51",
+    of_67e68dae: "67e68dae",
 }
 
 const ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/clusters");

@@ -23,10 +23,9 @@ NODES = (1, 2, 3)
 HOST, PORTS = "127.0.0.75", range(18_000, 19_000)
 PORT_SETTINGS = ("server.port", "server.forward_port", "cluster.port", "cluster.data_port")
 PATIENCE_SECONDS = 300
-# The first message version that has each feature; see cluster/src/features.rs.
-COLLECTIONS, FUNCTIONS, DATABASES, USERS, SYNC, SHARED_SETTINGS = 2, 3, 6, 7, 9, 13
 RAFT_SNAPSHOT_ENTRIES = 512
 SYNC_DATABASE = 3
+DATABASES = (0, 1, SYNC_DATABASE, 16)
 YEAR_2200_MS = "7258118400000"
 
 # A database and a command.
@@ -104,10 +103,8 @@ class Cluster:
                 "cluster.enabled=true",
                 *(f"cluster.seeds={seeds}", f"cluster.ca={home}/ca.crt"),
                 *(f"cluster.cert={home}/node.crt", f"cluster.key={home}/node.key"),
+                *("server.standalone_port=0", "guard.audit=off"),
             ]
-            # These are on by default, and older releases reject the settings.
-            if b"server.standalone_port" in binary.read_bytes():
-                settings += ["server.standalone_port=0", "guard.audit=off"]
             command = [str(binary), "server", *(f"--set={it}" for it in settings)]
             process = cleanup.enter_context(subprocess.Popen(command, env={}))
             cleanup.callback(process.kill)
@@ -129,7 +126,7 @@ class Cluster:
     def is_settled(self, node: int) -> bool:
         """Whether all groups have their replicas, and these have all writes."""
         status = self.status(node)
-        counts = [status["groups"], status.get("pinned_groups", {})]
+        counts = [status["groups"], status["pinned_groups"]]
         states = ("without_primary", "under_replicated", "moving")
         is_placed = not any(it.get(state) for it in counts for state in states)
         is_behind = any((it.get("lag") or {}).get("records") for it in status["nodes"])
@@ -154,7 +151,7 @@ class Cluster:
             raise SystemExit("a node did not stop cleanly")
 
 
-def keys(name: str, count: int, version: int) -> Iterator[tuple[list[str], list[str]]]:
+def keys(name: str, count: int) -> Iterator[tuple[list[str], list[str]]]:
     """Commands that write keys of each type, each with a command that reads the result."""
     for number in range(count):
         key = f"{name}:string:{number}"
@@ -165,8 +162,6 @@ def keys(name: str, count: int, version: int) -> Iterator[tuple[list[str], list[
     yield ["SET", key, "v", "PXAT", YEAR_2200_MS], ["PEXPIRETIME", key]
     key = f"{name}:expired"
     yield ["SET", key, "v", "PX", "1"], ["EXISTS", key]
-    if version < COLLECTIONS:
-        return
     # Small collections are packed, and large ones are trees.
     for size in (3, 300):
         items = [f"item{number}" for number in range(size)]
@@ -180,46 +175,88 @@ def keys(name: str, count: int, version: int) -> Iterator[tuple[list[str], list[
     yield ["XADD", key, "1-1", "field", "value"], ["XRANGE", key, "-", "+"]
     yield ["XGROUP", "CREATE", key, "group", "0"], ["XLEN", key]
     yield ["XREADGROUP", "GROUP", "group", "c", "STREAMS", key, ">"], ["XPENDING", key, "group"]
+    key = f"{name}:producers"
+    message = ["XADD", key, "IDMP", "producer", "message", "*", "field", "value"]
+    yield ["XADD", key, "1-1", "field", "value"], ["XLEN", key]
+    yield ["XCFGSET", key, "IDMP-DURATION", "86400"], ["XLEN", key]
+    yield message, ["XRANGE", key, "-", "+"]
+    key = f"{name}:3:hash"
+    field = ["FIELDS", "1", "0"]
+    yield ["HPEXPIREAT", key, YEAR_2200_MS, *field], ["HPEXPIRETIME", key, *field]
+    key = f"{name}:bitmap"
+    yield ["SETBIT", key, "1000", "1"], ["BITPOS", key, "1"]
+    key = f"{name}:hyperloglog"
+    yield ["PFADD", key, *items], ["PFCOUNT", key]
+    key = f"{name}:geo"
+    yield ["GEOADD", key, "13.4", "52.5", "place"], ["GEOHASH", key, "place"]
+    key = f"{name}:bloom"
+    yield ["BF.MADD", key, *items], ["BF.MEXISTS", key, "other", *items]
+    for number in range(count // 5):
+        key = f"{name}:json:{number}"
+        document = {"title": f"red shoes {number}", "rank": number, "sizes": [40, 41.5, None]}
+        yield ["JSON.SET", key, "$", json.dumps(document)], ["JSON.GET", key]
+        key = f"{name}:product:{number}"
+        # As text, these eight bytes are two finite FLOAT32 numbers.
+        vector = f"aa{chr(48 + number)}?bbb?"
+        fields = ["title", "running shoes", "kind", f"k{number % 2}", "rank", str(number)]
+        yield ["HSET", key, *fields, "vector", vector], ["HGET", key, "title"]
 
 
-def changes(name: str, version: int) -> Iterator[list[str]]:
+def indexes(name: str) -> Iterator[tuple[list[str], list[str]]]:
+    """Commands that index the documents of `keys`, each with a query."""
+    first = ["NOCONTENT", "SORTBY", "rank", "LIMIT", "0", "100"]
+    index = f"{name}-documents"
+    create = f"FT.CREATE {index} ON JSON PREFIX 1 {name}:json: SCHEMA"
+    schema = "$.title AS title TEXT $.rank AS rank NUMERIC SORTABLE"
+    yield f"{create} {schema}".split(), ["FT.SEARCH", index, "red @rank:[3 30]", *first]
+    index = f"{name}-products"
+    create = f"FT.CREATE {index} ON HASH PREFIX 1 {name}:product: SCHEMA"
+    schema = "title TEXT kind TAG rank NUMERIC SORTABLE"
+    vector = "vector VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2"
+    yield f"{create} {schema} {vector}".split(), ["FT.SEARCH", index, "run @kind:{k1}", *first]
+    nearest = ["*=>[KNN 3 @vector $v]", *first, "PARAMS", "2", "v", "aa0?bbb?", "DIALECT", "2"]
+    yield ["FT.ALIASADD", f"{name}-alias", index], ["FT.SEARCH", f"{name}-alias", *nearest]
+
+
+def changes(name: str) -> Iterator[list[str]]:
     """Commands that change what `keys` has written."""
     yield ["DEL", f"{name}:string:0"]
     yield ["APPEND", f"{name}:string:1", " appended"]
     yield ["SETRANGE", f"{name}:large", "50000", "patched"]
-    if version >= COLLECTIONS:
-        yield ["LPOP", f"{name}:300:list"]
-        yield ["SREM", f"{name}:300:set", "item1"]
-        yield ["HSET", f"{name}:300:hash", "1", "changed"]
-        yield ["ZINCRBY", f"{name}:300:zset", "0.5", "item1"]
+    yield ["LPOP", f"{name}:300:list"]
+    yield ["SREM", f"{name}:300:set", "item1"]
+    yield ["HSET", f"{name}:300:hash", "1", "changed"]
+    yield ["ZINCRBY", f"{name}:300:zset", "0.5", "item1"]
+    yield ["PFADD", f"{name}:hyperloglog", "added"]
+    yield ["BF.ADD", f"{name}:bloom", "other"]
+    yield ["JSON.ARRAPPEND", f"{name}:json:0", "$.sizes", "43"]
 
 
-def fill(cluster: Cluster, version: int) -> list[Step]:
+def fill(cluster: Cluster) -> list[Step]:
     """Writes all that the release supports, and returns the commands that read it."""
     client = cluster.connect(1, "server.forward_port")
-    databases = [0, 1, SYNC_DATABASE, 16] if version >= DATABASES else [0]
     reads: list[Step] = []
     for name in ("snapshot", "log"):
-        for database in databases:
-            for write, read in keys(name, 5 if database else 200, version):
+        for database in DATABASES:
+            for write, read in keys(name, 5 if database else 200):
                 client.run(database, write)
                 reads.append((database, read))
-        if version >= FUNCTIONS:
-            code = f"redis.register_function('{name}', function(keys) return keys[1] end)"
-            client.run(0, ["FUNCTION", "LOAD", f"#!lua name={name}\n{code}"])
-            reads.append((0, ["FCALL", name, "1", "key"]))
-        if version >= USERS:
-            client.run(0, ["ACL", "SETUSER", name, "on", ">pw", f"~{name}:*", "+get", "+select"])
-            reads.append((0, ["ACL", "GETUSER", name]))
-        if version >= SHARED_SETTINGS:
-            setting = "slowlog.max_len" if name == "log" else "server.acl_log_len"
-            cluster.operate("config", "set", f"{setting}=77")
-            reads.append((0, ["CONFIG", "GET", setting]))
+        for write, read in indexes(name):
+            client.run(0, write)
+            reads.append((0, read))
+        code = f"redis.register_function('{name}', function(keys) return keys[1] end)"
+        client.run(0, ["FUNCTION", "LOAD", f"#!lua name={name}\n{code}"])
+        reads.append((0, ["FCALL", name, "1", "key"]))
+        client.run(0, ["ACL", "SETUSER", name, "on", ">pw", f"~{name}:*", "+get", "+select"])
+        reads.append((0, ["ACL", "GETUSER", name]))
+        setting = "slowlog.max_len" if name == "log" else "server.acl_log_len"
+        cluster.operate("config", "set", f"{setting}=77")
+        reads.append((0, ["CONFIG", "GET", setting]))
         if name == "snapshot":
             cluster.settle()
             cluster.save()
-    for database in databases:
-        for write in changes("snapshot", version):
+    for database in DATABASES:
+        for write in changes("snapshot"):
             client.run(database, write)
     return sorted(reads, key=lambda step: step[0])
 
@@ -244,16 +281,13 @@ def main() -> None:
         cluster.operate("config", "set", "heartbeat=1s", "lease=10s", "in_sync_timeout=4s")
         cluster.settle()
         cluster.operate("rebalance")
-        version = cluster.status(1)["protocol"]
-        if version >= SYNC:
-            cluster.operate("config", "set", f"sync_databases={SYNC_DATABASE}")
-            until("synchronous replicas", lambda: cluster.status(1)["sync"]["in_sync_min"] == 3)
+        cluster.operate("config", "set", f"sync_databases={SYNC_DATABASE}")
+        until("synchronous replicas", lambda: cluster.status(1)["sync"]["in_sync_min"] == 3)
         cluster.settle()
-        reads = fill(cluster, version)
+        reads = fill(cluster)
         # These changes stay in the Raft log. Node 3 is the one that a test leaves down.
         cluster.operate("move", "0-63", "--to", "3")
-        if version >= DATABASES:
-            cluster.operate("move", "--db", "16", "--to", "3")
+        cluster.operate("move", "--db", "16", "--to", "3")
         cluster.settle()
         client = cluster.connect(2, "server.forward_port")
         lines = [{"database": it[0], "command": it[1], "reply": client.run(*it)} for it in reads]
