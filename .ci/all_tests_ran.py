@@ -2,8 +2,9 @@
 
 usage: all_tests_ran.py DIRECTORY [CARGO_OPTION...]
 
-`.ci/timed` leaves a file in DIRECTORY for each test executable, with the tests that it was asked
-to run. The targets come from `cargo metadata`, so neither `test = false` nor a filter hides a test.
+`.ci/isolate` leaves a file in DIRECTORY for each test executable, with the CPU time and name of
+each test that it has run. The targets come from `cargo metadata`, so neither `test = false` nor a
+filter hides a test.
 """
 
 import json
@@ -55,7 +56,8 @@ def main() -> int:
     for executable, source in executables(cargo_options).items():
         record = directory / executable.name
         existing = tests(output(str(executable), "--list"))
-        missing = sorted(existing - tests(record.read_text() if record.exists() else ""))
+        lines = record.read_text().splitlines() if record.exists() else []
+        missing = sorted(existing - {line.split()[1] for line in lines})
         total, left_out = total + len(existing), left_out + len(missing)
         if missing:
             print(f"no stage has run {len(missing)} tests of {source}, such as {missing[0]}")

@@ -62,32 +62,31 @@ finish() {
     groups=()
 }
 
-# Prints the slowest tests, without the time that they waited for other tests' clusters.
-slowest_tests() {
-    touch "$logs/slots"
-    awk 'FILENAME ~ /slots$/ { waited[$3] += $1; next }
-        /^test .* <[0-9.]+s>$/ { printf "%6.0f  %s\n", substr($NF, 2) - waited[$2], $2 }' \
-        "$logs/slots" "$logs"/*.log | sort -rn | sed -n '1 i\\n== slowest tests, in seconds
-            1,15p'
+# Prints the tests with the most CPU time, which .ci/isolate records in milliseconds.
+costliest_tests() {
+    printf '\n== costliest tests, in seconds of CPU time\n'
+    find "$logs/ran" -type f -exec cat {} + | sort -rn | awk 'NR <= 15 { printf "%6.0f  %s\n", $1 / 1000, $2 }'
 }
 
-# Repeats what the failed tests printed, because CI systems often keep only the end of a long log.
+# Repeats why the tests failed, because CI systems often keep only the end of a long log.
 failure_messages() {
-    awk 'FNR == 1 || /^failures:$/ { left = 0 }
-        /^(---- .* stdout ----$|(FAIL|ERROR): (test|setUp|tearDown))/ { left = 25 }
-        left-- > 0 && printed++ < 100 { print substr($0, 1, 300) }' "$logs"/*.log
+    awk 'FNR == 1 { left = 0 }
+        /^(FAIL|ERROR): (test|setUp|tearDown)/ { left = 25 }
+        / panicked at |== the test was stopped/ { left = 4 }
+        left-- > 0 && printed++ < 100 { print substr($0, 1, 300) }' "$@"
+    grep -hE '^(test .* \.\.\. FAILED| *(FAIL|TIMEOUT|SIG[A-Z]+) \[|(FAIL|ERROR): )' "$@" | sort -u
 }
 
 report() {
-    slowest_tests
+    costliest_tests
     printf '\n%-16s %6s %6s\n' "== stage" "wall s" "CPU s"
     cat "$logs/results"
     printf '%-16s %6d\n\n' total "$SECONDS"
-    failure_messages
-    grep -hE '^(test .* \.\.\. FAILED|(FAIL|ERROR): (test|setUp|tearDown))' "$logs"/*.log || true
-    failure_messages | grep -A 1 --no-group-separator ' panicked at ' || true
-    awk '/^test result: / { passed += $4; failed += $6 }
-        END { if (passed + failed) printf "Rust: %d passed, %d failed\n", passed, failed }' "$logs"/*.log
+    for name in $(awk '/FAILED/ { print $1 }' "$logs/results"); do
+        failure_messages "$logs/$name.log" || true
+    done
+    awk '/^ *Summary \[/ { sub(/.*\] /, ""); ran += $1; sub(/.*run: /, ""); passed += $1 }
+        END { if (ran) printf "Rust: %d passed, %d failed\n", passed, ran - passed }' "$logs"/*.log
 }
 
 stop_if_failed() {

@@ -5,6 +5,7 @@ import functools
 import os
 import shlex
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -15,7 +16,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 BINARY = Path(os.environ.get("CRABCACHE_BINARY", ROOT / "target/debug/crabcache")).resolve()
-PATIENCE = 480
+# The seconds after which a test fails, and those after which a single wait or command does.
+TIME_LIMIT, PATIENCE = 270, 240
 # Cluster settings under which a stall of a busy machine is not a failure.
 STEADY = ("config", "set", "heartbeat=1s", "lease=10s", "in_sync_timeout=4s")
 
@@ -24,7 +26,7 @@ def attempt(*words, env=None, **options):
     environment = {**os.environ, **{key: str(value) for key, value in (env or {}).items()}}
     return subprocess.run(
         [str(word) for word in words],
-        env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=1800,
+        env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=PATIENCE,
         check=False, **options,
     )
 
@@ -122,6 +124,15 @@ class Case(unittest.TestCase):
     def setUp(self):
         self.addCleanup(report, self.id(), time.monotonic())
         self.dir = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        signal.signal(signal.SIGALRM, self.time_out)
+        # The timer repeats, so that a cleanup which hangs is interrupted too.
+        signal.setitimer(signal.ITIMER_REAL, TIME_LIMIT, 20)
+        self.addCleanup(signal.setitimer, signal.ITIMER_REAL, 0)
+
+    def time_out(self, *_):
+        for log in sorted(self.dir.glob("*.log")):
+            print(f"==> {log.name}", *log.read_text(errors="replace").splitlines()[-40:], sep="\n", file=sys.stderr)
+        self.fail(f"the test has exceeded its limit of {TIME_LIMIT} s")
 
     def spawn(self, name, *words):
         """Starts a process that ends with the test."""

@@ -11,10 +11,9 @@
 //! | `CRABCACHE_PYTHON` | The Python interpreter to try first |
 //! | `CRABCACHE_SEARCH_PYTHON` | The one that has RedisVL, LangGraph, LangChain and redis-om |
 //! | `CRABCACHE_CLUSTER_SLOTS` | How many real clusters run at once; 3 by default |
-//! | `CRABCACHE_SLOT_TIMES` | A file that records how long tests awaited and held their slots |
-//! | `CRABCACHE_PATIENCE` | Seconds until a wait for a condition fails; 300 by default |
-//! | `CRABCACHE_SEED` | Seed of random commands; 1 by default |
-//! | `CRABCACHE_TEST_PERCENT` | Length of simulations and property tests; 10 by default |
+//! | `CRABCACHE_PATIENCE` | Seconds until a wait for a condition fails; 180 by default |
+//! | `CRABCACHE_SEED` | Seed of random commands and of placements; 1 by default |
+//! | `CRABCACHE_TEST_PERCENT` | Length of simulations and other long tests; 10 by default |
 
 pub mod acl;
 #[cfg(feature = "clients")]

@@ -75,7 +75,9 @@ fn is_free(port: u16) -> bool {
 pub fn reserve(offsets: &[u16]) -> u16 {
     let owned = &mut pool().owned;
     let is_allowed = |port| PORTS.contains(&port) && !FIXED.iter().any(|it| it.contains(&port));
-    for base in PORTS {
+    // Processes start at different ports, or each would take those that another has just used.
+    let first = PORTS.start + (std::process::id() as usize * 101 % PORTS.len()) as u16;
+    for base in (first..PORTS.end).chain(PORTS.start..first) {
         let ports = || offsets.iter().map(|offset| base + offset);
         if !ports().all(|port| is_allowed(port) && !owned.contains(&port)) {
             continue;

@@ -5,10 +5,9 @@
 
 use crate::process::test_name;
 use crate::variable;
-use crate::wait::{PAUSE_MAX, Stopwatch, poll};
+use crate::wait::{PAUSE_MAX, poll};
 use std::cell::RefCell;
 use std::fs::{self, File};
-use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -26,9 +25,6 @@ pub struct Slots {
 struct Held {
     _locks: Vec<File>,
     is_exclusive: bool,
-    test: String,
-    waited: Duration,
-    since: Stopwatch,
 }
 
 impl Slots {
@@ -56,31 +52,17 @@ impl Slots {
             static HELD: RefCell<Weak<Held>> = const { RefCell::new(Weak::new()) };
         }
         let held = HELD.with_borrow(Weak::upgrade).unwrap_or_else(|| {
-            let (waiting, directory) = (Stopwatch::start(), lock_directory());
+            let directory = lock_directory();
             let _locks = if is_exclusive {
                 lock_all(&directory)
             } else {
                 lock_one(&directory, slot_count())
             };
-            let (waited, since) = (waiting.elapsed(), Stopwatch::start());
-            Arc::new(Held { _locks, is_exclusive, test: test_name(), waited, since })
+            Arc::new(Held { _locks, is_exclusive })
         });
         assert!(held.is_exclusive || !is_exclusive, "a test that holds one slot cannot take all");
         HELD.set(Arc::downgrade(&held));
         Slots { _held: held }
-    }
-}
-
-impl Drop for Held {
-    fn drop(&mut self) {
-        let Some(path) = variable("CRABCACHE_SLOT_TIMES") else { return };
-        let [waited, held] = [self.waited, self.since.elapsed()].map(|time| time.as_secs_f64());
-        // A single write, so that the lines of concurrent tests do not mix.
-        let line = format!("{waited:.1}\t{held:.1}\t{}\n", self.test);
-        let file = File::options().create(true).append(true).open(&path);
-        if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
-            eprintln!("cannot write to {path}: {error}");
-        }
     }
 }
 
@@ -134,7 +116,8 @@ pub(crate) fn open(directory: &Path, name: &str) -> File {
 
 pub(crate) fn lock_directory() -> PathBuf {
     let user = fs::metadata("/proc/self").expect("a process").uid();
-    let directory = std::env::temp_dir().join(format!("crabcache-test-locks-{user}"));
+    // Not in `TMPDIR`, because the gate gives each test its own.
+    let directory = PathBuf::from(format!("/tmp/crabcache-test-locks-{user}"));
     fs::create_dir_all(&directory).expect("a directory for locks");
     directory
 }

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 /// Longest wait for a reply or a log line on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(90);
-/// Longest wait for a condition, which may need all groups of a cluster to move.
-const CONDITION_PATIENCE: Duration = Duration::from_secs(300);
+/// Longest wait for a condition, which may need all groups of a cluster to move. It is below the
+/// gate's time limit for a test, so that a failure names the condition.
+const CONDITION_PATIENCE: Duration = Duration::from_secs(180);
 /// The pause after a check grows with its cost, so that polling leaves the CPU to the servers.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(20);
