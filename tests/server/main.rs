@@ -2,8 +2,6 @@
 
 mod addresses;
 mod admin;
-mod answers;
-mod atomicity;
 mod audit;
 mod auth;
 mod backup;
@@ -16,14 +14,12 @@ mod blocking_options;
 mod bloom;
 mod cli;
 mod cli_tls;
-mod client_memory;
 mod collections;
 mod compatibility;
 mod dashboard_access;
 mod database_memory;
 mod databases;
 mod documents;
-mod elastic;
 mod error_codes;
 mod events;
 #[cfg(feature = "scripts")]
@@ -31,7 +27,6 @@ mod export;
 mod faults;
 mod final_save;
 mod formats;
-mod full_node;
 mod hotkeys;
 mod import;
 mod index_definitions;
@@ -45,19 +40,14 @@ mod open_files;
 mod peer_world;
 mod playbooks;
 #[cfg(feature = "scripts")]
-mod probes;
-#[cfg(feature = "scripts")]
 mod producers;
 mod protocol;
 mod rate_limits;
 mod rdb;
 mod redis_habits;
 mod replication_streams;
-mod reply_bounds;
 mod rest_access;
 mod rest_api;
-#[cfg(feature = "scripts")]
-mod script_memory;
 #[cfg(feature = "scripts")]
 mod script_transactions;
 #[cfg(feature = "scripts")]
@@ -67,11 +57,9 @@ mod search;
 mod server_sent_events;
 mod shell;
 mod signals;
-mod small_disk;
 mod stopping;
 mod stored_databases;
 mod streams;
-mod surroundings;
 mod tls;
 mod tracking;
 mod transactions;
@@ -79,6 +67,4 @@ mod tutorial;
 mod unix_socket;
 mod users;
 mod wakeups;
-mod wal;
 mod wal_missing;
-mod wal_several;

@@ -50,6 +50,7 @@ mod rollback;
 mod rust_client;
 mod scale;
 mod search_libraries;
+mod single_node;
 mod slot_maps;
 mod slow_links;
 mod stalls;

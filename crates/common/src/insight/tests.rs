@@ -162,12 +162,12 @@ fn traffic_is_unbiased_by_patterns_and_full_buffers_and_is_forgotten() {
 
 #[test]
 fn predictions_match_resized_engines() {
-    for (policy, ttl_ms) in [
+    for (policy, ttl_ms) in testkit::shortened([
         (Policy::TinyLfu, None),
         (Policy::TinyLfu, Some(2000)),
         (Policy::AllKeysLru, None),
         (Policy::AllKeysLfu, None),
-    ] {
+    ]) {
         let curves = SCALES.map(|scale| {
             let mut node = Node::new(policy, None, Some((scale * 6000.0) as u64));
             node.cache_aside(120_000, 40_000, ttl_ms);

@@ -312,7 +312,8 @@ fn a_flipped_bit_is_found_or_changes_nothing() {
         // All of the header, and places all over the pages that are in use.
         let places = pages.flat_map(|page| (0..4096).step_by(97).map(move |at| page * 4096 + at));
         let (mut found, mut harmless) = (0, 0);
-        for place in (0..320).chain(places) {
+        let percent: usize = testkit::scaled(100);
+        for place in (0..320).chain(places).step_by(100_usize.div_ceil(percent)) {
             let mut damaged = bytes.clone();
             damaged[place] ^= 1 << (place % 8);
             match reopened(damaged) {
@@ -326,7 +327,7 @@ fn a_flipped_bit_is_found_or_changes_nothing() {
                 Err(other) => panic!("a bit at {place}: {other}"),
             }
         }
-        assert!(found > 100 && harmless > 100, "{found} found, {harmless} harmless");
+        assert!(found.min(harmless) > percent.min(100), "{found} found, {harmless} harmless");
     }
 }
 

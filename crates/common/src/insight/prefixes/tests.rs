@@ -99,8 +99,9 @@ fn a_million_binary_prefixes_stay_within_the_bounds() {
         let [a, b, c] = [i % 100, i / 100 % 30, i / 3000 % 30].map(|value| 128 + value as u8);
         [a, b':', b, b'/', c]
     };
-    let tables = [table((0..1_000_000).map(random)), table((0..90_000).map(dense))];
-    for (table, keys) in tables.iter().zip([1_000_000, 90_000]) {
+    let random_keys = testkit::scaled(1_000_000);
+    let tables = [table((0..random_keys).map(random)), table((0..90_000).map(dense))];
+    for (table, keys) in tables.iter().zip([random_keys, 90_000]) {
         let (rows, other) = table.rows();
         assert_eq!(rows.iter().filter(|row| !row.is_configured).count(), table.rows);
         assert!(table.rows <= TABLE_ROWS_MAX && nodes(&table.root) <= 4 * TABLE_ROWS_MAX);

@@ -38,7 +38,8 @@ fn tidy(store: &mut Store, now: Time) -> u64 {
 
 #[test]
 fn a_write_at_the_bound_does_one_step_and_stays_near_the_bound() {
-    for (_, policy) in Policy::NAMES.iter().filter(|(_, policy)| *policy != Policy::NoEviction) {
+    let evicting = Policy::NAMES.iter().filter(|(_, policy)| *policy != Policy::NoEviction);
+    for (_, policy) in testkit::shortened(evicting) {
         for value_max in [40, 2000] {
             let mut store = store(*policy, Some(BOUND), None);
             let mut rng = Rng(3);

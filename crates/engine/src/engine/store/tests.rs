@@ -162,7 +162,7 @@ fn a_bound_on_items_holds() {
 
 #[test]
 fn a_bound_on_memory_holds_and_is_used() {
-    for policy in [Policy::TinyLfu, Policy::AllKeysLru, Policy::AllKeysRandom] {
+    for policy in testkit::shortened([Policy::TinyLfu, Policy::AllKeysLru, Policy::AllKeysRandom]) {
         let limit = 16 * 1024 * 1024;
         let mut store = store(policy, Some(limit), None);
         for i in 0..600_000u64 {
@@ -261,7 +261,7 @@ fn a_small_bound_refuses_nothing_that_may_evict() {
 
 #[test]
 fn a_bound_far_below_what_the_index_took_leaves_a_cache_that_works() {
-    for policy in [Policy::TinyLfu, Policy::AllKeysLru, Policy::AllKeysRandom] {
+    for policy in testkit::shortened([Policy::TinyLfu, Policy::AllKeysLru, Policy::AllKeysRandom]) {
         let mut store = store(policy, Some(32 * 1024 * 1024), None);
         let put = |store: &mut Store, i: u64| {
             let name = i.to_le_bytes();

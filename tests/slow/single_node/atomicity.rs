@@ -185,7 +185,8 @@ fn a_huge_element_moves_on_a_nearly_full_node() {
 
 #[test]
 fn the_rest_api_returns_what_a_transaction_has_removed() {
-    let (node, port) = crate::rest_api::start(&["memory.max_memory=32MiB"]);
+    let port = testkit::ports::free_port();
+    let node = Node::start(&["memory.max_memory=32MiB", &format!("api.port={port}")]);
     let (client, mut http) = (&mut node.connect(), Http::connect(port));
     client.check(&["SET", "a", &"v".repeat(17 << 20)], "+OK\r\n");
     let pipeline = json!([["EVAL", "return 1", "0"], ["GET", "a"]]).to_string();
@@ -201,7 +202,7 @@ fn the_rest_api_returns_what_a_transaction_has_removed() {
 #[cfg(feature = "scripts")]
 mod scripts {
     use super::{NO_EVICTION, exec, fill, is_refused, sizes};
-    use crate::full_node::start_loaded;
+    use crate::single_node::full_node::start_loaded;
     use testkit::replies::Reply;
     use testkit::{Node, eventually};
 
