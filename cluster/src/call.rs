@@ -3,7 +3,8 @@
 /// Declares the enum and its decoder from one list, so that no kind can be missing from either.
 macro_rules! call_kinds {
     ($($(#[$doc:meta])* $name:ident = $number:literal,)*) => {
-        /// The kind of a call. Its number is sent with the call, and must never change.
+        /// The kind of a call. Its number is sent with the call, and must never change. The unused
+        /// numbers below the highest are reserved.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[repr(u8)]
         pub enum CallKind {
@@ -11,7 +12,7 @@ macro_rules! call_kinds {
         }
 
         impl CallKind {
-            /// Decodes a number. Returns `None` for a call of a later release.
+            /// Decodes a number. Returns `None` for a call that this release does not have.
             pub const fn from_number(number: u8) -> Option<CallKind> {
                 match number {
                     $($number => Some(CallKind::$name),)*
@@ -33,8 +34,8 @@ call_kinds! {
     /// Counts the replicas that have received certain writes.
     Replicas = 14,
     /// Reports a node's capacity and the lag of its replicas: free bytes u64 | (node u64 | groups
-    /// u32 | records u64 | ms u64)*. From protocol 6 on, 0 u64 and the node's memory shares may
-    /// follow. The reply is empty.
+    /// u32 | records u64 | ms u64)*. 0 u64 and the node's memory shares may follow. The reply is
+    /// empty.
     Lags = 15,
     /// Waits until a node uses a version of the topology.
     View = 16,
@@ -53,8 +54,6 @@ call_kinds! {
     Functions = 22,
     /// Subscribes to keyspace notifications and changes of keys.
     Relay = 23,
-    /// Manages blocked clients on the primary of their keys.
-    Waiters = 24,
     /// Carries a segment of an invalidation feed.
     Feed = 27,
     /// Carries a request about event streams.
@@ -89,7 +88,6 @@ mod tests {
             (21, CallKind::Query),
             (22, CallKind::Functions),
             (23, CallKind::Relay),
-            (24, CallKind::Waiters),
             (27, CallKind::Feed),
             (28, CallKind::Streams),
             (29, CallKind::Shards),

@@ -1,8 +1,6 @@
 //! Numbered databases. Database 0 is spread over the cluster by hash slot; each of the others is
 //! pinned to one group of its own. See decision 0024.
 
-pub use crate::features::DATABASES_PROTOCOL;
-
 use crate::slot::{GROUPS, Group, Slot};
 use serde::{Deserialize, Deserializer, Serialize, de};
 use std::fmt;

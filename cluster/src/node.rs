@@ -134,7 +134,7 @@ const UNREGISTERED_RUNS_MAX: u64 = 1024;
 
 impl Registration {
     /// The start of a run that has every record which the run `previous` acknowledged. Encoding
-    /// that in the number keeps registrations readable for older nodes.
+    /// that in the number keeps the stored format of registrations.
     pub fn start_after(previous: u64, random: u64) -> u64 {
         let count = (previous >> START_RANDOM_BITS) + 1;
         count << START_RANDOM_BITS | random >> (u64::BITS - START_RANDOM_BITS)

@@ -5,7 +5,7 @@
 //! ```text
 //! WATCH key…                       a ticket for the watch, as an integer
 //! EXEC ticket…, then the queue     the replies as an array; a null array if a watch ends it
-//! EXECSCRIPTS ticket…, then …      the same with scripts, from nodes that speak protocol 3
+//! EXECSCRIPTS ticket…, then …      the same with scripts
 //! EVAL, FCALL and the like         a script on its own
 //! ```
 

@@ -227,11 +227,6 @@ impl fmt::Debug for Views {
 }
 
 impl ClusterView {
-    /// The protocol that all nodes of the cluster speak.
-    pub fn protocol(&self) -> u16 {
-        self.state().protocol
-    }
-
     /// Creates a view from its contents.
     pub fn new(parts: ViewParts) -> ClusterView {
         let topology = parts.published.topology.clone();

@@ -2,13 +2,13 @@
 //!
 //! Invalidations travel in a feed from node to node, apart from replies. A reply carries a copy of
 //! the part of the feed that may not have arrived yet, so that it cannot overtake the invalidations
-//! that its commands have caused. Only nodes that speak protocol 7 receive either.
+//! that its commands have caused.
 //!
 //! ```text
-//! before a message             0xFFFFFFFD u32 | limit of its replies u32      from protocol 11 on
-//! before a traced message      0xFFFFFFFE u32 | trace u128 | span u64          from protocol 9 on
+//! before a message             0xFFFFFFFD u32 | limit of its replies u32
+//! before a traced message      0xFFFFFFFE u32 | trace u128 | span u64
 //! before a message of a call   0xFFFFFFFF u32 | client u64 | flags u8: 1 writer, 2 reads, 4 calls
-//! before slow RESP replies     0xFF u8 | execution time in nanoseconds u64 from protocol 12 on
+//! before slow RESP replies     0xFF u8 | execution time in nanoseconds u64
 //! after the last of a reply    a segment of the feed
 //! ```
 

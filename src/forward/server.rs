@@ -45,7 +45,7 @@ pub struct ForwardServer {
     pub(super) access: Arc<dyn ClusterAccess>,
     /// Limits the commands on all keys that run at the same time.
     all_keys: Semaphore,
-    waiters: Arc<WaitServer>,
+    pub(super) waiters: Arc<WaitServer>,
     /// A moving average of the time that forwarded scripts take.
     script_nanos: AtomicU64,
     pub(super) held: HeldBytes,
@@ -65,11 +65,6 @@ impl ForwardServer {
     /// Lets requests and replies carry reports. Call it before commands are forwarded.
     pub fn set_feeds(&self, feeds: Arc<dyn Feeds>) {
         let _ = self.feeds.set(feeds);
-    }
-
-    /// Answers a call of `CallKind::Waiters`. Never waits long for a shard.
-    pub fn answer_waiters(&self, from: NodeId, body: Bytes) -> peer::Answer {
-        Box::pin(self.waiters.clone().answer(from, body))
     }
 
     pub(super) fn node(&self) -> &NodeContext {

@@ -10,7 +10,6 @@ use crate::limits::{FORWARD_CALL_BYTES_MAX, FORWARD_VALUES_KEYS_TOGETHER};
 use crate::resp::{Forwarding, Routed, Scope, number, value_end};
 use bytes::Bytes;
 use cluster::database::Database;
-use cluster::features::DIRECT_FORWARDING_PROTOCOL;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::slot::Group;
@@ -69,9 +68,6 @@ impl Split {
         let [Routed { spec, scope: Scope::Keys, .. }] = commands.commands[..] else { return None };
         let command = &commands.requests[..];
         let mut split = Split { spec, keys: keys_of(spec, command, database)?, parts: Vec::new() };
-        // Older nodes put no limit on the reply to an MGET.
-        let view =
-            view.filter(|it| spec.name != "mget" || it.protocol() >= DIRECT_FORWARDING_PROTOCOL);
         // Each node, with the number and the size of its keys.
         let mut owners: Vec<(Option<NodeId>, usize, usize)> = Vec::new();
         for key in &mut split.keys {

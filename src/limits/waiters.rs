@@ -21,7 +21,7 @@ pub const BATCH_BYTES: usize = 64 * 1024;
 /// Longest time for which a primary holds a request for notifications while there are none.
 /// On a channel, this is the interval of such requests.
 pub const HOLD_MS_MAX: u64 = 1000;
-/// Longest wait for the reply to a call, or for any message on a channel.
+/// Longest wait for any message on a channel.
 pub const CALL_MS_MAX: u64 = 3000;
 /// Time after which a primary drops a node's registrations if an expected message is missing.
 pub const SILENCE_MS_MAX: u64 = 1000;
@@ -31,10 +31,8 @@ pub const TURN_MS_MAX: u64 = 500;
 pub const CHECK_MS: u64 = 250;
 /// Interval at which a primary looks at keys again while a long command holds their shard.
 pub const LOCKED_RETRY_MS: u64 = 5;
-/// Time for which clients poll a node after a call has failed.
+/// Time for which clients poll a node after their session has failed.
 pub const FAILED_PAUSE_MS: u64 = 50;
-/// Time for which clients poll a node that has refused a call.
-pub const REFUSED_PAUSE_MS: u64 = 5000;
 
 const _: () = assert!(HOLD_MS_MAX < CALL_MS_MAX);
 const _: () = assert!(CHECK_MS < TURN_MS_MAX && TURN_MS_MAX < SILENCE_MS_MAX);

@@ -350,7 +350,6 @@ fn calls(
     let queries = neighbours::Answerer::new(move |query| server.upgrade()?.answer_neighbour(query));
     Arc::new(move |from, kind, body| match CallKind::from_number(kind) {
         Some(CallKind::Forward) => call_thread.run(here.answer_node(from, body)),
-        Some(CallKind::Waiters) => here.answer_waiters(from, body),
         Some(CallKind::Replicas) => copies::answer(shared.clone(), followers.clone(), body),
         Some(CallKind::Evict) => {
             call_thread.run(super::huge_replicas::answer(shared.clone(), body))
@@ -379,7 +378,7 @@ fn calls(
         Some(CallKind::Query) => queries.answer(body),
         Some(CallKind::Functions) => functions.answer(body),
         Some(CallKind::Indexes) => indexes.answer(body),
-        // Of a later version.
+        // Of another release.
         None => Box::pin(async { None }),
     })
 }

@@ -371,8 +371,7 @@ impl Known {
             body.extend_from_slice(&lag.records.to_le_bytes());
             body.extend_from_slice(&lag.ms.to_le_bytes());
         }
-        let has_databases = self.shared.views.get().is_some_and(|view| view.has_databases());
-        if let Some(shares) = Shares::of(&self.shared.engine).filter(|_| has_databases) {
+        if let Some(shares) = Shares::of(&self.shared.engine) {
             body.extend_from_slice(&0_u64.to_le_bytes());
             shares.write(&mut body);
         }
@@ -426,7 +425,6 @@ impl Known {
         let mut body: Vec<u8> = slots.iter().flat_map(|word| word.to_le_bytes()).collect();
         body.extend_from_slice(&wanted.to_le_bytes());
         body.extend_from_slice(&u32::try_from(ms).unwrap_or(u32::MAX).to_le_bytes());
-        // Last, because nodes without databases read no further.
         body.extend(pinned.iter().flat_map(|word| word.to_le_bytes()));
         let longest = Duration::from_millis(ms + WAIT_ASK_MS_MAX);
         match self.endpoint.call(node, CallKind::Replicas.number(), body.into(), longest).await {

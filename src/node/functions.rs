@@ -16,7 +16,6 @@ use crate::worker::{Librarian, LibraryChange, Shared};
 use bytes::Bytes;
 use cluster::call::CallKind;
 use cluster::control::{ControlCommand, ControlState, FunctionsChange, Outcome, Rejection};
-use cluster::features::FUNCTIONS_PROTOCOL;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -134,11 +133,10 @@ impl Functions {
         }
     }
 
-    /// The state of the cluster, if this node belongs to it and all nodes know its libraries.
+    /// The state of the cluster, if this node belongs to it.
     fn state(&self) -> Option<Arc<ControlState>> {
         let published = self.control.published();
-        let knows = published.me.is_some() && published.state.protocol >= FUNCTIONS_PROTOCOL;
-        knows.then(|| published.state.clone())
+        published.me.map(|_| published.state.clone())
     }
 
     /// Adds the libraries that this node has from before to those of the cluster, once.
@@ -242,18 +240,13 @@ impl Functions {
 }
 
 impl Desk {
-    /// Changes the libraries of all nodes, or of this one while it is in a cluster with nodes that
-    /// do not know of that.
+    /// Changes the libraries of all nodes.
     async fn carry_out(&self, edit: &Edit) -> Result<Option<String>, String> {
         let Functions { control, shared, .. } = &*self.functions;
         let unchanged =
             |reason| format!("TRYAGAIN function libraries cannot be changed now: {reason}");
-        let published = control.published();
-        if published.me.is_none() {
+        if control.published().me.is_none() {
             return Err(unchanged(NO_MEMBER.into()));
-        }
-        if published.state.protocol < FUNCTIONS_PROTOCOL {
-            return shared.scripting.change(edit);
         }
         self.functions.join().await.map_err(unchanged)?;
         let turn = self.functions.turn.lock().await;

@@ -11,19 +11,17 @@ use cluster::published::Published;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The key counts of one node. Nodes of older versions know only those of database 0.
+/// The key counts of one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct NodeKeys {
     #[serde(flatten)]
     spread: KeyCounts,
     /// The pinned databases that have keys, with their numbers.
-    #[serde(default)]
     pinned: Vec<(u8, KeyCounts)>,
 }
 
 /// The key counts of one database on one node.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 struct KeyCounts {
     /// Keys of the groups that it is the primary of.
     primary_keys: u64,
@@ -32,14 +30,14 @@ struct KeyCounts {
     /// Stored keys with a TTL.
     expiring_keys: u64,
     mean_ttl_ms: u64,
-    /// Memory of the stored keys; `None` from earlier versions.
-    stored_bytes: Option<u64>,
+    /// Memory of the stored keys.
+    stored_bytes: u64,
 }
 
 impl KeyCounts {
     /// Estimates the memory of the keys that the node is the primary of.
     fn primary_bytes(&self) -> Option<u64> {
-        let scaled = u128::from(self.stored_bytes?) * u128::from(self.primary_keys);
+        let scaled = u128::from(self.stored_bytes) * u128::from(self.primary_keys);
         u64::try_from(scaled / u128::from(self.stored_keys.max(1))).ok()
     }
 }
@@ -92,7 +90,7 @@ impl NodeKeys {
                 stored_keys: shards.iter().map(|shard| shard.items).sum(),
                 expiring_keys: shards.iter().map(|shard| shard.items_with_deadline).sum(),
                 mean_ttl_ms: StoreStats::mean_ttl_ms(shards, clock::now().0),
-                stored_bytes: Some(shards.iter().map(|shard| shard.used_bytes).sum()),
+                stored_bytes: shards.iter().map(|shard| shard.used_bytes).sum(),
             }
         };
         let pinned = Database::pinned().map(|database| (database.number(), counts(database)));
@@ -139,17 +137,7 @@ fn total(nodes: &[KeyCounts]) -> KeyspaceFacts {
 
 #[cfg(test)]
 mod tests {
-    use super::{KeyCounts, NodeKeys, total};
-
-    #[test]
-    fn replies_are_compatible_with_nodes_without_pinned_databases() {
-        let mut keys: NodeKeys = serde_json::from_str(r#"{"primary_keys":7}"#).unwrap();
-        assert!(keys.counts(0).unwrap().primary_keys == 7 && keys.counts(3).is_none());
-        keys.pinned.push((3, KeyCounts::default()));
-        let text = serde_json::to_string(&keys).unwrap();
-        assert_eq!(serde_json::from_str::<KeyCounts>(&text).unwrap().primary_keys, 7);
-        assert!(serde_json::from_str::<NodeKeys>(&text).unwrap().counts(3).is_some());
-    }
+    use super::{KeyCounts, total};
 
     #[test]
     fn replicas_are_not_counted_twice() {
@@ -158,7 +146,7 @@ mod tests {
             stored_keys: 10,
             expiring_keys: 4,
             mean_ttl_ms,
-            stored_bytes: None,
+            stored_bytes: 0,
         };
         let all = total(&[node(3, 1000), node(7, 3000)]);
         assert_eq!((all.keys, all.expiring_keys, all.mean_ttl_ms), (10, 4, 2000));

@@ -1,5 +1,5 @@
 //! Queries between nodes for commands that report on the whole cluster. They travel as JSON over
-//! the query channel; a node of an older version does not reply to them.
+//! the query channel.
 
 use super::admin_cluster::databases::DatabaseSizes;
 use super::admin_cluster::memory::NodeMemory;

@@ -5,6 +5,7 @@ use crate::limits::standby::{CALL_MS_MAX, LINE_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::resp::write_command;
 use crate::security::{PemFile, TrustedCas, crypto_provider, outgoing_config};
 use bytes::{Buf, Bytes, BytesMut};
+use cluster::features::OLDEST_PEER_RELEASE;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -44,6 +45,14 @@ pub enum LinkError {
     /// The reply is not what this release expects.
     #[error("{0} sent an invalid reply")]
     Invalid(String),
+    /// The node runs a release before the previous one.
+    #[error(
+        "{0} runs a release before {OLDEST_PEER_RELEASE}, which cannot be paired with {current}. \
+         Either upgrade all nodes of that cluster to {OLDEST_PEER_RELEASE} first, one at a time, \
+         or stop them all and then start them with {current}",
+        current = env!("CARGO_PKG_VERSION")
+    )]
+    TooOld(String),
 }
 
 /// What is read from files for each new connection, so that they can be replaced at any time.
@@ -173,6 +182,10 @@ impl Connection {
 
     pub(super) fn unreachable(&self, reason: &str) -> LinkError {
         LinkError::Unreachable(self.address.clone(), reason.into())
+    }
+
+    pub(super) fn too_old(&self) -> LinkError {
+        LinkError::TooOld(self.address.clone())
     }
 
     pub(super) fn invalid(&self) -> LinkError {

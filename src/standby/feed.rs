@@ -13,7 +13,6 @@ use crate::wal::snapshot::chunk;
 use crate::worker::Client;
 use bytes::Bytes;
 use cluster::control::Position;
-use cluster::features::{DOCUMENTS_PROTOCOL, FILTERS_PROTOCOL, PRODUCERS_PROTOCOL};
 use cluster::group_set::GroupSet;
 use cluster::record::GroupTime;
 use cluster::record::select::Selection;
@@ -188,12 +187,10 @@ impl Standby {
     pub fn read(
         &self,
         client: &Arc<Client>,
-        Reader { side: standby, protocol, groups }: &Reader,
+        Reader { side: standby, groups, .. }: &Reader,
         request: &Request,
     ) -> Result<Vec<u8>, &'static str> {
         self.source_view(standby)?;
-        self.update_readers(|readers| readers.note_reported(standby.pairing.link, *protocol));
-        self.check_format(*protocol)?;
         let (feed, began) = (self.feeds.of(client, request.serial)?, now());
         let feed = &mut *feed.lock();
         feed.used = began;
@@ -217,23 +214,7 @@ impl Standby {
             let (serial, behind) = (request.serial, behind.into_iter().collect());
             feed.output.put(&Message::Progress { serial, behind }, &Selection::default());
         }
-        // A command that began before the standby was attached may have stored such data meanwhile.
-        self.check_format(*protocol)?;
         Ok(feed.output.take())
-    }
-
-    /// Refuses a standby of this message version if it could not read the node's data.
-    fn check_format(&self, protocol: u16) -> Result<(), &'static str> {
-        if protocol < FILTERS_PROTOCOL && self.shared.engine.has_filters() {
-            return Err("Bloom filters need release 0.1.2: upgrade the standby cluster");
-        }
-        if protocol < DOCUMENTS_PROTOCOL && self.shared.engine.has_documents() {
-            return Err("JSON documents need release 0.1.2: upgrade the standby cluster");
-        }
-        match protocol < PRODUCERS_PROTOCOL && self.shared.engine.has_producers() {
-            true => Err("streams use IDMP, which needs release 0.1.2: upgrade the standby cluster"),
-            false => Ok(()),
-        }
     }
 
     /// Drops the feeds that are no longer read. Call this regularly, on a thread that may wait for

@@ -99,10 +99,10 @@ impl Standby {
         }
     }
 
-    /// Divides the groups among the primaries of the active cluster. While its state is unknown,
-    /// the links stay as they are.
+    /// Divides the groups among the primaries of the active cluster. While its state or its release
+    /// is unknown, the links stay as they are.
     fn assign(&self, side: &Side, led: &GroupSet, assigned: &mut BTreeMap<String, GroupSet>) {
-        let Some(peer) = self.peer.state() else { return };
+        let Some(peer) = self.peer.state().filter(|_| self.peer.is_supported()) else { return };
         assigned.clear();
         let Some(details) = peer.details.as_ref().filter(|_| side.follows(&peer.side)) else {
             return;
@@ -180,8 +180,7 @@ impl Link {
             let may_send = self.unanswered.len() < REQUESTS_MAX;
             if may_send && now().since(sent) >= interval_ms {
                 let (request, groups) = self.next_request();
-                let protocol = self.standby.shared.views.get().map_or(0, |view| view.protocol());
-                let reader = json!(Reader { side: self.side, protocol, groups }).to_string();
+                let reader = json!(Reader::new(self.side, groups)).to_string();
                 let words =
                     [b"STANDBY", &b"READ"[..], version.as_bytes(), reader.as_bytes(), &request];
                 sent = now();

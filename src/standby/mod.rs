@@ -22,12 +22,9 @@ use crate::metrics::StandbyFacts;
 use crate::replication::{Followers, StandbyBacklog};
 use crate::worker::Shared;
 use cluster::control::{ControlCommand, Outcome, Rejection};
-use cluster::features::{
-    DOCUMENTS_PROTOCOL, FILTERS_PROTOCOL, PRODUCERS_PROTOCOL, SHORT_EFFECTS_PROTOCOL,
-};
 use cluster::record::Seq;
 use cluster::slot::Group;
-use cluster::standby::{Backlog, Pairing, RecordReaders, Role};
+use cluster::standby::{Backlog, Pairing, Role};
 use cluster::time::Millis;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -48,7 +45,6 @@ pub struct Standby {
     feeds: feed::Feeds,
     peer: peer::Watched,
     progress: Mutex<progress::Progress>,
-    readers: Mutex<RecordReaders>,
 }
 
 /// What a node contributes to a command about the whole cluster.
@@ -66,17 +62,13 @@ pub struct NodeReport {
     pub sealed: Vec<u16>,
     /// The keys in the groups that it leads.
     pub keys: u64,
-    /// The keys in each group of `led`. Release 0.1.1 sends none of the following.
-    #[serde(default)]
+    /// The keys in each group of `led`.
     pub group_keys: Vec<u64>,
     /// The groups that keep writes which the active cluster has lost.
-    #[serde(default)]
     pub diverged: Vec<u16>,
     /// Whether some groups count as copying only because a switchover has just ended.
-    #[serde(default)]
     pub is_resuming: bool,
     /// Whether it would evict keys without the extra memory of a standby.
-    #[serde(default)]
     pub is_over_limit: bool,
 }
 
@@ -92,8 +84,8 @@ impl Standby {
         followers: Arc<Followers>,
         backlog: Arc<StandbyBacklog>,
     ) -> Standby {
-        let (pairing, feeds, peer, progress, readers) = Default::default();
-        Standby { shared, settings, followers, backlog, pairing, feeds, peer, progress, readers }
+        let (pairing, feeds, peer, progress) = Default::default();
+        Standby { shared, settings, followers, backlog, pairing, feeds, peer, progress }
     }
 
     /// Starts the thread `pair`, if the settings name another cluster. It ends when `stopped`.
@@ -132,17 +124,6 @@ impl Standby {
     /// Whether the settings name another cluster.
     pub fn is_configured(&self) -> bool {
         !self.settings.peer.is_empty()
-    }
-
-    /// Updates what is known about the readers of this node's records, and limits the engine to the
-    /// effects that all of them support. Never waits for a shard.
-    pub fn update_readers(&self, update: impl FnOnce(&mut RecordReaders)) {
-        let mut readers = self.readers.lock();
-        update(&mut readers);
-        self.shared.engine.allow_short_effects(readers.protocol() >= SHORT_EFFECTS_PROTOCOL);
-        self.shared.engine.allow_producers(readers.reported_protocol() >= PRODUCERS_PROTOCOL);
-        self.shared.engine.allow_documents(readers.reported_protocol() >= DOCUMENTS_PROTOCOL);
-        self.shared.engine.allow_filters(readers.reported_protocol() >= FILTERS_PROTOCOL);
     }
 
     /// Notes the cluster's role after each published state. Never blocks.

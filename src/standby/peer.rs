@@ -8,7 +8,7 @@ use crate::limits::standby::{
 };
 use crate::metrics::StandbyFacts;
 use cluster::control::HistoryId;
-use cluster::features::STANDBY_PROTOCOL;
+use cluster::features::{OLDEST_PEER_PROTOCOL, OLDEST_PEER_RELEASE};
 use cluster::slot::Group;
 use cluster::standby::{Change, LINK_VERSION, Pairing, Reaction, Refusal, Role, Side};
 use cluster::time::Millis;
@@ -35,8 +35,9 @@ const NOT_CONFIGURED: &str = "standby.peer is not set";
 pub struct PeerState {
     /// Its role.
     pub side: Side,
-    /// Whether all its nodes support standby clusters.
-    pub is_upgraded: bool,
+    /// Always true. Release 0.1.2 cannot decode a state without it.
+    #[serde(default)]
+    is_upgraded: bool,
     /// Whether all its groups have a primary that is up.
     pub is_served: bool,
     /// Why the node that replied cannot reach its own peer, if it cannot.
@@ -49,7 +50,7 @@ pub struct PeerState {
     tag: String,
     /// `None` if the request had that tag.
     pub details: Option<Details>,
-    /// Only if the request has the option SUMMARY, which release 0.1.1 ignores.
+    /// Only if the request has the option SUMMARY.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub summary: Option<Summary>,
 }
@@ -63,14 +64,11 @@ pub struct Summary {
     pub diverged: BTreeSet<u16>,
     /// The settings that decide what a cluster can keep, by name.
     pub settings: BTreeMap<String, String>,
-    /// A hash of each search index and alias, by `DATABASE:NAME`. Release 0.1.1 has none.
-    #[serde(default)]
+    /// A hash of each search index and alias, by `DATABASE:NAME`.
     pub indexes: BTreeMap<String, u64>,
     /// The memory limit of the node that replied; `u64::MAX` if it has none.
-    #[serde(default)]
     pub node_bytes: u64,
     /// The memory of all nodes for one replica of the data, if they have that limit.
-    #[serde(default)]
     pub cluster_bytes: u64,
 }
 
@@ -102,10 +100,10 @@ pub struct Reader {
     /// Its cluster.
     #[serde(flatten)]
     pub side: Side,
-    /// The message version of its cluster. Release 0.1.1 neither sends nor reads this.
+    /// A message version that all running nodes of its cluster support; 0 if it sends none.
     #[serde(default)]
-    pub protocol: u16,
-    /// The groups whose subscriptions this request begins. Release 0.1.1 ignores this too.
+    protocol: u16,
+    /// The groups whose subscriptions this request begins.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<Subscribed>,
 }
@@ -131,6 +129,9 @@ pub(super) struct Watched {
     /// The last state that the other cluster has sent by itself, and when.
     reported: Mutex<Option<(Side, Millis)>>,
     was_polled: AtomicBool,
+    /// Whether its release is new enough, once that is known. After a success it is not checked
+    /// again, because `standby follow` checks each new peer.
+    release: Mutex<Option<Result<(), LinkError>>>,
     /// Requests a poll now.
     pub(super) refresh: Notify,
 }
@@ -159,6 +160,28 @@ pub fn explain(refusal: Refusal) -> &'static str {
             "the other cluster responds and is active, and a promotion would make it read-only; to \
              use both clusters on their own, run `crabcache standby detach` on it too"
         }
+    }
+}
+
+impl Reader {
+    pub(super) fn new(side: Side, groups: Vec<Subscribed>) -> Reader {
+        Reader { side, protocol: OLDEST_PEER_PROTOCOL, groups }
+    }
+
+    /// Checks that the standby can read this cluster's records.
+    ///
+    /// # Errors
+    /// A message that names the way to upgrade, which the standby shows in its status.
+    pub fn check_version(&self) -> Result<(), String> {
+        if self.protocol >= OLDEST_PEER_PROTOCOL {
+            return Ok(());
+        }
+        Err(format!(
+            "the standby cluster has a node of a release before {OLDEST_PEER_RELEASE}, which \
+             cannot follow {}. Upgrade all its nodes to {OLDEST_PEER_RELEASE}, one at a time, and \
+             start or forget those that are down",
+            env!("CARGO_PKG_VERSION")
+        ))
     }
 }
 
@@ -199,6 +222,15 @@ impl Watched {
         self.latest.lock().clone()?.ok()
     }
 
+    /// Whether the other cluster is known to run a release that this one may follow.
+    pub(super) fn is_supported(&self) -> bool {
+        matches!(*self.release.lock(), Some(Ok(())))
+    }
+
+    fn release_error(&self) -> Option<String> {
+        self.release.lock().as_ref()?.as_ref().err().map(LinkError::to_string)
+    }
+
     fn error(&self) -> Option<LinkError> {
         self.latest.lock().clone()?.err()
     }
@@ -220,11 +252,16 @@ impl Connection {
         Ok(state)
     }
 
-    /// Reads the other cluster's summary; `None` if it sends none.
-    pub async fn summary(&mut self) -> Option<Summary> {
+    /// Reads the other cluster's summary. This also checks its release, since a state has no
+    /// version, and only releases that are too old ignore the option SUMMARY.
+    ///
+    /// # Errors
+    /// [`LinkError::TooOld`], or why there is no valid reply.
+    pub async fn summary(&mut self) -> Result<Summary, LinkError> {
         let version = LINK_VERSION.to_string();
-        let reply = self.call(&[b"STANDBY", b"STATE", version.as_bytes(), b"", b"SUMMARY"]).await;
-        serde_json::from_slice::<PeerState>(&reply.ok()?).ok()?.summary
+        let reply = self.call(&[b"STANDBY", b"STATE", version.as_bytes(), b"", b"SUMMARY"]).await?;
+        let state: PeerState = serde_json::from_slice(&reply).map_err(|_| self.invalid())?;
+        state.summary.ok_or_else(|| self.too_old())
     }
 
     /// Requests a change of the other cluster's role, and returns its state afterwards.
@@ -261,7 +298,7 @@ impl Standby {
         let is_served = |group| view.topology().owner(group).is_some_and(|node| view.is_up(node));
         Some(PeerState {
             side,
-            is_upgraded: view.protocol() >= STANDBY_PROTOCOL,
+            is_upgraded: true,
             is_served: Group::with_pinned().all(is_served),
             peer_error: self.peer_error(),
             responder: self.responder(),
@@ -361,6 +398,7 @@ impl Standby {
                         matches!(reply, Ok(_) | Err(LinkError::Refused(..))).then_some(open);
                 }
             }
+            self.check_release(&mut connection).await;
             let is_active = pairings.borrow().role == Role::Active;
             let pause_ms = if is_active { ACTIVE_POLL_MS } else { STANDBY_POLL_MS };
             sleep(Duration::from_millis(MOVED_RETRY_MS)).await;
@@ -379,6 +417,19 @@ impl Standby {
         let (connection, state) = self.contact().await?;
         *open = Some(connection);
         Ok(state)
+    }
+
+    /// Finds out whether the other cluster is too old. Such a cluster is still polled, because its
+    /// role decides whether this one may accept writes.
+    async fn check_release(&self, open: &mut Option<Connection>) {
+        let Some(connection) = open.as_mut().filter(|_| !self.peer.is_supported()) else { return };
+        match connection.summary().await.map(drop) {
+            checked @ (Ok(()) | Err(LinkError::TooOld(_))) => {
+                *self.peer.release.lock() = Some(checked);
+            }
+            // The reply may still arrive.
+            Err(_) => *open = None,
+        }
     }
 
     fn note_poll(&self, polled: Result<Arc<PeerState>, LinkError>) {
@@ -415,7 +466,8 @@ impl Standby {
             _ => None,
         });
         let refusal = refusal.map(explain).or(unused).map(str::to_owned);
-        facts.error = refusal.or_else(|| self.peer_error()).or(facts.error.take());
+        let error = refusal.or_else(|| self.peer_error()).or_else(|| self.peer.release_error());
+        facts.error = error.or(facts.error.take());
         facts.one_way_error = self.one_way_error();
     }
 

@@ -4,14 +4,12 @@
 use crate::cluster_world::{Value, World, ask, reply};
 use crate::links::{HIGH, LOW, Link, PLAIN, Transport, link, linked};
 use bytes::Bytes;
-use cluster::features::OLDEST_PEER_PROTOCOL;
 use cluster::slot::{GROUPS, Slot};
 use crabcache::dispatch::Caller;
 use crabcache::limits::FORWARD_REPLY_BYTES_MAX;
 use crabcache::resp::Forwarding;
 use crabcache::worker::{Forwarder, Later};
 use futures_util::stream;
-use std::sync::Arc;
 use testkit::{Client, eventually};
 
 const ADD: &str = "return redis.call('INCR', KEYS[1])";
@@ -255,7 +253,6 @@ fn a_blocking_command_that_finds_nothing_is_sent_once_before_it_waits() {
         eventually("no registration", || places() == 0);
     };
     costs(2, || links[1].requests(), run);
-    assert_eq!(links[1].waiter_calls(), 0);
 }
 
 #[test]
@@ -271,22 +268,4 @@ fn a_blocking_command_on_several_slots_of_one_group_stays_whole() {
     eventually("a registration", || world.nodes[1].shared.waiters.places() == 2);
     producer.check(&["ZADD", keys[0], "1", "member"], ":1\r\n");
     assert_eq!(reply(&mut client).list()[1].text(), "member");
-}
-
-#[test]
-fn older_nodes_get_calls_about_waiters_and_an_mget_for_each_group() {
-    let (world, links) = linked(2);
-    world.publish_with(&|_| vec![1], |parts| {
-        Arc::make_mut(&mut Arc::make_mut(&mut parts.published).state).protocol =
-            OLDEST_PEER_PROTOCOL;
-    });
-    let (mut client, keys) = (world.nodes[0].connect(1), high_keys(20));
-    set_to_names(&mut client, &keys);
-    assert_eq!(on_keys(&mut client, "MGET", &keys), bulks(&keys));
-    assert_eq!(links[1].commands(), 1 + 20);
-    client.send_command(&["BLPOP", HIGH, "0"]);
-    eventually("a registration", || world.nodes[1].shared.waiters.places() == 1);
-    world.connect(1).check(&["RPUSH", HIGH, "job"], ":1\r\n");
-    assert_eq!(reply(&mut client).list()[1].text(), "job");
-    assert!(links[1].waiter_calls() > 0);
 }

@@ -8,8 +8,6 @@ use testkit::{Client, eventually};
 const NEAR: usize = 0;
 const FAR: usize = 1;
 
-const BOTH: [Transport; 2] = [Transport::Lanes, Transport::Calls];
-
 /// Waits until a node's queues have so many places.
 fn until_queued(world: &World, node: usize, places: usize) {
     let waiters = &world.nodes[node].shared.waiters;
@@ -31,11 +29,7 @@ fn popped(client: &mut Client) -> String {
 
 #[test]
 fn a_push_wakes_only_the_first_waiter_of_any_node() {
-    BOTH.into_iter().for_each(push_to_many_waiters);
-}
-
-fn push_to_many_waiters(transport: Transport) {
-    let (world, links) = linked_by(2, transport);
+    let (world, links) = linked(2);
     let (mut producer, mut local) = (world.connect(FAR), world.connect(FAR));
     let mut waiters: Vec<_> = (0..8).map(|_| blocked(&world, &["BRPOP", HIGH, "0"])).collect();
     local.send_command(&["BRPOP", HIGH, "0"]);
@@ -109,11 +103,7 @@ fn consumers_of_a_group_take_turns_and_learn_of_its_end() {
 
 #[test]
 fn waiters_follow_their_group_and_outlive_a_link() {
-    BOTH.into_iter().for_each(move_the_group_of_waiters);
-}
-
-fn move_the_group_of_waiters(transport: Transport) {
-    let (world, links) = linked_by(3, transport);
+    let (world, links) = linked(3);
     world.publish(&|_| vec![FAR]);
     let mut waiters = [(); 3].map(|()| blocked(&world, &["BLPOP", HIGH, "0"]));
     links[NEAR].endpoint.disconnect(world.nodes[FAR].id);
@@ -130,11 +120,7 @@ fn move_the_group_of_waiters(transport: Transport) {
 
 #[test]
 fn waiters_of_a_dead_node_do_not_block_the_queue() {
-    BOTH.into_iter().for_each(stop_the_node_of_waiters);
-}
-
-fn stop_the_node_of_waiters(transport: Transport) {
-    let (world, mut links) = linked_by(2, transport);
+    let (world, mut links) = linked(2);
     let _dead = [(); 3].map(|()| blocked(&world, &["BLPOP", HIGH, "0"]));
     let mut local = world.connect(FAR);
     local.send_command(&["BLPOP", HIGH, "0"]);
@@ -146,9 +132,8 @@ fn stop_the_node_of_waiters(transport: Transport) {
 }
 
 #[test]
-fn a_primary_that_refuses_waiters_is_polled() {
+fn a_primary_without_a_channel_is_polled() {
     let (world, links) = linked_by(2, Transport::Calls);
-    links[FAR].refuse_waiters();
     let mut waiter = world.nodes[NEAR].connect(1);
     waiter.send_command(&["BLPOP", HIGH, "0"]);
     eventually("polling", || links[FAR].requests() > 3);

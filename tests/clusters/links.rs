@@ -38,7 +38,7 @@ const PROBE_CHANNEL: u8 = u8::MAX;
 pub(crate) enum Transport {
     /// As between real nodes: on channels, unless a request is long or the channel is not ready.
     Lanes,
-    /// Always in calls, as those exceptions do.
+    /// Always in calls, as those exceptions do. Blocked clients poll.
     Calls,
 }
 
@@ -51,12 +51,9 @@ struct Tap {
     commands: AtomicU64,
     /// Calls with forwarded commands.
     calls: AtomicU64,
-    /// Calls about blocked clients.
-    waiter_calls: AtomicU64,
     /// Scripts that were passed to a worker through its inbox.
     queued_scripts: AtomicU64,
     is_silent: AtomicBool,
-    refuses_waiters: AtomicBool,
 }
 
 /// A node that counts the requests which it executes for others.
@@ -102,13 +99,6 @@ impl Handler for TappedCalls {
 
     fn on_call(&self, from: &Peer, kind: u8, body: Bytes) -> Answer {
         let TappedCalls(server, tap) = self;
-        if kind == CallKind::Waiters.number() {
-            tap.waiter_calls.fetch_add(1, Ordering::Relaxed);
-            return match tap.refuses_waiters.load(Ordering::Relaxed) {
-                true => Box::pin(async { None }),
-                false => server.answer_waiters(from.name.node, body),
-            };
-        }
         assert_eq!(kind, CallKind::Forward.number());
         tap.calls.fetch_add(1, Ordering::Relaxed);
         if tap.is_silent.load(Ordering::Relaxed) {
@@ -211,11 +201,6 @@ impl Link {
         self.tap.calls.load(Ordering::Relaxed)
     }
 
-    /// The number of calls about blocked clients that the node has received.
-    pub(crate) fn waiter_calls(&self) -> u64 {
-        self.tap.waiter_calls.load(Ordering::Relaxed)
-    }
-
     /// The number of scripts that the node has passed from one thread to another.
     pub(crate) fn queued_scripts(&self) -> u64 {
         self.tap.queued_scripts.load(Ordering::Relaxed)
@@ -225,11 +210,6 @@ impl Link {
     /// them.
     pub(crate) fn silence(&self) {
         self.tap.is_silent.store(true, Ordering::Relaxed);
-    }
-
-    /// From now on the node refuses the calls that register blocked clients.
-    pub(crate) fn refuse_waiters(&self) {
-        self.tap.refuses_waiters.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn stop(&mut self) {

@@ -1,14 +1,15 @@
 //! Upgrades between message versions. The nodes are whole ones within the test's process, which
 //! register other versions than this program has. `tests/slow/upgrade.rs` uses a real release.
 
-use cluster::features::{LANGUAGES_PROTOCOL, OLDEST_PEER_PROTOCOL, PROTOCOLS};
+use cluster::features::{OLDEST_PEER_PROTOCOL, PROTOCOLS, SEARCH_PROTOCOL};
 use cluster::node::Protocols;
 use crabcache::config::Config;
 use crabcache::node::{Environment, NodeError, run_with};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::thread::{self, JoinHandle};
-use testkit::nodes::{Nodes, answered, check_answered};
+use testkit::acl::call;
+use testkit::nodes::{Nodes, check_answered};
 use testkit::{eventually, ports};
 
 /// Keys that are written before anything happens.
@@ -17,7 +18,7 @@ const KEYS: u32 = 500;
 const CURRENT: u16 = PROTOCOLS.max;
 const NEXT: u16 = CURRENT + 1;
 const TOO_OLD: u16 = OLDEST_PEER_PROTOCOL - 1;
-const WAYS_TO_UPGRADE: &str = "Either upgrade all nodes to 0.1.1 first, one at a time, or stop all";
+const WAYS_TO_UPGRADE: &str = "Either upgrade all nodes to 0.1.2 first, one at a time, or stop all";
 
 /// A cluster of which each node has its version.
 struct World {
@@ -144,12 +145,12 @@ fn two_versions_are_one_cluster_until_the_last_node_has_the_newer() {
     world.check("by 2");
 }
 
-/// Three nodes that are too old, with keys on their disks.
-fn old_cluster() -> World {
+/// Three nodes of an old message version, with keys on their disks.
+fn old_cluster(protocol: u16) -> World {
     let nodes = Nodes::prepare(3, &["wal.policy=sync", "cluster.replication_factor=3"], (0, ""));
     let mut world = World { nodes, running: BTreeMap::new() };
-    (1..=3).for_each(|number| world.start(number, 1, TOO_OLD));
-    world.until_well(TOO_OLD);
+    (1..=3).for_each(|number| world.start(number, 1, protocol));
+    world.until_well(protocol);
     world.nodes.steady_from_now();
     world.nodes.hurry();
     world.write(1, "old");
@@ -158,13 +159,13 @@ fn old_cluster() -> World {
 
 #[test]
 fn upgraded_node_ends_beside_nodes_that_are_too_old() {
-    let mut world = old_cluster();
+    let mut world = old_cluster(TOO_OLD);
     world.stop(3);
     world.start(3, 1, CURRENT);
     eventually("the end of the node", || world.running[&3].is_finished());
     let ended = world.running.remove(&3).expect("it ran").join().expect("no panic");
     let error = ended.expect_err("a refusal").to_string();
-    assert!(error.contains("runs a release before 0.1.1") && error.contains(WAYS_TO_UPGRADE));
+    assert!(error.contains("runs a release before 0.1.2") && error.contains(WAYS_TO_UPGRADE));
     world.check("old");
 
     world.start(3, 1, TOO_OLD);
@@ -174,7 +175,7 @@ fn upgraded_node_ends_beside_nodes_that_are_too_old() {
 
 #[test]
 fn node_that_is_too_old_cannot_return_after_the_others_were_upgraded() {
-    let mut world = old_cluster();
+    let mut world = old_cluster(TOO_OLD);
     world.stop(3);
     world.until_followed(3);
     (1..=2).for_each(|number| world.stop(number));
@@ -207,38 +208,27 @@ fn seeds_form_no_cluster_until_the_one_that_is_too_old_is_upgraded() {
 }
 
 #[test]
-fn indexes_are_refused_until_the_last_node_is_upgraded() {
+fn indexes_are_refused_while_a_node_of_an_old_cluster_stays_down() {
     const CREATE: [&str; 5] = ["FT.CREATE", "index", "SCHEMA", "n", "NUMERIC"];
-    let mut world = World { nodes: Nodes::prepare(3, &[], (0, "")), running: BTreeMap::new() };
-    for (number, max) in [(1, CURRENT), (2, CURRENT), (3, OLDEST_PEER_PROTOCOL)] {
-        world.start(number, 1, max);
-    }
-    world.until_well(OLDEST_PEER_PROTOCOL);
-    world.nodes.steady_from_now();
+    let mut world = old_cluster(SEARCH_PROTOCOL - 1);
+    world.stop(3);
+    world.until_followed(3);
+    (1..=2).for_each(|number| world.stop(number));
+    (1..=2).for_each(|number| world.start(number, 1, CURRENT));
+    world.until_followed(3);
+    world.check("old");
     let mut client = world.nodes.plain(1);
-    let refusal = answered(&mut client, &CREATE);
-    assert!(refusal.starts_with("-ERR") && refusal.contains("upgraded"), "{refusal}");
+    eventually("a refusal that names the node", || {
+        let reply = call(&mut client, &CREATE);
+        assert!(reply.starts_with('-'), "{reply}");
+        reply.ends_with("upgrade is unfinished: start or forget node 3")
+    });
     check_answered(&mut client, &["FLUSHALL"], "+OK\r\n");
     assert!(!world.nodes.folder(1).join("data/indexes").exists());
 
-    world.nodes.hurry();
-    world.stop(3);
     world.start(3, 1, CURRENT);
     world.until_well(CURRENT);
     check_answered(&mut client, &CREATE, "+OK\r\n");
     check_answered(&mut world.nodes.plain(3), &["FT.SEARCH", "index", "*"], "*1\r\n:0\r\n");
     (1..=3).for_each(|number| world.stop(number));
-}
-
-#[test]
-fn an_index_in_another_language_waits_for_the_upgrade() {
-    let mut world = World { nodes: Nodes::prepare(1, &[], (0, "")), running: BTreeMap::new() };
-    for (protocol, reply) in [(LANGUAGES_PROTOCOL - 1, "-ERR LANGUAGE is not"), (CURRENT, "+OK")] {
-        world.start(1, 1, protocol);
-        world.until_well(protocol);
-        let words = ["FT.CREATE", "texts", "LANGUAGE", "german", "SCHEMA", "text", "TEXT"];
-        let answer = answered(&mut world.nodes.plain(1), &words);
-        assert!(answer.starts_with(reply), "{answer}");
-        world.stop(1);
-    }
 }

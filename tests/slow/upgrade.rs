@@ -7,12 +7,9 @@ use crate::rollback::{assert_equal, contents};
 use crate::standby::pair::{EAST, Pair, WEST, single};
 use crabcache::config::Config;
 use crabcache::node::Environment;
-use crabcache::wal::segment::{VERSION_SHORT_EFFECTS, version_of};
 use serde_json::{Value, json};
-use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpStream};
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
@@ -20,15 +17,18 @@ use std::time::Duration;
 use testkit::acl::{as_user, call};
 use testkit::dashboard::Browser;
 use testkit::import::Connection;
-use testkit::nodes::{Nodes, STEADY, answered, check_answered};
+use testkit::nodes::{Nodes, STEADY, check_answered};
 use testkit::replies::{Frame, read_frame};
-use testkit::{PATIENCE, eventually, require_some, resp, variable};
+use testkit::{Client, PATIENCE, eventually, require_some, resp, variable};
 
 /// Most rounds of a writer, and the pause that keeps its load light.
 const ROUNDS_MAX: usize = 30_000;
 const PAUSE: Duration = Duration::from_millis(10);
 /// Rounds through each node at each stage: enough to reach the groups of every other node.
 const ROUNDS_PER_STAGE: usize = 40;
+
+/// Keys of each type that [`add_typed_keys`] writes: enough to reach the groups of every node.
+const TYPED_KEYS: u16 = 12;
 
 const SCRIPT: &str = "return redis.call('SET', KEYS[1], ARGV[1])";
 /// The errors that a client must expect while a node restarts.
@@ -187,7 +187,7 @@ fn under_load(nodes: &mut Nodes, entries: [u16; 3], upgrade: impl FnOnce(&mut No
     println!("{} acknowledged keys survived the upgrade", keys.len());
 }
 
-/// Commands that are logged as short effects where all nodes can read those.
+/// Commands that are logged as short effects.
 pub(crate) fn short_changes(id: usize) -> Vec<String> {
     let (value, elements) = ("v".repeat(500), (0..200).map(|i| format!(" {i}")));
     vec![
@@ -200,105 +200,88 @@ pub(crate) fn short_changes(id: usize) -> Vec<String> {
     ]
 }
 
-/// Whether a node has a log file that only this release reads.
-fn has_newest_log(nodes: &Nodes, number: u16) -> bool {
-    let files = fs::read_dir(nodes.folder(number).join("data/wal")).expect("a log");
-    files.flatten().any(|file| {
-        let mut header = [0; 12];
-        File::open(file.path()).and_then(|mut file| file.read_exact(&mut header)).is_ok()
-            && version_of(&header) == VERSION_SHORT_EFFECTS
-    })
+/// The JSON documents, Bloom filters and streams with an idempotent producer of one round.
+fn typed_keys(round: u16) -> impl Iterator<Item = [String; 3]> {
+    let kinds = ["document", "filter", "stream"];
+    (0..TYPED_KEYS).map(move |i| kinds.map(|kind| format!("{kind}:{round}:{i}")))
+}
+
+/// Sends a stream's only idempotent message. Its ID is in the future, so it never expires, and the
+/// reply shows whether a repetition was recognised.
+fn send_message(client: &mut Client, stream: &str) {
+    let words = ["XADD", stream, "IDMP", "producer", "1", "*", "a", "b"];
+    check_answered(client, &words, "$15\r\n9999999999999-1\r\n");
+}
+
+fn add_typed_keys(client: &mut Client, round: u16) {
+    for [document, filter, stream] in typed_keys(round) {
+        check_answered(client, &["JSON.SET", &document, "$", r#"{"n":7}"#], "+OK\r\n");
+        check_answered(client, &["BF.ADD", &filter, "item"], ":1\r\n");
+        let first = ["XADD", &stream, "9999999999999-0", "a", "b"];
+        check_answered(client, &first, "$15\r\n9999999999999-0\r\n");
+        send_message(client, &stream);
+    }
+}
+
+/// Checks what [`add_typed_keys`] has written in all rounds up to `last`.
+fn assert_typed_keys(client: &mut Client, last: u16) {
+    for [document, filter, stream] in (0..=last).flat_map(typed_keys) {
+        check_answered(client, &["JSON.GET", &document, "$.n"], "$3\r\n[7]\r\n");
+        check_answered(client, &["BF.EXISTS", &filter, "item"], ":1\r\n");
+        send_message(client, &stream);
+    }
+}
+
+/// Creates a search index of all documents, and adds the typed keys of a round.
+fn add_index_and_typed_keys(nodes: &Nodes, asked: u16, round: u16) {
+    let line = format!("FT.CREATE index{round} ON JSON PREFIX 1 document: SCHEMA $.n AS n NUMERIC");
+    let mut client = nodes.plain(asked);
+    check_answered(&mut client, &Vec::from_iter(line.split(' ')), "+OK\r\n");
+    add_typed_keys(&mut client, round);
+}
+
+/// Checks through every node what [`add_index_and_typed_keys`] has created up to round `last`.
+fn assert_indexes_and_typed_keys(nodes: &Nodes, last: u16) {
+    let count = format!("[:{}]", (last + 1) * TYPED_KEYS);
+    for mut client in (1..=3).map(|number| nodes.plain(number)) {
+        assert_typed_keys(&mut client, last);
+        for index in (0..=last).map(|round| format!("index{round}")) {
+            eventually(&format!("all documents in {index}"), || {
+                call(&mut client, &["FT.SEARCH", &index, "@n:[7 7]", "LIMIT", "0", "0"]) == count
+            });
+        }
+    }
 }
 
 #[test]
-fn standby_of_the_previous_release_receives_short_effects_only_after_its_upgrade() {
+fn pair_is_upgraded_one_cluster_at_a_time_and_either_release_can_be_active() {
     let Some(program) = previous_release() else { return };
-    let [east, mut west] = [(); 2].map(|()| single(&["wal.policy=sync"]));
-    west.program = program;
+    let [mut east, mut west] = [(); 2].map(|()| single(&["wal.policy=sync"]));
+    (east.program, west.program) = (program.clone(), program);
     let mut pair = Pair::following(east, west);
-    pair.regions[EAST].connect().run(short_changes(0));
-    pair.assert_equal(WEST);
-    assert!(!has_newest_log(&pair.regions[EAST].nodes, 1));
-
-    pair.regions[WEST].nodes.stop(1);
-    pair.regions[WEST].program = testkit::binary();
-    pair.start_node(WEST, 1, &[]);
-    eventually("short effects in both logs", || {
-        pair.regions[EAST].connect().run(short_changes(1));
-        pair.regions.iter().all(|region| has_newest_log(&region.nodes, 1))
-    });
-    pair.assert_equal(WEST);
-}
-
-/// An idempotent message, whose entry gets an ID that never expires.
-const MESSAGE: [&str; 8] = ["XADD", "stream", "IDMP", "p", "1", "*", "a", "b"];
-const FUTURE_ENTRY: &str = "XADD stream 9999999999999-0 a b";
-const NEEDS_UPGRADE: &str = "-ERR IDMP needs release 0.1.2";
-
-const DOCUMENT: [&str; 4] = ["JSON.SET", "document", "$", "[1]"];
-const JSON_NEEDS_UPGRADE: &str = "-ERR JSON needs release 0.1.2";
-
-#[test]
-fn standby_of_the_previous_release_never_receives_documents() {
-    let Some(program) = previous_release() else { return };
-    let [east, mut west] = [(); 2].map(|()| single(&[]));
-    west.program = program;
-    let mut pair = Pair::following(east, west);
-    let send = |pair: &Pair| answered(&mut pair.regions[EAST].nodes.plain(1), &DOCUMENT);
-    pair.regions[EAST].connect().run(["SET key value"]);
-    pair.assert_equal(WEST);
-    assert!(send(&pair).starts_with(JSON_NEEDS_UPGRADE));
-    let refusal = answered(&mut pair.regions[EAST].nodes.plain(1), &["BF.ADD", "filter", "a"]);
-    assert!(refusal.starts_with("-ERR Bloom filters need release 0.1.2"), "{refusal}");
-
-    pair.regions[WEST].nodes.stop(1);
-    pair.until("crabcache standby detach -a east:7001", "");
-    eventually("an accepted document", || send(&pair).starts_with("+OK"));
-    pair.start_node(WEST, 1, &[]);
-    pair.until("crabcache standby follow --discard -a west:7001", "standby");
-    eventually("the refusal", || {
-        pair.regions[WEST].status().to_string().contains("upgrade the standby cluster")
-    });
-
-    pair.regions[WEST].nodes.stop(1);
-    pair.regions[WEST].program = testkit::binary();
-    pair.start_node(WEST, 1, &[]);
-    pair.regions[EAST].connect().run(["JSON.ARRAPPEND document $ 2"]);
-    pair.assert_equal(WEST);
-}
-
-#[test]
-fn standby_of_the_previous_release_never_receives_idempotent_producers() {
-    let Some(program) = previous_release() else { return };
-    let [east, mut west] = [(); 2].map(|()| single(&[]));
-    west.program = program;
-    let mut pair = Pair::following(east, west);
-    let send = |pair: &Pair, at: usize| answered(&mut pair.regions[at].nodes.plain(1), &MESSAGE);
-    pair.regions[EAST].connect().run([FUTURE_ENTRY]);
-    assert!(send(&pair, EAST).starts_with(NEEDS_UPGRADE));
-    pair.assert_equal(WEST);
-
-    // The standby is attached again after the active cluster has begun to use the feature.
-    pair.regions[WEST].nodes.stop(1);
-    pair.until("crabcache standby detach -a east:7001", "");
-    eventually("an accepted message", || send(&pair, EAST).starts_with('$'));
-    pair.start_node(WEST, 1, &[]);
-    pair.until("crabcache standby follow --discard -a west:7001", "standby");
-    eventually("the refusal", || {
-        pair.regions[WEST].status().to_string().contains("upgrade the standby cluster")
-    });
-
-    pair.regions[WEST].nodes.stop(1);
-    pair.regions[WEST].program = testkit::binary();
-    pair.start_node(WEST, 1, &[]);
-    pair.assert_equal(WEST);
+    let write = |pair: &Pair, active: usize, round: u16| {
+        let mut client = pair.regions[active].nodes.plain(1);
+        add_typed_keys(&mut client, round);
+        assert_typed_keys(&mut client, round);
+        pair.regions[active].connect().run(short_changes(round.into()));
+        pair.assert_equal(1 - active);
+    };
+    let upgrade = |pair: &mut Pair, region: usize| {
+        pair.regions[region].nodes.stop(1);
+        pair.regions[region].program = testkit::binary();
+        pair.start_node(region, 1, &[]);
+    };
+    write(&pair, EAST, 0);
+    upgrade(&mut pair, WEST);
+    write(&pair, EAST, 1);
     pair.switch_to(WEST);
-    eventually("a recognised retry", || send(&pair, WEST).starts_with('$'));
-    assert_eq!(pair.regions[WEST].connect().get::<u64>("XLEN stream"), 2);
+    write(&pair, WEST, 2);
+    upgrade(&mut pair, EAST);
+    write(&pair, WEST, 3);
 }
 
 #[test]
-fn cluster_uses_short_effects_only_once_no_node_can_return_to_the_previous_release() {
+fn upgraded_nodes_return_to_the_previous_release_one_at_a_time() {
     let Some(previous) = previous_release() else { return };
     let mut nodes = Nodes::prepare(3, &["wal.policy=sync", "cluster.leave_wait=1m"], (0, ""));
     (1..=3).for_each(|number| nodes.start_program(number, &previous, &[]));
@@ -306,48 +289,20 @@ fn cluster_uses_short_effects_only_once_no_node_can_return_to_the_previous_relea
     nodes.hurry();
     nodes.until_well();
     let connect = |nodes: &Nodes| Connection::to(&format!("127.0.0.1:{}", nodes.forward_port(3)));
-    let write = |nodes: &Nodes, ids: Range<usize>| {
-        nodes.operate(3, &["rebalance"]);
-        nodes.until_well();
-        connect(nodes).run(ids.flat_map(short_changes));
-        contents(&mut connect(nodes), &[0])
-    };
-    (1..=2).for_each(|number| upgrade_node(&mut nodes, number));
-    let expected = write(&nodes, 0..30);
-    // Idempotent producers and documents wait for the same moment. The previous release refuses
-    // them too.
-    let mut client = nodes.plain(1);
-    let refusals: Vec<_> = (0..30)
-        .map(|key| answered(&mut client, &[&["XADD", &key.to_string()], &MESSAGE[2..]].concat()))
-        .collect();
-    assert!(refusals.iter().all(|line| line.starts_with("-ERR ")));
-    assert!(refusals.iter().any(|line| line.starts_with(NEEDS_UPGRADE)));
-    let refusals: Vec<_> = (0..30)
-        .map(|key| answered(&mut client, &["JSON.SET", &key.to_string(), "$", "1"]))
-        .collect();
-    assert!(refusals.iter().all(|line| line.starts_with("-ERR ")));
-    assert!(refusals.iter().any(|line| line.starts_with(JSON_NEEDS_UPGRADE)));
-    let refusal = answered(&mut client, &["FT.CREATE", "index", "SCHEMA", "n", "TAG"]);
-    assert!(refusal.starts_with("-ERR search indexes are not available"), "{refusal}");
-    assert!(!(1..=3).any(|number| has_newest_log(&nodes, number)));
-    for number in 1..=2 {
+    (1..=3).for_each(|number| upgrade_node(&mut nodes, number));
+    nodes.operate(3, &["rebalance"]);
+    nodes.until_well();
+    connect(&nodes).run((0..30).flat_map(short_changes));
+    add_index_and_typed_keys(&nodes, 1, 0);
+    let expected = contents(&mut connect(&nodes), &[0]);
+    for number in 1..=3 {
         nodes.stop(number);
         nodes.start_program(number, &previous, &[]);
         eventually("a node that is ready", || nodes.is(number, "--ready"));
     }
     nodes.until_well();
     assert_equal(&contents(&mut connect(&nodes), &[0]), &expected);
-
-    (1..=3).for_each(|number| upgrade_node(&mut nodes, number));
-    wait_for_newest_protocol(&nodes, 3);
-    let expected = write(&nodes, 30..60);
-    eventually("short effects", || (1..=3).all(|number| has_newest_log(&nodes, number)));
-    // The replicas of its groups take over.
-    nodes.stop(1);
-    nodes.start_one(1);
-    nodes.until_well();
-    assert_equal(&contents(&mut connect(&nodes), &[0]), &expected);
-    assert!(answered(&mut nodes.plain(1), &MESSAGE).starts_with('$'));
+    assert_indexes_and_typed_keys(&nodes, 0);
 }
 
 fn upgrade_node(nodes: &mut Nodes, number: u16) {
@@ -423,13 +378,14 @@ fn assert_reports_and_settings_cover_all_nodes(nodes: &Nodes, asked: u16, slowlo
 }
 
 #[test]
-fn rolling_upgrade_from_the_previous_release_keeps_keys_users_and_databases() {
+fn rolling_upgrade_from_the_previous_release_keeps_keys_indexes_users_and_databases() {
     let Some(previous) = previous_release() else { return };
     let mut nodes = start_release(&previous);
     let words = ["config", "set", &format!("sync_databases={}", DATABASES[1])];
     eventually("synchronous mode", || nodes.try_operate(1, &words).status.success());
     wait_for_synchronous_replicas(&nodes);
     add_user_and_keys(&nodes, 1, "app0");
+    add_index_and_typed_keys(&nodes, 1, 0);
     under_load(&mut nodes, [1, 2, 3], |nodes, write_more| {
         for number in 1..=3 {
             upgrade_node(nodes, number);
@@ -444,6 +400,8 @@ fn rolling_upgrade_from_the_previous_release_keeps_keys_users_and_databases() {
             }
             add_user_and_keys(nodes, 2, &format!("app{number}"));
             (0..=number).for_each(|round| assert_user_and_keys(nodes, &format!("app{round}")));
+            add_index_and_typed_keys(nodes, 2, number);
+            assert_indexes_and_typed_keys(nodes, number);
             assert_tracking_works(nodes, 1, 3);
             assert_tracking_works(nodes, 3, 1);
         }
@@ -463,7 +421,7 @@ mod quiet {
     fn large_cluster_serves_before_and_after_its_last_upgrade() {
         let Some(previous) = previous_release() else { return };
         let mut nodes = Nodes::prepare(8, &["cluster.leave_wait=1m"], (0, ""));
-        // A voter, so that the cluster cannot form without it at a newer protocol.
+        // A voter, so that the cluster cannot form without it.
         nodes.start_program(5, &previous, &[]);
         (1..=8).filter(|number| *number != 5).for_each(|number| nodes.start_one(number));
         eventually("a cluster", || nodes.status(1).is_some_and(|status| status["lease"] == true));

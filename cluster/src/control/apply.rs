@@ -4,6 +4,7 @@
 use super::command::{ControlCommand, Credential, Outcome, Rejection, Token, TokenHash};
 use super::functions::FunctionsChange;
 use super::indexes::IndexesChange;
+use super::majority::name_nodes;
 use super::pinned_moves::first_target;
 use super::settings::{ExtendedSettings, Settings, SettingsError};
 use super::shared::SharedChange;
@@ -33,6 +34,9 @@ impl ControlState {
     pub fn apply(&mut self, command: &ControlCommand) -> Outcome {
         if !command.forms_cluster() && !self.is_formed() {
             return Outcome::Rejected(Rejection::NotFormed);
+        }
+        if self.check_upgrade(command).is_err() {
+            return Outcome::Rejected(Rejection::Protocol);
         }
         // Never the command's own `settings.extended`, which only its proposer has.
         let with = |settings: &Settings, extended| Settings { extended, ..settings.clone() };
@@ -101,6 +105,28 @@ impl ControlState {
         done.unwrap_or_else(Outcome::Rejected)
     }
 
+    /// Checks that the cluster's version allows a command. A cluster that an earlier release has
+    /// stored keeps that release's version while one of its nodes stays down.
+    ///
+    /// # Errors
+    /// A message that names the nodes for which the upgrade waits.
+    pub fn check_upgrade(&self, command: &ControlCommand) -> Result<(), String> {
+        let needed = match command {
+            ControlCommand::Functions { .. } => FUNCTIONS_PROTOCOL,
+            ControlCommand::Users { .. } => USERS_PROTOCOL,
+            ControlCommand::Configure { .. } => SHARED_SETTINGS_PROTOCOL,
+            ControlCommand::Pair(_) => STANDBY_PROTOCOL,
+            ControlCommand::Indexes { .. } => SEARCH_PROTOCOL,
+            _ => return Ok(()),
+        };
+        if self.protocol >= needed || !self.is_formed() {
+            return Ok(());
+        }
+        let older = self.nodes.iter().filter(|(_, it)| it.is_member() && it.protocol.max < needed);
+        let older: BTreeSet<NodeId> = older.map(|(node, _)| *node).collect();
+        Err(format!("the cluster's upgrade is unfinished: start or forget {}", name_nodes(&older)))
+    }
+
     /// Counts a command that changed something.
     fn touch(&mut self, changed: bool) -> Decision {
         self.version += u64::from(changed);
@@ -118,9 +144,6 @@ impl ControlState {
     }
 
     fn pair(&mut self, next: Pairing) -> Decision {
-        if self.protocol < STANDBY_PROTOCOL {
-            return Err(Rejection::Protocol);
-        }
         // A proposal may be repeated after its reply was lost.
         if next != self.pairing && next.version.checked_sub(1) != Some(self.pairing.version) {
             return Err(Rejection::Revision);
@@ -355,9 +378,6 @@ impl ControlState {
         settings: Option<Settings>,
         at: Option<u64>,
     ) -> Decision {
-        if self.protocol < SHARED_SETTINGS_PROTOCOL {
-            return Err(Rejection::Protocol);
-        }
         self.check_revision(at)?;
         let shared = self.shared.with(change).ok_or(Rejection::SharedSettings)?;
         if let Some(settings) = settings {
@@ -378,9 +398,6 @@ impl ControlState {
     }
 
     fn set_functions(&mut self, at: u64, change: &FunctionsChange) -> Decision {
-        if self.protocol < FUNCTIONS_PROTOCOL {
-            return Err(Rejection::Protocol);
-        }
         if self.functions.version != at {
             return Err(Rejection::Revision);
         }
@@ -393,9 +410,6 @@ impl ControlState {
     }
 
     fn set_users(&mut self, at: u64, change: &UsersChange) -> Decision {
-        if self.protocol < USERS_PROTOCOL {
-            return Err(Rejection::Protocol);
-        }
         if self.users.version != at {
             return Err(Rejection::Revision);
         }
@@ -407,9 +421,6 @@ impl ControlState {
     }
 
     fn set_indexes(&mut self, at: u64, change: &IndexesChange) -> Decision {
-        if self.protocol < SEARCH_PROTOCOL {
-            return Err(Rejection::Protocol);
-        }
         if self.indexes.version != at {
             return Err(Rejection::Revision);
         }

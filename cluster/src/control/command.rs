@@ -148,7 +148,7 @@ impl ControlCommand {
         )
     }
 
-    /// Whether only nodes that speak [`super::SYNC_PROTOCOL`] can decode it.
+    /// Whether only nodes that speak [`crate::features::SYNC_PROTOCOL`] can decode it.
     pub fn is_extended(&self) -> bool {
         matches!(
             self,

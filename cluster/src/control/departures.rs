@@ -5,7 +5,6 @@ use super::command::{ControlCommand, Rejection};
 use super::health::Health;
 use super::state::{ControlState, GroupConfig};
 use super::voters::TOLERANT_NODES_MIN;
-use crate::features::DEPARTURES_PROTOCOL;
 use crate::node::{Member, NodeId, Phase};
 use crate::time::Millis;
 
@@ -62,9 +61,6 @@ pub fn plan_departure(
     gone_after_ms: u64,
     now: Millis,
 ) -> Option<ControlCommand> {
-    if state.protocol < DEPARTURES_PROTOCOL {
-        return None;
-    }
     let mut down = health.down_since.keys().filter_map(|node| state.member(*node));
     down.find_map(|member @ Member { node, incarnation }| {
         if state.stopped.get(&node) != Some(&incarnation) {

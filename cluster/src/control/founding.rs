@@ -88,24 +88,13 @@ impl Founding {
         })
     }
 
-    /// The command that forms the cluster, in the oldest form that can hold its data.
-    ///
-    /// # Errors
-    /// A seed whose release does not support the search indexes that the data has.
-    pub fn into_command(mut self) -> Result<ControlCommand, NodeId> {
+    /// The command that forms the cluster.
+    pub fn into_command(mut self) -> ControlCommand {
         let indexes = std::mem::take(&mut self.indexes);
-        if indexes.entries.is_empty() {
-            return Ok(ControlCommand::Found(Box::new(self)));
+        match indexes.entries.is_empty() {
+            true => ControlCommand::Found(Box::new(self)),
+            false => ControlCommand::FoundIndexed(Box::new(self), indexes),
         }
-        match self.seed_without_search() {
-            Some(node) => Err(node),
-            None => Ok(ControlCommand::FoundIndexed(Box::new(self), indexes)),
-        }
-    }
-
-    fn seed_without_search(&self) -> Option<NodeId> {
-        let older = self.seeds.iter().find(|(seed, _)| seed.protocol.max < SEARCH_PROTOCOL);
-        older.map(|(seed, _)| seed.node)
     }
 
     /// How many groups of a previous cluster no seed has. They start empty.
@@ -159,7 +148,7 @@ impl ControlState {
         founding: &Founding,
         indexes: &Indexes,
     ) -> Result<(), Rejection> {
-        if founding.seed_without_search().is_some() {
+        if founding.seeds.iter().any(|(seed, _)| seed.protocol.max < SEARCH_PROTOCOL) {
             return Err(Rejection::Protocol);
         }
         self.found(founding)?;

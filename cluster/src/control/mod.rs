@@ -35,9 +35,6 @@ mod users;
 mod voters;
 mod zones;
 
-pub use crate::features::{
-    DEPARTURES_PROTOCOL, FUNCTIONS_PROTOCOL, SCALE_PROTOCOL, SYNC_PROTOCOL, USERS_PROTOCOL,
-};
 pub use command::{
     Change, ControlCommand, Credential, GroupChange, Outcome, Rejection, Token, TokenHash,
 };

@@ -368,7 +368,7 @@ impl Settings {
         fixed.all(is_same).then_some(()).ok_or(SettingsError::Fixed)
     }
 
-    /// Whether only nodes that speak [`SYNC_PROTOCOL`](super::SYNC_PROTOCOL) support them.
+    /// Whether they need [`SYNC_PROTOCOL`](crate::features::SYNC_PROTOCOL).
     pub fn are_extended(&self) -> bool {
         self.replication == Replication::Sync || self.extended != ExtendedSettings::default()
     }

@@ -83,7 +83,7 @@ fn choose(
         let Some(best) = best else { break };
         chosen.push(able.remove(best));
     }
-    // Older nodes apply this too when they form a cluster, and must get the same result.
+    // The entry that formed a cluster of an older version must replay to the same voters.
     if state.protocol >= RECOVERY_PROTOCOL
         && let Some(three) = chosen.get(..TOLERANT_NODES_MIN)
         && !survives_any_zone(&chosen)

@@ -16,7 +16,6 @@ mod withdrawal;
 mod witnesses;
 
 use crate::control::ControlState;
-use crate::features::REACHABILITY_PROTOCOL;
 use crate::message::{Heartbeat, HeartbeatAck};
 use crate::node::{Incarnation, Member, NodeId};
 use crate::time::Millis;
@@ -81,8 +80,6 @@ pub struct Liveness {
     /// The other members, each with the time since which voters have reported it as down.
     unwatched: BTreeMap<NodeId, Option<Millis>>,
     is_large: bool,
-    /// Whether all nodes understand [`Heartbeat::leaseless`].
-    lists_leaseless: bool,
     /// The nodes that count as down, but answer on the data plane.
     responsive: BTreeSet<NodeId>,
     /// Whether a heartbeat may have changed who is down or silent.
@@ -142,7 +139,6 @@ impl Liveness {
             peers: BTreeMap::new(),
             unwatched: BTreeMap::new(),
             is_large: false,
-            lists_leaseless: false,
             responsive: BTreeSet::new(),
             has_news: false,
             grants: Grants::default(),
@@ -374,7 +370,7 @@ impl Liveness {
         let failed = |peer| self.is_silent(peer, now) || self.is_leaseless(peer, now);
         let failed = self.peers.iter().filter(|(_, peer)| failed(peer)).map(|(node, _)| *node);
         let silent: Vec<NodeId> = failed.take(SILENT_LISTED_MAX).collect();
-        let is_heard = |node: &NodeId| self.lists_leaseless && !self.accused.contains(node);
+        let is_heard = |node: &NodeId| !self.accused.contains(node);
         let leaseless: Vec<NodeId> = silent.iter().copied().filter(is_heard).collect();
         let (lease_ok, answer_ms) = (self.lease_ok(now), self.silent_ms());
         for (&node, peer) in &mut self.peers {
@@ -472,7 +468,6 @@ impl Liveness {
         self.peers.retain(|node, _| members.contains_key(node));
         self.unwatched.retain(|node, _| members.contains_key(node));
         self.is_large = state.is_large();
-        self.lists_leaseless = state.protocol >= REACHABILITY_PROTOCOL;
         let watches_all = !self.is_large || self.voters.contains(&self.me.node);
         for (node, incarnation) in members {
             if !watches_all && !self.voters.contains(&node) {

@@ -13,12 +13,11 @@ pub struct Forward<'a> {
     pub resp3: bool,
     /// Whether a replica may answer.
     pub readonly: bool,
-    /// More about the client; only the default for nodes that do not speak protocol 5.
+    /// More about the client.
     pub caller: ForwardedCaller<'a>,
-    /// The groups that a command on all keys is about; `None` with commands on keys. Pinned ones
-    /// only for nodes that speak protocol 6.
+    /// The groups that a command on all keys is about; `None` with commands on keys.
     pub groups: Option<GroupSet>,
-    /// Whether the commands are one transaction, for nodes that speak protocol 2.
+    /// Whether the commands are one transaction.
     pub transaction: bool,
     /// Commands, one or more: those on keys all of one group, and executed together or not at all.
     pub request: &'a [u8],
@@ -29,12 +28,11 @@ pub struct Forward<'a> {
 pub struct ForwardedCaller<'a> {
     /// Whether it has sent CLIENT NO-TOUCH ON.
     pub no_touch: bool,
-    /// Whether its listener acts as a Redis replica, so that its scripts may not write; only for
-    /// nodes that speak protocol 14.
+    /// Whether its listener acts as a Redis replica, so that its scripts may not write.
     pub is_replica: bool,
     /// Its database.
     pub database: u8,
-    /// The database that its listener shows as 0; only 0 for nodes that do not speak protocol 6.
+    /// The database that its listener shows as 0.
     pub shown_as_zero: u8,
     /// The name of its user, of at most 65,535 bytes; empty for the default user.
     pub user: &'a [u8],

@@ -50,7 +50,6 @@ pub use retention::IGNORED_MS;
 use crate::control::{ControlState, GroupChange, Position};
 use crate::database::DatabaseSet;
 use crate::discard::{Grounds, may_discard};
-use crate::features::REACHABILITY_PROTOCOL;
 use crate::group_set::GroupSet;
 use crate::liveness::{Impairments, Links};
 use crate::message::{Have, Message, ResyncDone, ResyncEnd};
@@ -213,8 +212,7 @@ pub struct Replication<P> {
     impairments: Impairments,
     /// The broken data links in those reports.
     broken_links: Links,
-    /// Whether all nodes understand the messages of `progress`, and when they were last sent.
-    reports_progress: bool,
+    /// When the messages of `progress` were last sent.
     progress_reported: Millis,
     /// When the groups were last checked for changes to propose.
     planned: Millis,
@@ -325,7 +323,6 @@ impl<P: Piece> Replication<P> {
             ending: BTreeSet::new(),
             impairments: Impairments::new(),
             broken_links: Links::default(),
-            reports_progress: false,
             progress_reported: Millis(0),
             planned: Millis(0),
             backlog: Backlog::new(backlog_bytes_max),
@@ -523,7 +520,6 @@ impl<P: Piece> Replication<P> {
         self.synchronous = state.settings.synchronous();
         self.sync_groups = GroupSet::of_all(self.synchronous.iter());
         self.min_isr = state.settings.extended.min_isr.into();
-        self.reports_progress = state.protocol >= REACHABILITY_PROTOCOL;
         self.leases.applied(state);
         let current = |node: &NodeId| Some((*node, state.member(*node)?.incarnation));
         self.incarnations = state.nodes.keys().filter_map(current).collect();

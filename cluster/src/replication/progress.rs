@@ -34,14 +34,14 @@ impl<P: Piece> Replication<P> {
         match self.led.get(group) {
             _ if Mutant::NoRecordsForSuccessor.is_on() => Seq(u64::MAX),
             Some(led) if self.is_sync(group) => led.commit.seq,
-            None if held.has_siblings && self.reports_progress => held.replicated,
+            None if held.has_siblings => held.replicated,
             _ => Seq(u64::MAX),
         }
     }
 
     /// Sends the reports that are due.
     pub(super) fn report_progress(&mut self, now: Millis) {
-        if !self.reports_progress || now.since(self.progress_reported) < REPORT_MS {
+        if now.since(self.progress_reported) < REPORT_MS {
             return;
         }
         self.progress_reported = now;

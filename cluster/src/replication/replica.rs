@@ -314,9 +314,9 @@ impl<P: Piece> Replication<P> {
     }
 
     /// Requests another resync, because the primary ignores the failure of one that it has
-    /// cancelled. Older primaries would retry without a back-off, so they are not asked.
+    /// cancelled.
     fn ask_after_failure(&mut self, group: Group) {
-        if self.reports_progress && !Mutant::FailedResyncIsNotRepeated.is_on() {
+        if !Mutant::FailedResyncIsNotRepeated.is_on() {
             self.ask(group);
         }
     }

@@ -3,7 +3,7 @@
 //! A restored cluster repeats its epochs, and so its positions. A primary therefore gives the log a
 //! new random ID whenever it may have lost records, like Redis's replication ID. The positions that
 //! a standby receives are *labelled*: the upper half of their epoch is the ID. A standby only
-//! stores and returns them, so this also works with one of release 0.1.1.
+//! stores and returns them.
 
 use crate::control::Position;
 use crate::mutant::Mutant;

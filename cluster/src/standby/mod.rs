@@ -7,13 +7,11 @@
 //!   data, and in the same record.
 //! - A [`Succession`] may give a group's log a new ID, by which a standby notices a restore.
 //! - [`Backlog`] keeps recent records, and a [`Subscription`] decides which of them a standby gets.
-//! - [`RecordReaders`] tracks which effects the records may contain during an upgrade.
 //! - [`wire`] encodes what the clusters send each other.
 
 mod backlog;
 mod log_ids;
 mod pairing;
-mod readers;
 #[cfg(test)]
 mod simulation;
 mod subscription;
@@ -24,10 +22,9 @@ pub mod wire;
 pub use backlog::Backlog;
 pub use log_ids::Succession;
 pub use pairing::{Change, Pairing, Reaction, Refusal, Role, Side};
-pub use readers::RecordReaders;
 pub use subscription::{Head, Held, Next, Subscription};
 pub use upstream::{Cursor, Seal, Settlement, Step, Upstream};
 
-/// The version of what the two clusters exchange. The effects in their records also depend on the
-/// standby's message version; see [`RecordReaders`].
+/// The version of what the two clusters exchange. The effects in their records are those of
+/// [`OLDEST_PEER_PROTOCOL`](crate::features::OLDEST_PEER_PROTOCOL).
 pub const LINK_VERSION: u16 = 1;

@@ -67,7 +67,7 @@ pub struct Held {
 pub struct Subscription {
     /// Its position is labelled with the ID of the log, except while `copied` is set.
     cursor: Cursor,
-    /// What the standby has reported, until it is sent a record. Release 0.1.1 reports nothing.
+    /// What the standby has reported, until it is sent a record.
     held: Option<Held>,
     /// The time of the copy that ends at the cursor, until its end has been sent.
     copied: Option<GroupTime>,
@@ -105,7 +105,7 @@ impl Subscription {
         if !head.log_ids().matches(labelled) {
             return self.replace(head, from, false);
         }
-        // This notices a restore after which the log has got no new ID, as during an upgrade.
+        // This notices a restore after which the log has got no new ID; see decision 0071.
         let held = self.held.filter(|_| !Mutant::IgnoredWriteTime.is_on());
         if held.is_some_and(|held| backlog.is_later(head.group, from, held.time)) {
             return self.copy_if(head, false);

@@ -1,5 +1,5 @@
-//! The streams between two nodes. Records start on the stream of messages, as with an older node,
-//! and then move between streams of their own, which stall, fill up and break independently.
+//! The streams between two nodes. Records start on the stream of messages, and then move between
+//! streams of their own, which stall, fill up and break independently.
 
 use super::node::Packet;
 use super::world::{World, id};

@@ -300,6 +300,7 @@ fn newer_commands_are_rejected_until_the_upgrade() {
     ] {
         let mut state = formed_before_upgrade(1, version - 1);
         assert_eq!(state.apply(&command), Outcome::Rejected(Rejection::Protocol), "{version}");
+        assert!(state.check_upgrade(&command).unwrap_err().ends_with("start or forget node 1"));
         let protocol = Protocols { min: 1, max: version };
         let upgraded = Registration { protocol, ..registration(1, 2, true) };
         state.apply(&ControlCommand::Register(upgraded));

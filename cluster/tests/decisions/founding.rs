@@ -91,12 +91,13 @@ fn newest_indexes_are_kept_and_need_seeds_that_support_them() {
     };
     let change = |at| ControlCommand::Indexes { at, change: Default::default() };
     let mut state = ControlState::blank();
-    assert_eq!(state.apply(&command(1, SEARCH_PROTOCOL).unwrap()), Outcome::Done);
+    assert_eq!(state.apply(&command(1, SEARCH_PROTOCOL)), Outcome::Done);
     assert_eq!(*state.indexes, indexes);
     assert_eq!(state.apply(&change(1)), Outcome::Rejected(Rejection::Revision));
 
-    assert!(command(1, SEARCH_PROTOCOL - 1).is_err());
     let mut older = ControlState::blank();
-    assert_eq!(older.apply(&command(3, SEARCH_PROTOCOL - 1).unwrap()), Outcome::Done);
+    let rejected = older.apply(&command(1, SEARCH_PROTOCOL - 1));
+    assert_eq!(rejected, Outcome::Rejected(Rejection::Protocol));
+    assert_eq!(older.apply(&command(3, SEARCH_PROTOCOL - 1)), Outcome::Done);
     assert_eq!(older.apply(&change(0)), Outcome::Rejected(Rejection::Protocol));
 }

@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::replication::{Numbers, Pair, at, member};
-use cluster::features::PROTOCOLS;
 use cluster::message::{Have, Message, ResyncBegin, ResyncDone, ResyncEnd, STREAM_SALT};
 use cluster::node::Member;
 use cluster::record::frame::FrameWriter;
@@ -226,10 +225,8 @@ fn a_synchronous_record_that_arrives_during_a_save_is_acknowledged_afterwards() 
 
 #[test]
 fn a_replica_asks_again_after_a_wrong_digest_or_a_failed_save() {
-    for (matches, protocol) in [(true, PROTOCOLS.max), (false, PROTOCOLS.max), (false, 15)] {
-        let mut pair = Pair::formed();
-        pair.state.protocol = protocol;
-        let mut copy = Copy::of(&pair, 7);
+    for matches in [true, false] {
+        let mut copy = Copy::of(&Pair::formed(), 7);
         let end = copy.end(3, 20);
         copy.begins(3);
         copy.hears(Message::ResyncEnd(end));
@@ -237,7 +234,7 @@ fn a_replica_asks_again_after_a_wrong_digest_or_a_failed_save() {
         copy.replica.handle(Input::Verified(end, matches), copy.now);
         copy.replica.handle(Input::Saved(copy.group, 3, false), copy.now);
         let request = asked(&mut copy).map(|it| it.position);
-        assert_eq!(request, (protocol == PROTOCOLS.max).then_some(None));
+        assert_eq!(request, Some(None));
     }
 }
 

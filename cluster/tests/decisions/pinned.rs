@@ -6,8 +6,8 @@ use cluster::control::{
     Change, ControlCommand, ControlState, Credential, GroupChange, GroupConfig, Health, Outcome,
     POSITION_WAIT_MS, Position, Rejection, Settings, Silences, plan, positions_wanted,
 };
-use cluster::database::{DATABASES_PROTOCOL, Database};
-use cluster::features::PROTOCOLS;
+use cluster::database::Database;
+use cluster::features::{DATABASES_PROTOCOL, PROTOCOLS};
 use cluster::node::{ClusterId, NodeId, Phase, Protocols, Registration};
 use cluster::record::{Epoch, Seq};
 use cluster::replication::{Input, Output, Replication};

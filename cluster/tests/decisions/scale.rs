@@ -2,9 +2,9 @@
 
 use cluster::control::{
     Change, ControlCommand, ControlState, Credential, GroupChange, Health, Outcome, Position,
-    Rejection, SCALE_PROTOCOL, Settings, plan, plan_departure, positions_wanted,
+    Rejection, Settings, plan, plan_departure, positions_wanted,
 };
-use cluster::features::PROTOCOLS;
+use cluster::features::{PROTOCOLS, SCALE_PROTOCOL};
 use cluster::liveness::{Input, Liveness, Output};
 use cluster::node::{ClusterId, Incarnation, NodeId, Phase, Protocols, Registration};
 use cluster::slot::Group;

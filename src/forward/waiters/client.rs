@@ -7,12 +7,10 @@ use crate::forward::ForwardServer;
 use crate::forward::channels::{PRIORITY, WAITERS};
 use crate::limits::FORWARD_CHANNEL_QUEUE_BYTES_MAX;
 use crate::limits::waiters::{
-    BATCH_BYTES, BATCH_MAX, CALL_MS_MAX, CHECK_MS, FAILED_PAUSE_MS, HOLD_MS_MAX, REFUSED_PAUSE_MS,
+    BATCH_BYTES, BATCH_MAX, CALL_MS_MAX, CHECK_MS, FAILED_PAUSE_MS, HOLD_MS_MAX,
     REGISTERED_BYTES_MAX, REGISTRATION_BYTES_MAX, REGISTRATIONS_MAX,
 };
-use crate::peer::{Channel, ChannelHandler, Driver, Endpoint, PeerError};
-use cluster::call::CallKind;
-use cluster::features::DIRECT_FORWARDING_PROTOCOL;
+use crate::peer::{Channel, ChannelHandler, Driver, Endpoint};
 use cluster::node::NodeId;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,9 +33,8 @@ pub(in crate::forward) struct WaitClient {
 struct Session {
     id: u64,
     primary: NodeId,
-    /// Where its calls go; `None` if the primary is this node, as it can be after a failover.
-    endpoint: Option<Endpoint>,
-    /// Set before the first registration, unless the session uses calls.
+    /// Set before the first registration, unless the primary is this node, as it can be after a
+    /// failover.
     channel: OnceLock<Channel>,
     server: Arc<ForwardServer>,
     state: Mutex<State>,
@@ -72,7 +69,6 @@ struct Waiter {
 enum End {
     Idle,
     Failed,
-    Refused,
 }
 
 /// A client's registration in a session, which is removed on drop.
@@ -114,23 +110,18 @@ impl WaitClient {
         if let Some(session) = sessions.get(&primary) {
             return Some(session.clone());
         }
-        let endpoint = (primary != view.me()).then(|| self.endpoint.clone());
-        if endpoint.as_ref().is_some_and(|endpoint| endpoint.ready(primary).is_err()) {
-            return None;
-        }
         let session = Arc::new(Session {
             id: clock::random_u64(),
             primary,
-            endpoint,
             channel: OnceLock::new(),
             server: self.server.clone(),
             state: Mutex::default(),
             changed: Notify::new(),
             failed: Notify::new(),
         });
-        if let Some(lanes) = session.endpoint.as_ref().and_then(Endpoint::lanes)
-            && view.protocol() >= DIRECT_FORWARDING_PROTOCOL
-        {
+        if primary != view.me() {
+            self.endpoint.ready(primary).ok()?;
+            let lanes = self.endpoint.lanes()?;
             let lane = lanes.current().unwrap_or(0);
             let channel = lanes.open(lane, primary, WAITERS, session.clone()).ok()?;
             session.channel.get_or_init(|| channel).set_priority(PRIORITY);
@@ -150,7 +141,6 @@ impl Session {
         let pause_ms = match end {
             End::Idle => 0,
             End::Failed => FAILED_PAUSE_MS,
-            End::Refused => REFUSED_PAUSE_MS,
         };
         self.channel.get().inspect(|channel| channel.close());
         let mut state = self.state.lock();
@@ -162,7 +152,7 @@ impl Session {
         if let Some(channel) = self.channel.get() {
             return self.keep_alive(channel).await;
         }
-        self.call(&Call::Open).await?;
+        self.server.waiters.open_own(self.primary, self.id);
         tokio::select! {
             end = self.send_changes() => end,
             end = self.listen() => end,
@@ -206,7 +196,7 @@ impl Session {
             if changes.is_empty() {
                 self.changed.notified().await;
             } else {
-                self.call(&Call::Change(changes)).await?;
+                self.call(Call::Change(changes)).await?;
             }
         }
     }
@@ -214,7 +204,7 @@ impl Session {
     async fn listen(&self) -> Result<Infallible, End> {
         loop {
             let count = self.state.lock().count;
-            let ids = self.call(&Call::Listen).await?;
+            let ids = self.call(Call::Listen).await?;
             let mut state = self.state.lock();
             if ids.is_empty() && state.is_unused_since(count) {
                 return Err(End::Idle);
@@ -237,20 +227,9 @@ impl Session {
         }
     }
 
-    /// Calls the primary, and returns the notified clients.
-    async fn call(&self, call: &Call) -> Result<Vec<u64>, End> {
-        let (body, longest) = (call.encode(self.id), Duration::from_millis(CALL_MS_MAX));
-        let reply = match &self.endpoint {
-            Some(endpoint) => {
-                endpoint.call(self.primary, CallKind::Waiters.number(), body, longest).await
-            }
-            None => self.server.answer_waiters(self.primary, body).await.ok_or(PeerError::Refused),
-        };
-        match reply {
-            Ok(reply) => decode_reply(&reply).ok_or(End::Failed),
-            Err(PeerError::Refused) => Err(End::Refused),
-            Err(_) => Err(End::Failed),
-        }
+    /// Calls this node as the primary, and returns the notified clients.
+    async fn call(&self, call: Call) -> Result<Vec<u64>, End> {
+        self.server.waiters.execute(self.primary, self.id, call).await.ok_or(End::Failed)
     }
 
     fn note_change(&self, state: &mut State, id: u64) {

@@ -9,7 +9,6 @@ use crate::forward::channels::{PRIORITY, WAITERS};
 use crate::limits::waiters::{CHECK_MS, HOLD_MS_MAX, LOCKED_RETRY_MS, SILENCE_MS_MAX};
 use crate::limits::{FORWARD_CHANNEL_QUEUE_BYTES_MAX, FORWARD_TURN_NANOS_MAX};
 use crate::peer::{Channel, ChannelHandler, Driver, Lanes};
-use bytes::Bytes;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -41,7 +40,7 @@ struct Session {
 /// Reports that clients of a session were woken.
 #[derive(Default)]
 struct Signal {
-    /// `None` if the session uses calls.
+    /// `None` in the session of this node with itself.
     channel: Option<Channel>,
     /// Whether the channel's handler is going to look at the woken clients anyway.
     is_due: AtomicBool,
@@ -91,22 +90,17 @@ impl WaitServer {
         lanes.listen(WAITERS, Box::new(accept));
     }
 
-    /// Answers a call; `None` if it is invalid.
-    pub(in crate::forward) async fn answer(
-        self: Arc<WaitServer>,
-        from: NodeId,
-        body: Bytes,
-    ) -> Option<Bytes> {
-        let (id, call) = Call::decode(body)?;
-        Some(encode_reply(self.execute(from, id, call).await))
+    /// Opens the session of this node with itself.
+    pub(super) fn open_own(self: &Arc<WaitServer>, me: NodeId, id: u64) {
+        self.open(me, id, None);
     }
 
-    /// The clients to be notified; `None` if the session has ended.
-    async fn execute(self: Arc<WaitServer>, from: NodeId, id: u64, call: Call) -> Option<Vec<u64>> {
+    /// Executes a call in that session. Returns the clients to be notified, or `None` if the
+    /// session has ended. Never waits long for a shard.
+    pub(super) async fn execute(&self, me: NodeId, id: u64, call: Call) -> Option<Vec<u64>> {
         let node = self.access.node();
-        let session = self.sessions.lock().get(&from).filter(|session| session.id == id).cloned();
+        let session = self.sessions.lock().get(&me).filter(|session| session.id == id).cloned();
         match call {
-            Call::Open => drop(self.open(from, id, None)),
             Call::Listen => return session?.listen(node).await,
             Call::Change(changes) => {
                 let session = session?;
@@ -210,7 +204,7 @@ impl Session {
                 Call::Change(all) => {
                     all.into_iter().try_for_each(|it| apply(&mut waiters, node, it))?
                 }
-                Call::Open | Call::Listen => is_asked = true,
+                Call::Listen => is_asked = true,
             }
             if clock::monotonic_nanos() - began > FORWARD_TURN_NANOS_MAX {
                 channel.wake_after(Duration::ZERO);
@@ -225,7 +219,7 @@ impl Session {
         }
         if is_asked || !ready.is_empty() {
             (channel.queued_bytes() < FORWARD_CHANNEL_QUEUE_BYTES_MAX).then_some(())?;
-            channel.send(&[&encode_reply(Some(ready))]).ok()?;
+            channel.send(&[&encode_reply(ready)]).ok()?;
         }
         if waiters.has_woken() {
             channel.wake_after(Duration::from_millis(LOCKED_RETRY_MS));

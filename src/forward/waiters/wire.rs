@@ -1,16 +1,15 @@
-//! Encoding of the calls about blocked clients. Numbers are little-endian.
+//! Encoding of the messages about blocked clients. Numbers are little-endian.
 //!
 //! ```text
-//! call     session u64 | 0                  opens the session, which replaces the node's last one
-//!          session u64 | 1 | change*
+//! call     session u64 | 1 | change*
 //!          session u64 | 2                  requests notifications
 //! change   id u64 | 0                       removes a registration
 //!          id u64 | wants | group u16 | count u32 | (length u32 | name)*      adds or renews one
 //! wants    1 list, 2 sorted set, 3 stream, or 4 | number u64 for a consumer group
-//! reply    1 | id u64*                      the notified clients; empty if the session has ended
+//! reply    1 | id u64*                      the notified clients
 //! ```
 //!
-//! A channel carries the same messages. Opening it opens a session, and the primary sends
+//! Opening a channel opens a session, which replaces the node's last one. The primary sends
 //! notifications without a request. Such a request is answered at once, and serves as a heartbeat.
 
 use crate::dispatch::{RemoteWait, Wants};
@@ -21,7 +20,6 @@ use cluster::slot::Group;
 /// What a node requests of a primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Call {
-    Open,
     /// Registrations by their IDs; `None` removes one.
     Change(Vec<(u64, Option<RemoteWait>)>),
     Listen,
@@ -31,7 +29,6 @@ impl Call {
     pub(super) fn encode(&self, session: u64) -> Bytes {
         let mut out = session.to_le_bytes().to_vec();
         match self {
-            Call::Open => out.put_u8(0),
             Call::Change(changes) => {
                 out.put_u8(1);
                 changes.iter().for_each(|(id, wait)| put_change(*id, wait.as_ref(), &mut out));
@@ -45,7 +42,6 @@ impl Call {
     pub(super) fn decode(mut body: Bytes) -> Option<(u64, Call)> {
         let session = body.try_get_u64_le().ok()?;
         let call = match body.try_get_u8().ok()? {
-            0 => Call::Open,
             1 => {
                 let mut changes = Vec::new();
                 while !body.is_empty() {
@@ -95,13 +91,12 @@ fn take_change(body: &mut Bytes) -> Option<(u64, Option<RemoteWait>)> {
     Some((id, Some(RemoteWait::new(group, names.collect::<Option<_>>()?, wants))))
 }
 
-/// Encodes the notified clients, or `None` for a session that has ended.
-pub(super) fn encode_reply(ids: Option<Vec<u64>>) -> Bytes {
-    let Some(ids) = ids else { return Bytes::new() };
+/// Encodes the notified clients.
+pub(super) fn encode_reply(ids: Vec<u64>) -> Bytes {
     [1].into_iter().chain(ids.into_iter().flat_map(u64::to_le_bytes)).collect()
 }
 
-/// The notified clients; `None` if the session has ended.
+/// The notified clients; `None` if the reply is invalid.
 pub(super) fn decode_reply(reply: &[u8]) -> Option<Vec<u64>> {
     let (ids, rest) = reply.strip_prefix(&[1])?.as_chunks();
     rest.is_empty().then(|| ids.iter().copied().map(u64::from_le_bytes).collect())
@@ -127,8 +122,8 @@ mod tests {
         assert_eq!(bytes, expected.concat());
         assert_eq!(Call::decode(bytes.slice(..bytes.len() - 1)), None);
         assert_eq!(Call::decode(bytes), Some((9, call)));
-        for ids in [None, Some(vec![]), Some(vec![1, u64::MAX])] {
-            assert_eq!(decode_reply(&encode_reply(ids.clone())), ids);
+        for ids in [vec![], vec![1, u64::MAX]] {
+            assert_eq!(decode_reply(&encode_reply(ids.clone())), Some(ids));
         }
     }
 }

@@ -6,7 +6,6 @@ use crate::clock;
 use crate::config::OnError;
 use crate::wal::log::{Log, LogState};
 use cluster::control::{ControlCommand, GroupChange};
-use cluster::features::REACHABILITY_PROTOCOL;
 use cluster::liveness::{Fault, Fitness, Impairment};
 use cluster::time::Millis;
 
@@ -16,7 +15,7 @@ impl Glue {
         let (published, now) = (self.control.published(), Millis(clock::boot_millis()));
         let (mut withdrawal, endpoint) = (self.withdrawal.borrow_mut(), &self.copies.endpoint);
         for node in withdrawal.probes(|node| endpoint.probe_replies(node), &published, now) {
-            endpoint.probe(node, published.state.protocol >= REACHABILITY_PROTOCOL);
+            endpoint.probe(node);
         }
         self.control.set_responsive(withdrawal.responsive());
         let log = self.shared.log.as_deref();

@@ -184,8 +184,6 @@ impl Glue {
 
     /// Publishes the state to the workers.
     fn publish(&self, published: &Arc<Published>) {
-        let state = &published.state;
-        self.standby.update_readers(|readers| readers.observe(state.protocol, &state.pairing));
         self.served.set(published.me.is_some() && returned::is_served(published));
         let entrances: Arc<[Entrance]> = self.shared.entrances.clone();
         self.shared.views.publish(Some(Arc::new(ClusterView::new(ViewParts {

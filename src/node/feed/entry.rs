@@ -20,7 +20,7 @@ pub(in crate::node) enum Kind {
     /// A script calls the command with these words.
     Call = 5,
     /// An invalidation for a client of the receiver, to which a client of the sender redirects. Its
-    /// only word is the list of keys in RESP3. From protocol 14 on.
+    /// only word is the list of keys in RESP3.
     Redirected = 6,
 }
 

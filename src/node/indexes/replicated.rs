@@ -16,7 +16,6 @@ use crate::worker::Shared;
 use bytes::Bytes;
 use cluster::call::CallKind;
 use cluster::control::{ControlCommand, ControlState, Indexes, Outcome, Rejection};
-use cluster::features::{LANGUAGES_PROTOCOL, SEARCH_PROTOCOL};
 use std::fmt::Display;
 use std::io;
 use std::path::PathBuf;
@@ -30,10 +29,6 @@ use tokio::time::timeout;
 const FILE_OLD: &str = "indexes.old";
 const RETRY: Duration = Duration::from_millis(INDEX_RETRY_MS);
 const SPREAD: Spread = Spread { kind: CallKind::Indexes, wait_ms_max: INDEX_SPREAD_MS_MAX };
-const NOT_UPGRADED: &str =
-    "ERR search indexes are not available until all nodes of the cluster are upgraded";
-const NO_LANGUAGES: &str =
-    "ERR LANGUAGE is not available until all nodes of the cluster are upgraded";
 
 /// A node's part in distributing the indexes of its cluster.
 pub(in crate::node) struct ReplicatedIndexes {
@@ -170,14 +165,6 @@ impl ReplicatedIndexes {
                 return Ok(Some(at));
             }
             let Some((change, next)) = edit.plan(&state.indexes)? else { return Ok(None) };
-            if state.protocol < SEARCH_PROTOCOL {
-                return Err(NOT_UPGRADED.into());
-            }
-            if state.protocol < LANGUAGES_PROTOCOL
-                && matches!(edit, Edit::Create(_, definition) if definition.has_language())
-            {
-                return Err(NO_LANGUAGES.into());
-            }
             let command = ControlCommand::Indexes { at, change: change.clone() };
             match self.control.propose(command).await {
                 Ok(Outcome::Done) => return Ok(Some(next.version)),

@@ -11,7 +11,6 @@ use crate::limits::acl::{CHANGE_ATTEMPTS_MAX, RETRY_MS, SPREAD_MS_MAX, SPREAD_PO
 use crate::server::Server;
 use crate::server::peers::PeerQuery;
 use cluster::control::{ControlCommand, LoginKey, Outcome, Rejection, Users};
-use cluster::features::USERS_PROTOCOL;
 use cluster::published::Published;
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
@@ -22,9 +21,8 @@ use tokio::time::{sleep, timeout};
 
 pub(super) const NO_MEMBER: &str =
     "TRYAGAIN users cannot be changed now: this node does not belong to a cluster yet";
-const NOT_UPGRADED: &str = "ERR users can be changed once all nodes are upgraded";
-/// The copies of the cluster's users, below the data directory. Older releases know only the first.
-/// The second stays with the data if the control directory is lost.
+/// The copies of the cluster's users, below the data directory. Old directories have only the
+/// first. The second stays with the data if the control directory is lost.
 const COPIES: [&str; 2] = ["control/users.acl", "cluster-users.acl"];
 /// Precedes the version of the users in the first line of a copy.
 const VERSION_PREFIX: &str = "# version ";
@@ -205,10 +203,6 @@ impl Server {
             published.me.ok_or(NO_MEMBER)?;
             let before = own.effective(&state.users);
             let (next, deleted) = self.plan_users(&before, edit)?;
-            if state.protocol < USERS_PROTOCOL {
-                let changes = next != before || matches!(edit, Edit::Keep);
-                return if changes { Err(NOT_UPGRADED.into()) } else { Ok(0) };
-            }
             let mut change = next.change_from(&state.users.rules);
             if state.users.rules.is_empty() && next == Definitions::default() && next == before {
                 // The cluster can still import configured users later.

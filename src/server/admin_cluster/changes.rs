@@ -11,10 +11,9 @@ use crate::dispatch::NOT_UPGRADED;
 use cluster::control::majority::name_nodes;
 use cluster::control::{
     Change as OfGroup, ControlCommand, ControlState, GroupChange, GroupConfig, Rejection,
-    SettingsError, TOLERANT_NODES_MIN, Token, TokenHash, awaited_voters,
+    TOLERANT_NODES_MIN, Token, TokenHash, awaited_voters,
 };
 use cluster::database::Database;
-use cluster::features::SHARED_SETTINGS_PROTOCOL;
 use cluster::node::{Member, Node, NodeId, Phase};
 use cluster::slot::{Group, SLOTS_PER_GROUP};
 use std::borrow::Cow;
@@ -59,9 +58,6 @@ fn configure(state: &ControlState, up: &BTreeSet<NodeId>, pairs: &[(String, Stri
     // Setting a shared value again replaces the values that CONFIG SET has given to single nodes.
     if settings == state.settings && shared.is_empty() {
         return Ok(Change::Nothing("already set".into()));
-    }
-    if !shared.is_empty() && state.protocol < SHARED_SETTINGS_PROTOCOL {
-        return Err(format!("ERR {}", settings::explain(SettingsError::NotUpgraded)));
     }
     synchronous::check_switch(state, &settings, up)?;
     let mut told = "changed".to_owned();

@@ -23,17 +23,13 @@ pub(in crate::server) struct NodeMemory {
     data_bytes: u64,
     /// Memory for new replicas; `None` if the node can always make space.
     free_bytes: Option<u64>,
-    /// Size of all items in database 0; older versions do not report it.
-    #[serde(default)]
+    /// Size of all items in database 0.
     pub(super) spread_bytes: u64,
     /// The same for the pinned databases.
-    #[serde(default)]
     pub(super) pinned_bytes: u64,
-    /// Details by database; older versions do not report them.
-    #[serde(default)]
-    usage: Option<Usage>,
-    /// The miss-ratio curve of database 0; older versions do not report it.
-    #[serde(default)]
+    /// Details by database.
+    usage: Usage,
+    /// The miss-ratio curve of database 0.
     pub(super) curve: Option<Curve>,
 }
 
@@ -66,7 +62,7 @@ impl NodeMemory {
             free_bytes: capacity.map(Capacity::free_bytes),
             spread_bytes: live_bytes(false),
             pinned_bytes: live_bytes(true),
-            usage: Some(Usage::new(&config, &databases)),
+            usage: Usage::new(&config, &databases),
             curve,
         }
     }
@@ -108,7 +104,7 @@ pub(super) fn check_fit(
     memory: &BTreeMap<u64, NodeMemory>,
 ) -> Result<(), String> {
     if let Some(settings) = growing_settings(asked, state) {
-        let nodes = memory.iter().filter_map(|(id, it)| NodeId::new(*id).zip(it.usage.as_ref()));
+        let nodes = memory.iter().filter_map(|(id, it)| Some((NodeId::new(*id)?, &it.usage)));
         return growth::check_fit(state, &settings, &nodes.collect());
     }
     emptied_node(asked, state).map_or(Ok(()), |node| check_drain(state, node, memory))

@@ -195,7 +195,7 @@ fn out_of_range(settings: &Settings) -> String {
 pub(super) fn explain(error: SettingsError) -> Cow<'static, str> {
     match error {
         SettingsError::NotUpgraded => {
-            "a node runs an older version without this setting: upgrade it first".into()
+            "the cluster's upgrade is unfinished: start or forget the nodes that are down".into()
         }
         SettingsError::Heartbeat => {
             "heartbeat cannot change while a database is synchronous".into()

@@ -13,25 +13,10 @@ use crate::server::peers::PeerQuery;
 use crate::server::shared_settings::NodeSettings;
 use crate::worker::Client;
 use cluster::control::{ControlState, SharedChange};
-use cluster::features::DIRECT_FORWARDING_PROTOCOL;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
-
-/// The protocol of the first release that reads a percentage as a memory limit.
-const PERCENTAGE_PROTOCOL: u16 = DIRECT_FORWARDING_PROTOCOL;
-
-/// Refuses a value that older members would ignore without reporting it.
-fn check_readable(protocol: u16, change: &SharedChange) -> Result<(), String> {
-    let limit = change.get("memory.max_memory").and_then(Option::as_deref);
-    if protocol < PERCENTAGE_PROTOCOL && limit.is_some_and(|limit| limit.contains('%')) {
-        return Err(
-            "ERR memory.max_memory cannot be a percentage until all nodes are upgraded".into()
-        );
-    }
-    Ok(())
-}
 
 /// The replies of nodes, by their numbers.
 type Reports = BTreeMap<u64, NodeSettings>;
@@ -71,7 +56,6 @@ impl Server {
         state: &ControlState,
         change: &SharedChange,
     ) -> Result<(), String> {
-        check_readable(state.protocol, change)?;
         let (values, names) =
             (values_after(state, change)?, Vec::from_iter(change.keys().cloned()));
         let own = (self.own_number(), self.refusal_of_shared(&values, &names));
@@ -159,21 +143,4 @@ fn exceptions(change: &SharedChange, reports: &Reports, missing: &[u64]) -> Stri
 fn name_nodes(nodes: &[u64]) -> String {
     let numbers: Vec<String> = nodes.iter().map(u64::to_string).collect();
     format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, numbers.join(", "))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{PERCENTAGE_PROTOCOL, SharedChange, check_readable};
-
-    #[test]
-    fn percentage_is_refused_during_a_rolling_upgrade() {
-        let set = |name: &str, value: &str| {
-            SharedChange::from([(name.to_owned(), Some(value.to_owned()))])
-        };
-        let old = PERCENTAGE_PROTOCOL - 1;
-        assert!(check_readable(old, &set("memory.max_memory", "30%")).is_err());
-        assert_eq!(check_readable(old, &set("memory.max_memory", "1GiB")), Ok(()));
-        assert_eq!(check_readable(old, &set("insight.prefixes", "30%")), Ok(()));
-        assert_eq!(check_readable(PERCENTAGE_PROTOCOL, &set("memory.max_memory", "30%")), Ok(()));
-    }
 }

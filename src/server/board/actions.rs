@@ -188,9 +188,7 @@ impl Server {
         }
         let reply = self.queries.ask_patiently(node, &Query::Task { task, is_plan }).await;
         let reply = reply.and_then(|reply| serde_json::from_slice(&reply).ok());
-        reply.unwrap_or_else(|| {
-            Err(format!("node {node} is not responding, or runs an older version"))
-        })
+        reply.unwrap_or_else(|| Err(format!("node {node} is not responding")))
     }
 
     /// Performs a task on this node, or only describes it. Never waits.

@@ -1,5 +1,5 @@
 //! Queries to other nodes on behalf of one dashboard user. The asking node has checked the user's
-//! permissions. Replies are not cached, and a node of an older version sends none.
+//! permissions. Replies are not cached.
 
 use super::super::Server;
 use super::actions::NodeTask;

@@ -2,9 +2,8 @@
 //! client of any node sees one server. Commands about connections stay on the client's node.
 //!
 //! These commands do not take the path of forwarded ones, because SCRIPT KILL must overtake those
-//! and INFO must work without a primary. If the primary does not reply, because it is down or runs
-//! an older version, commands that change or save something fail. The client's node executes the
-//! others.
+//! and INFO must work without a primary. If the primary does not reply, commands that change or
+//! save something fail. The client's node executes the others.
 
 mod command;
 mod refusals;
@@ -29,7 +28,7 @@ use cluster::node::NodeId;
 use futures_util::future::{BoxFuture, FutureExt, join_all};
 use std::sync::Arc;
 
-const NO_REPLY: &str = "the primary of the database is not responding, or runs an older version";
+const NO_REPLY: &str = "the primary of the database is not responding";
 
 /// The future reply to a client.
 type LaterReply = BoxFuture<'static, Bytes>;

@@ -154,6 +154,7 @@ fn of_peer(pair: Pair, op: StandbyOp, args: Args<'_>, session: &Session) -> Resu
         _ if args.get(1).is_empty() => Ok(Box::pin(async { Ok(Vec::new()) })),
         _ => {
             let reader: Reader = serde_json::from_slice(args.get(1)).map_err(|_| INVALID)?;
+            reader.check_version()?;
             let (request, client) =
                 (Request::decode(args.get(2)).ok_or(INVALID)?, session.client.clone());
             let read = move || pair.standby.read(&client, &reader, &request).map_err(String::from);

@@ -8,8 +8,8 @@ use crate::limits::standby::{ROLE_WAIT_MS_MAX, STEP_POLL_MS};
 use crate::metrics::StandbyFacts;
 use crate::server::peers::{PeerQuery, Peers};
 use crate::standby::{Connection, NodeReport, PeerRequest, PeerState, Standby, explain};
+use cluster::control::ControlCommand;
 use cluster::database::{DatabaseSet, name_databases};
-use cluster::features::STANDBY_PROTOCOL;
 use cluster::slot::GROUPS_WITH_PINNED;
 use cluster::standby::{Change, Pairing, Refusal, Role, Side};
 use serde_json::{Value, json};
@@ -160,9 +160,9 @@ impl Pair {
         let (mut connection, peer) = self.contact().await?;
         let (view, own) = (self.view()?, self.side()?);
         own.check_follow(&peer.side.replacing_peer(peer.responder, &own)).map_err(explain)?;
-        if view.protocol() < STANDBY_PROTOCOL || !peer.is_upgraded {
-            return Err("upgrade all nodes of both clusters first".into());
-        }
+        // Either failure would otherwise show only after the peer has attached this cluster.
+        view.state().check_upgrade(&ControlCommand::Pair(own.pairing))?;
+        connection.summary().await.map_err(|error| error.to_string())?;
         if own.follows(&peer.side) {
             let reports = self.reports(None).await;
             let (has_diverged, groups) = (!reports.diverged().is_empty(), reports.facts().groups);

@@ -4,7 +4,7 @@ use super::operations::{Outcome, Pair, Reports};
 use super::side_of;
 use crate::config::format_size;
 use crate::dispatch::ClusterView;
-use crate::standby::{Details, PeerState, Summary};
+use crate::standby::{Details, LinkError, PeerState, Summary};
 use cluster::database::{Database, name_databases};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +47,10 @@ impl Pair {
 
     async fn peer_with_summary(&self) -> Result<PeerState, String> {
         let (mut connection, mut peer) = self.contact().await?;
-        peer.summary = connection.summary().await;
+        peer.summary = match connection.summary().await {
+            Err(error @ LinkError::TooOld(_)) => return Err(error.to_string()),
+            summary => summary.ok(),
+        };
         Ok(peer)
     }
 

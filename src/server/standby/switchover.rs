@@ -24,11 +24,11 @@ impl Pair {
             ));
         }
         let (mut connection, peer) = self.contact().await?;
-        let theirs = connection.summary().await;
+        let theirs = connection.summary().await.map_err(|error| error.to_string())?;
         let (reports, own) = (self.settled_reports().await, self.side()?);
         let (counts, began) = (reports.facts().groups, clock::boot_millis());
         let summary = self.summary(&*self.view()?, &reports);
-        let keeps_less = theirs.is_none_or(|theirs| may_keep_less(&summary, &theirs));
+        let keeps_less = may_keep_less(&summary, &theirs);
         let would_evict = keeps_less && reports.is_over_limit();
         let mut groups =
             Groups { waiting: counts.not_following(), partial: counts.partial, would_evict };

@@ -5,6 +5,7 @@
 mod faults;
 mod link;
 mod memory;
+mod older_peers;
 mod outages;
 pub(crate) mod pair;
 mod repairs;

@@ -52,7 +52,7 @@ pub(super) struct World {
     fault_interval: u64,
     /// Whether records are sent before the replica has them, as when a learner is promoted.
     pub(super) sends_unreplicated: bool,
-    /// False for clusters whose upgrade is unfinished.
+    /// Whether logs get IDs. Without them, only the time of the last record reveals a restore.
     has_log_ids: bool,
     /// Whether the standby reports the time of its last record. Without it, as with a wrong clock,
     /// only the IDs of logs reveal a restore.

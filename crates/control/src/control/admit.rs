@@ -17,7 +17,6 @@ use crate::limits::{
 };
 use crate::logging;
 use cluster::control::{ControlCommand, Outcome, Rejection};
-use cluster::features::SCALE_PROTOCOL;
 use cluster::node::{NodeId, Phase};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -252,8 +251,7 @@ impl Core {
     /// Proposes the configured weight if the cluster has another one for this node.
     async fn register_weight(self: &Arc<Core>) {
         let (state, weight) = (self.state(), self.options.weight);
-        if state.protocol >= SCALE_PROTOCOL
-            && state.weight(self.me()) != weight
+        if state.weight(self.me()) != weight
             && let Err(error) =
                 self.clone().propose(ControlCommand::Weight(self.me(), weight)).await
         {

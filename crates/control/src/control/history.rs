@@ -193,9 +193,7 @@ impl Core {
                  `crabcache import` can add their keys from a backup"
             );
         }
-        founding.into_command().map_err(|node| {
-            format!("the seeds' data has search indexes: upgrade node {} first", node.number())
-        })
+        Ok(founding.into_command())
     }
 
     /// Checks this node's data against the cluster of the member at `address`, before it joins.

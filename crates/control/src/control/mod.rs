@@ -161,6 +161,9 @@ pub enum ControlError {
     /// The command was not proposed, because too many others are waiting.
     #[error("too many cluster changes are pending")]
     Busy,
+    /// The command was not proposed, because the cluster's version does not allow it yet.
+    #[error("{0}")]
+    UnfinishedUpgrade(String),
     /// The control plane is not running.
     #[error("the control plane is not running")]
     Stopped,

@@ -10,7 +10,6 @@ use crate::limits::{
 };
 use bytes::Bytes;
 use cluster::control::{Position, Replicas};
-use cluster::features::REACHABILITY_PROTOCOL;
 use cluster::node::NodeId;
 use cluster::slot::Group;
 use cluster::time::Millis;
@@ -18,10 +17,10 @@ use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
-/// [`Answer::Busy`] between nodes. No [`Positions`] are encoded like this, so a node that does not
-/// know it takes it for no answer.
+/// [`Answer::Busy`] between nodes. No [`Positions`] are encoded like this.
 const BUSY: &[u8] = b"\xff";
 /// Precedes [`Positions`] that are followed by the busy groups and those that have caught up.
+/// Release 0.1.2 sends bare positions while its control state is empty or of an old version.
 const EXTENDED: &[u8] = b"\xff\x01";
 
 /// What a node answers when it is asked for its log positions.
@@ -72,9 +71,6 @@ impl Core {
             return Bytes::from_static(BUSY);
         };
         let positions = Positions::new(self.registration.start, &positions);
-        if self.state().protocol < REACHABILITY_PROTOCOL {
-            return if busy.is_empty() { encoded(&positions) } else { Bytes::from_static(BUSY) };
-        }
         [EXTENDED, &encoded(&(positions, busy, caught_up))].concat().into()
     }
 

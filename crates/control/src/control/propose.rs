@@ -13,9 +13,6 @@ use crate::limits::{
     RAFT_FUNCTIONS_BYTES_MAX, RAFT_SILENCE_MS,
 };
 use cluster::control::{ControlCommand, Outcome};
-use cluster::features::{
-    SEARCH_PROTOCOL, SHARED_SETTINGS_PROTOCOL, STANDBY_PROTOCOL, SYNC_PROTOCOL, USERS_PROTOCOL,
-};
 use cluster::node::NodeId;
 use openraft::error::{ClientWriteError, RaftError};
 use std::sync::Arc;
@@ -30,6 +27,8 @@ impl Core {
         self: Arc<Core>,
         command: ControlCommand,
     ) -> Result<Outcome, ControlError> {
+        // Every node would reject the entry, and callers that retry would fill the log.
+        self.state().check_upgrade(&command).map_err(ControlError::UnfinishedUpgrade)?;
         let until = within(CONTROL_PROPOSAL_MS_MAX);
         let raft = self.raft().ok_or(ControlError::Stopped)?;
         let mut metrics = raft.server_metrics();
@@ -92,32 +91,13 @@ impl Core {
                 "{waiting} changes are waiting for the leader's disk"
             ));
         }
-        // Applying these depends on the version of the cluster, which includes nodes that are down.
-        if command.mentions_databases() && !self.state().has_databases() {
-            return Proposed::Refused("not all nodes support databases yet".into());
-        }
-        if command.is_extended() && self.state().protocol < SYNC_PROTOCOL {
-            return Proposed::Refused("not all nodes support this setting yet".into());
-        }
-        let changes_users = matches!(command, ControlCommand::Users { .. });
-        if changes_users && self.state().protocol < USERS_PROTOCOL {
-            return Proposed::Refused("not all nodes support users yet".into());
-        }
-        let configures = matches!(command, ControlCommand::Configure { .. });
-        if configures && self.state().protocol < SHARED_SETTINGS_PROTOCOL {
-            return Proposed::Refused("not all nodes support shared settings yet".into());
-        }
-        if matches!(command, ControlCommand::Pair(_)) && self.state().protocol < STANDBY_PROTOCOL {
-            return Proposed::Refused("not all nodes support standby clusters yet".into());
-        }
-        let changes_indexes = matches!(command, ControlCommand::Indexes { .. });
-        if changes_indexes && self.state().protocol < SEARCH_PROTOCOL {
-            return Proposed::Refused("not all nodes support search indexes yet".into());
-        }
-        let is_large = changes_indexes
-            || changes_users
-            || configures
-            || matches!(command, ControlCommand::Functions { .. });
+        let is_large = matches!(
+            command,
+            ControlCommand::Indexes { .. }
+                | ControlCommand::Users { .. }
+                | ControlCommand::Configure { .. }
+                | ControlCommand::Functions { .. }
+        );
         if is_large && self.log.text_bytes() >= RAFT_FUNCTIONS_BYTES_MAX {
             return Proposed::Refused(
                 "function libraries, indexes, users or settings are changed too often".into(),

@@ -145,8 +145,7 @@ impl Core {
         let missing = &nodes - &all.keys().copied().collect();
         if !missing.is_empty() {
             return Err(format!(
-                "cannot read the replicas of {}. Upgrade a survivor whose release lacks this \
-                 command; otherwise you can safely try again",
+                "cannot read the replicas of {}; you can safely try again",
                 name_nodes(&missing)
             ));
         }

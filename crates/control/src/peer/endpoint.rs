@@ -213,9 +213,9 @@ impl Endpoint {
     }
 
     /// Sends a probe, to which the node replies if the connections in both directions work.
-    pub fn probe(&self, node: NodeId, is_full_size: bool) {
+    pub fn probe(&self, node: NodeId) {
         // A probe that cannot be sent is one without a reply.
-        let _ = self.send_datagram(node, probe(is_full_size));
+        let _ = self.send_datagram(node, probe());
     }
 
     /// How many probes a node has answered.

@@ -12,9 +12,9 @@ use std::sync::atomic::Ordering;
 const PROBE: &[u8] = b"\0probe";
 const REPLY: &[u8] = b"\0reply";
 
-/// A probe. A full-size one also fails on links that lose only large packets.
-pub(super) fn probe(is_full_size: bool) -> Bytes {
-    padded(PROBE, if is_full_size { PEER_PROBE_BYTES } else { PROBE.len() })
+/// A probe. It is padded, so that it also fails on links that lose only large packets.
+pub(super) fn probe() -> Bytes {
+    padded(PROBE, PEER_PROBE_BYTES)
 }
 
 fn padded(start: &[u8], len: usize) -> Bytes {

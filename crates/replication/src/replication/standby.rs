@@ -6,7 +6,6 @@ use crate::engine::{Engine, LogPiece};
 use crate::limits::{POPS_GRACE_MS, SHARED_PAYLOAD_BYTES_MIN};
 use bytes::Bytes;
 use cluster::control::Position;
-use cluster::features::LOG_IDS_PROTOCOL;
 use cluster::record::Epoch;
 use cluster::record::select::Selection;
 use cluster::replication::Piece;
@@ -119,10 +118,10 @@ impl<H: Host> Driver<H> {
     }
 
     /// What decides on a new ID for the log of a group that this node begins to lead; `None` if the
-    /// cluster has no peer, or still has nodes that do not know such IDs.
+    /// cluster has no peer.
     pub(super) fn succession(&self, group: Group) -> Option<Succession> {
         let state = &self.world.as_ref()?.state;
-        (state.pairing.peer.is_some() && state.protocol >= LOG_IDS_PROTOCOL).then(|| Succession {
+        state.pairing.peer.is_some().then(|| Succession {
             continuous_since: state.group(group).continuous_since(),
             random: self.host.random() as u32,
         })
