@@ -20,6 +20,9 @@ use std::fs;
 use std::path::Path;
 use std::sync::OnceLock;
 
+/// The end tag of an appendix, and its CRC-32.
+const EMPTY_APPENDIX: [u8; 5] = [0, 0x8d, 0xef, 0x02, 0xd2];
+
 struct Nobody;
 
 impl Target for Nobody {
@@ -142,6 +145,9 @@ fn build(sort: Sort, salt: Salt, script: &[u8]) -> Vec<u8> {
         built.frame(&[(header, Vec::new())]);
     }
     built.synced(built.bytes.len() as u64);
+    if sort == Sort::Backup {
+        built.bytes.extend(EMPTY_APPENDIX);
+    }
     built.bytes
 }
 

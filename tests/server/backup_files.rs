@@ -339,31 +339,6 @@ fn documented_upload_and_export_work() {
 }
 
 #[test]
-fn libraries_of_a_node_with_an_older_format_are_named_or_exported() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let [file, kept, rdb] = ["file", "kept", "rdb"].map(|name| dir.path().join(name));
-    let (_node, address, mut client) = start_node(&[]);
-    client.get_with::<()>("FUNCTION LOAD", &[dataset::LIBRARY.as_bytes()]);
-    let (bytes, mut is_at_end) = (include_bytes!("../data/format-4/backup.crab"), true);
-    let old = proxy(&address, move |line| {
-        if !line.starts_with("BACKUP READ") {
-            return Action::Forward;
-        }
-        is_at_end = !is_at_end;
-        let part = if is_at_end { &bytes[..0] } else { &bytes[..] };
-        Action::Binary([format!("*1\r\n${}\r\n", part.len()).as_bytes(), part, b"\r\n"].concat())
-    });
-    backup(&old, &file, "").expect(0, &["functions were not saved", "users were not saved"]);
-    backup(&old, &kept, "--keep 1").expect(1, &["upgraded", "--without functions"]);
-    assert!(files(&kept).is_empty());
-    backup(&old, &kept, "--keep 1 --without functions,users").expect(0, &[]);
-    run(&format!("export -a {old} --for redis --rdb {}", rdb.display())).expect(0, &[]);
-    client.run(["FUNCTION FLUSH"]);
-    run(&format!("import {} -a {address} --db 0", rdb.display())).expect(0, &[]);
-    assert_eq!(client.get::<u8>("FCALL dataset_answer 0"), 42);
-}
-
-#[test]
 fn outage_is_waited_for_and_not_blamed_on_permissions() {
     let nodes = Nodes::start(1, &[]);
     let file = nodes.folder(1).join("file");

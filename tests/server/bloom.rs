@@ -2,8 +2,7 @@
 
 use crate::backup_files::run;
 use crate::documents::check;
-use crate::producers::{open, version_in};
-use crabcache::wal::segment::VERSION_FILTERS;
+use crate::producers::open;
 use testkit::Node;
 use testkit::acl::ask;
 use testkit::import::{Connection, migrate, start_node};
@@ -67,23 +66,20 @@ fn payloads(server: &mut Connection) -> [Vec<u8>; 2] {
 }
 
 #[test]
-fn filters_survive_in_files_of_a_newer_version() {
+fn filters_survive_in_logs_snapshots_and_backups() {
     let directory = tempfile::tempdir().expect("a directory");
     let [data, restored] = ["data", "restored"].map(|name| directory.path().join(name));
     let backup = directory.path().join("all.crab").display().to_string();
     let (node, _, mut server) = open(&data);
     let expected = fill(&mut server);
-    assert_eq!(version_in(&data.join("wal"), "wal"), Some(VERSION_FILTERS));
     drop(node);
 
     let (node, address, mut server) = open(&data);
     server.run(["SAVE"]);
     run(&format!("backup -a {address} --to {backup}")).expect(0, &[]);
-    assert_eq!(version_in(directory.path(), "crab"), Some(VERSION_FILTERS));
     drop(node);
     run(&format!("restore --from {backup} --data-dir {}", restored.display())).expect(0, &[]);
     for directory in [data, restored] {
-        assert_eq!(version_in(&directory.join("snapshots"), "snap"), Some(VERSION_FILTERS));
         let (_node, _, mut server) = open(&directory);
         assert!(payloads(&mut server) == expected);
     }

@@ -1,8 +1,7 @@
 //! JSON documents on a node: their replies, and how files, tools and other features treat them.
 
 use crate::backup_files::run;
-use crate::producers::{open, version_in};
-use crabcache::wal::segment::VERSION_DOCUMENTS;
+use crate::producers::open;
 use testkit::import::{Connection, migrate, start_node};
 use testkit::{Client, Node};
 
@@ -51,23 +50,19 @@ fn texts(server: &mut Connection) -> Vec<String> {
 }
 
 #[test]
-fn documents_survive_in_files_of_a_newer_version() {
+fn documents_survive_in_logs_snapshots_and_backups() {
     let directory = tempfile::tempdir().expect("a directory");
     let [data, restored] = ["data", "restored"].map(|name| directory.path().join(name));
     let backup = directory.path().join("all.crab").display().to_string();
     let (node, _, mut server) = open(&data);
     let expected = fill(&mut server);
-    assert_eq!(version_in(&data.join("wal"), "wal"), Some(VERSION_DOCUMENTS));
     drop(node);
 
     let (node, address, mut server) = open(&data);
     server.run(["SAVE"]);
-    assert_eq!(version_in(&data.join("snapshots"), "snap"), Some(VERSION_DOCUMENTS));
     run(&format!("backup -a {address} --to {backup}")).expect(0, &[]);
-    assert_eq!(version_in(directory.path(), "crab"), Some(VERSION_DOCUMENTS));
     drop(node);
     run(&format!("restore --from {backup} --data-dir {}", restored.display())).expect(0, &[]);
-    assert_eq!(version_in(&restored.join("snapshots"), "snap"), Some(VERSION_DOCUMENTS));
     for directory in [data, restored] {
         let (_node, _, mut server) = open(&directory);
         assert!(texts(&mut server) == expected);

@@ -97,22 +97,6 @@ fn losses_are_named() {
 }
 
 #[test]
-fn first_key_of_a_new_type_may_arrive_during_the_export() {
-    for write in ["XADD key IDMP p 1 * a 1", "JSON.SET key $ [1]", "BF.ADD key a"] {
-        let dir = tempfile::tempdir().expect("a directory");
-        let (path, (_node, address, mut server)) = (dir.path().display(), start_node(&[]));
-        let from = proxy(&address, move |command| {
-            if command.starts_with("BACKUP READ") {
-                server.run([write]);
-            }
-            Action::Forward
-        });
-        run(&format!("export --for redis-8.6 --rdb {path}/out -a {from}")).expect(0, &["1 keys"]);
-        run(&format!("import {path}/out --replace -a {address}")).expect(0, &["imported: 1 keys"]);
-    }
-}
-
-#[test]
 fn bad_input_leaves_the_output_alone() {
     let dir = tempfile::tempdir().expect("a directory");
     let (bad, out) = (dir.path().join("bad"), dir.path().join("out"));

@@ -2,6 +2,8 @@
 //! snapshot and a log, and a backup. The files of each version were written by the commit that the
 //! table in docs/internals/formats.md names for it.
 
+use crabcache::wal::backup::{Appendix, BackupWriter, verify};
+use crabcache::wal::segment::version_of;
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
@@ -92,8 +94,26 @@ const MANY: &str = "*4\r\n$3\r\none\r\n$3\r\ntwo\r\n$14\r\nthe empty name\r\n$0\
 fn no_earlier_backup_has_the_flag_of_an_incomplete_source() {
     for version in (1..=7).chain(9..=12) {
         let path = format!("{}/backup.crab", files(version));
-        let facts = crabcache::wal::backup::verify(path.as_ref(), &mut |_| {}).expect("a backup");
+        let facts = verify(path.as_ref(), &mut |_| {}).expect("a backup");
         assert!(!facts.has_incomplete_source, "{version}");
+    }
+}
+
+/// A node of the previous release sends one of these versions, and no appendix.
+#[test]
+fn backup_has_the_current_version_whichever_the_node_sends() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let copy = directory.path().join("copy.crab");
+    for version in [5, 9, 10, 11] {
+        let path = format!("{}/backup.crab", files(version));
+        let sent = verify(path.as_ref(), &mut |_| {}).expect("a backup");
+        let (bytes, mut out) = (fs::read(path).expect("a backup"), Vec::new());
+        let mut writer = BackupWriter::new(&mut out, &copy, Appendix::default());
+        writer.begin_part(&bytes[..sent.keys_end as usize]).expect("valid frames");
+        writer.finish().expect("all groups");
+        fs::write(&copy, &out).expect("space");
+        let written = verify(&copy, &mut |_| {}).expect("a backup");
+        assert_eq!((version_of(&out), written.items), (12, sent.items), "{version}");
     }
 }
 

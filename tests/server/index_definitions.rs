@@ -157,23 +157,19 @@ fn stored_backup_of_version_12_is_restored() {
 }
 
 #[test]
-fn backup_needs_version_12_and_a_further_right_only_with_indexes() {
+fn backup_needs_a_further_right_only_with_indexes() {
     let directory = tempfile::tempdir().expect("a directory");
     let (node, file) = (Node::start(&[]), directory.path().join("backup").display().to_string());
     let backup = |more| tool(&format!("backup -a {} --to {file} --replace{more}", node.address()));
-    let version = || segment::version_of(&fs::read(&file).expect("a backup"));
     let user = "ACL SETUSER keys on nopass ~* +@all -backup|indexes";
     accept(&mut node.connect(), &[user, EXAMPLE[0], "FT.DROPINDEX books"]);
     backup(" --user keys").expect(0, &[]).expect_no("indexes");
     backup("").expect(0, &[]);
-    assert_eq!(version(), 6);
 
     accept(&mut node.connect(), &EXAMPLE);
     backup(" --user keys").expect(0, &["the indexes were not saved", "--without indexes"]);
-    backup(" --without indexes").expect(0, &[]);
-    assert_eq!(version(), 6);
+    backup(" --without indexes").expect(0, &[]).expect_no("search indexes");
     backup("").expect(0, &["2 search indexes"]);
-    assert_eq!(version(), 12);
     let restored = directory.path().join("data");
     tool(&format!("restore --from {file} --data-dir {}", restored.display())).expect(0, &[]);
     assert_example(&start(&restored));

@@ -2,7 +2,7 @@
 
 use crate::backup_files::run;
 use crate::import::proxy::{Action, proxy};
-use crabcache::wal::segment::{VERSION, VERSION_PRODUCERS, version_of};
+use crabcache::wal::segment::version_of;
 use std::fs;
 use std::path::Path;
 use testkit::import::{Connection, migrate, noise, start_node};
@@ -38,33 +38,33 @@ pub(crate) fn open(directory: &Path) -> (Node, String, Connection) {
 }
 
 /// The highest format version among the files with this extension.
-pub(crate) fn version_in(directory: &Path, extension: &str) -> Option<u32> {
+fn version_in(directory: &Path, extension: &str) -> Option<u32> {
     let paths = fs::read_dir(directory).expect("a directory").flatten().map(|file| file.path());
     let paths = paths.filter(|path| path.extension() == Some(extension.as_ref()));
     paths.filter_map(|path| fs::read(path).ok()).map(|bytes| version_of(&bytes)).max()
 }
 
 #[test]
-fn producers_survive_in_files_that_only_then_have_a_newer_version() {
+fn producers_survive_in_files_of_the_current_versions() {
     let directory = tempfile::tempdir().expect("a directory");
     let [data, restored] = ["data", "restored"].map(|name| directory.path().join(name));
     let backup = directory.path().join("all.crab").display().to_string();
     let (node, _, mut server) = open(&data);
     server.run(["XADD s * a 0", "SAVE"]);
-    assert_eq!(version_in(&data.join("snapshots"), "snap"), Some(VERSION));
+    assert_eq!(version_in(&data.join("snapshots"), "snap"), Some(11));
     let ids = produce(&mut server);
-    assert_eq!(version_in(&data.join("wal"), "wal"), Some(VERSION_PRODUCERS));
+    assert_eq!(version_in(&data.join("wal"), "wal"), Some(11));
     drop(node);
 
     let (node, address, mut server) = open(&data);
     server.run(["SAVE"]);
-    assert_eq!(version_in(&data.join("snapshots"), "snap"), Some(VERSION_PRODUCERS));
+    assert_eq!(version_in(&data.join("snapshots"), "snap"), Some(11));
     run(&format!("backup -a {address} --to {backup} --without functions,users,settings"))
         .expect(0, &[]);
-    assert_eq!(version_in(directory.path(), "crab"), Some(VERSION_PRODUCERS));
+    assert_eq!(version_in(directory.path(), "crab"), Some(12));
     drop(node);
     run(&format!("restore --from {backup} --data-dir {}", restored.display())).expect(0, &[]);
-    assert_eq!(version_in(&restored.join("snapshots"), "snap"), Some(VERSION_PRODUCERS));
+    assert_eq!(version_in(&restored.join("snapshots"), "snap"), Some(11));
     for directory in [data, restored] {
         let (_node, _, mut server) = open(&directory);
         assert_remembered(&mut server, &ids);
@@ -252,19 +252,4 @@ fn stream_that_is_read_in_pieces_keeps_its_ids() {
     migrate(&address, &current.address, &options).expect(0, &["1 keys"]).expect_no("IDMP");
     assert_eq!(writer.get_with::<String>(add, &[b"again"]), first);
     migrate(&address, &older.address, &options).expect(1, &["without their IDMP IDs"]);
-}
-
-#[test]
-fn backup_starts_again_if_the_first_producer_arrives_after_its_header() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let (path, (_node, address, mut server)) = (directory.path().display(), start_node(&[]));
-    let address = proxy(&address, move |command| {
-        if command.starts_with("BACKUP READ") {
-            server.run([MESSAGES[0]]);
-        }
-        Action::Forward
-    });
-    run(&format!("backup -a {address} --to {path}/all.crab --retry-for=1m"))
-        .expect(0, &["another format version"]);
-    assert_eq!(version_in(directory.path(), "crab"), Some(VERSION_PRODUCERS));
 }

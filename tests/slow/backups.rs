@@ -1,6 +1,5 @@
 //! Backups of clusters under faults.
 
-use crabcache::wal::segment::{VERSION_DOCUMENTS, VERSION_PRODUCERS, version_of};
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -170,24 +169,4 @@ fn commands_recognise_the_ports_of_a_cluster() {
     Run::of(&["import", &file, "--no-keys", "--users", "-a", &to])
         .expect(0, &["users restored"])
         .expect_no("ACL SAVE");
-}
-
-#[test]
-fn version_of_a_cluster_backup_covers_the_keys_of_every_node() {
-    let nodes = Nodes::start(2, &["cluster.replication_factor=1"]);
-    nodes.until_well();
-    let address = format!("127.0.0.1:{}", nodes.forward_port(1));
-    // Whichever node is read first, it lacks one of the two kinds of keys.
-    for (node, write, version) in [
-        ("1", "XADD s IDMP p 1 * a 1", VERSION_PRODUCERS),
-        ("2", "JSON.SET j $ 1", VERSION_DOCUMENTS),
-    ] {
-        nodes.operate(1, &["move", "--db", "16", "--to", node]);
-        nodes.until_well();
-        Connection::to(&address).run(["SELECT 16", write]);
-        let backup = crabcache(&["backup", "--cluster", "--to", "-", "-a", &address]).output();
-        let backup = backup.expect("it runs");
-        assert!(backup.status.success(), "{}", String::from_utf8_lossy(&backup.stderr));
-        assert_eq!(version_of(&backup.stdout), version);
-    }
 }

@@ -76,11 +76,6 @@ pub(super) enum BackupFailure {
     /// The source is a standby that may lack data, and can catch up without an operator.
     #[error("{0}")]
     Behind(String),
-    #[error(
-        "a node stored its first JSON document, Bloom filter or IDMP stream while it was read, \
-         which needs another format version: run the command again"
-    )]
-    NewFormat,
 }
 
 impl BackupFailure {
@@ -92,9 +87,7 @@ impl BackupFailure {
                     || text.starts_with("ERR another backup")
                     || text.starts_with("ERR no such backup")
             }
-            BackupFailure::Transfer(ClientError::Io(..))
-            | BackupFailure::Behind(_)
-            | BackupFailure::NewFormat => true,
+            BackupFailure::Transfer(ClientError::Io(..)) | BackupFailure::Behind(_) => true,
             BackupFailure::Connect(error) => error.is_temporary(),
             _ => false,
         }

@@ -101,8 +101,7 @@ fn back_up(
         refusals.iter().for_each(|refusal| report.problem(refusal.to_string()));
     }
     let Temporary { file, name } = &mut backup;
-    let mut download = Download::new(file, name, Appendix::default(), options.rate, options.quiet);
-    download.is_temporary = true;
+    let download = Download::new(file, name, Appendix::default(), options.rate, options.quiet);
     if let (_, Some(warning)) = source.copy(download, Policy::of(options.allow_partial))? {
         report.note(warning);
     }

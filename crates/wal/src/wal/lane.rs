@@ -69,7 +69,6 @@ struct Segment {
     file: Box<dyn LogFile>,
     path: PathBuf,
     header: Header,
-    version: u32,
     bytes: u64,
     /// Everything before this offset is on disk.
     synced: u64,
@@ -164,19 +163,6 @@ impl Lane {
         }
         self.frame_left = frame_bytes;
         Ok(self.segment.header.salt)
-    }
-
-    /// Begins another segment, unless the current one has this format version.
-    ///
-    /// # Errors
-    /// As [`Lane::begin_frame`].
-    pub(crate) fn use_version(&mut self, version: u32) -> Result<(), LaneError> {
-        self.pool.version = version;
-        if self.segment.version != version {
-            self.sync()?;
-            self.begin_segment(self.pool.segment_bytes())?;
-        }
-        Ok(())
     }
 
     /// Appends bytes to the current frame, and writes the buffer when it is full.
@@ -402,8 +388,7 @@ impl Segment {
         let Taken { file, path, written } = pool.take(&header, bytes)?;
         let synced = HEADER_BYTES as u64;
         let filled = if written { bytes } else { synced };
-        let version = pool.version;
-        Ok(Segment { file, path, header, version, bytes, synced, noted: 0, marked: 0, filled })
+        Ok(Segment { file, path, header, bytes, synced, noted: 0, marked: 0, filled })
     }
 }
 

@@ -7,7 +7,6 @@
 //! `crc` is the CRC-32 (IEEE) of all before it. Frames that count carry the salt. A snapshot begins
 //! the same way, with the magic "CRABSNP1", a backup with "CRABBAK1".
 
-use crate::engine::Engine;
 use crate::limits::WAL_BLOCK_BYTES;
 use cluster::record::Salt;
 
@@ -15,30 +14,10 @@ use cluster::record::Salt;
 pub const FOLDER: &str = "wal";
 /// Offset of the first frame.
 pub const HEADER_BYTES: usize = WAL_BLOCK_BYTES;
-/// Format version that is written. Version 5 may contain strings with metadata.
-pub const VERSION: u32 = 5;
-/// The version of backups that have an appendix. Their frames are those of version 5.
-pub const VERSION_APPENDIX: u32 = 6;
-const _: () = assert!(VERSION == 5, "the next version must tell whether a backup has an appendix");
-/// The version of segments and snapshots that may contain positions in another cluster's log. Only
-/// nodes that have such positions write it, so that the others can still be downgraded.
-pub const VERSION_UPSTREAM: u32 = 7;
-/// The version of segments that may also contain short effects. A node writes it from its first
-/// such effect on. Snapshots and backups never contain them.
-pub const VERSION_SHORT_EFFECTS: u32 = 8;
-/// The version of all kinds of files that may also contain the idempotent producers of streams. A
-/// node writes it once it has had any. A backup of this version always has an appendix.
-pub const VERSION_PRODUCERS: u32 = 9;
-/// Like [`VERSION_PRODUCERS`], for files that may also contain JSON documents.
-pub const VERSION_DOCUMENTS: u32 = 10;
-/// Like [`VERSION_DOCUMENTS`], for files that may also contain Bloom filters.
-pub const VERSION_FILTERS: u32 = 11;
-/// The first version that may contain the groups of pinned databases.
-pub const VERSION_DATABASES: u32 = 4;
-/// The version of backups whose appendix has search indexes. It adds nothing to their frames.
-pub const VERSION_INDEXES: u32 = 12;
-/// The oldest version that this program reads. Version 2 may contain collections.
-pub const VERSION_MIN: u32 = 1;
+/// The first format version that may contain the groups of pinned databases.
+pub(super) const VERSION_DATABASES: u32 = 4;
+/// The first format version in which a backup has an appendix.
+pub(super) const VERSION_APPENDIX: u32 = 6;
 
 /// Number of header bytes without padding.
 pub const USED_BYTES: usize = CRC_AT + 4;
@@ -79,10 +58,7 @@ pub enum HeaderError {
     #[error("not a WAL file")]
     Magic,
     /// The header is valid, but has another version.
-    #[error(
-        "unsupported format version {0}; this version reads {VERSION_MIN} to \
-         {VERSION_FILTERS}"
-    )]
+    #[error("unsupported format version {0}")]
     Version(u32),
     /// The checksum is wrong.
     #[error("the header is damaged")]
@@ -95,6 +71,24 @@ impl FileKind {
             FileKind::Segment => *b"CRABWAL1",
             FileKind::Snapshot => *b"CRABSNP1",
             FileKind::Backup => *b"CRABBAK1",
+        }
+    }
+
+    /// The format version that is written.
+    pub fn version(self) -> u32 {
+        match self {
+            FileKind::Segment | FileKind::Snapshot => 11,
+            FileKind::Backup => 12,
+        }
+    }
+
+    /// Whether files of this kind can have this format version. All kinds share one sequence of
+    /// versions, which `docs/internals/formats.md` lists, so each kind skips some.
+    fn reads(self, version: u32) -> bool {
+        match self {
+            FileKind::Segment => matches!(version, 1..=5 | 7..=11),
+            FileKind::Snapshot => matches!(version, 1..=5 | 7 | 9..=11),
+            FileKind::Backup => matches!(version, 1..=6 | 9..=12),
         }
     }
 
@@ -126,14 +120,9 @@ impl Header {
 
     /// Writes the header to the first [`HEADER_BYTES`] of `block`.
     pub fn encode_as(&self, kind: FileKind, block: &mut [u8]) {
-        self.encode_version(kind, VERSION, block);
-    }
-
-    /// Like [`Header::encode_as`], with another format version.
-    pub(crate) fn encode_version(&self, kind: FileKind, version: u32, block: &mut [u8]) {
         block[..HEADER_BYTES].fill(0);
         block[0..8].copy_from_slice(&kind.magic());
-        block[8..12].copy_from_slice(&version.to_le_bytes());
+        block[8..12].copy_from_slice(&kind.version().to_le_bytes());
         block[12..16].copy_from_slice(&self.salt.number().to_le_bytes());
         block[16..24].copy_from_slice(&self.number.to_le_bytes());
         block[24..32].copy_from_slice(&self.created_ms.to_le_bytes());
@@ -177,35 +166,11 @@ impl Header {
         if crc32fast::hash(&block[..CRC_AT]) != u32_at(CRC_AT) {
             return Err(HeaderError::Checksum);
         }
-        let of_kind: &[u32] = match kind {
-            FileKind::Segment => &[VERSION_UPSTREAM, VERSION_SHORT_EFFECTS],
-            FileKind::Snapshot => &[VERSION_UPSTREAM],
-            FileKind::Backup => &[VERSION_APPENDIX, VERSION_INDEXES],
-        };
-        let of_all =
-            matches!(u32_at(8), VERSION_MIN..=VERSION | VERSION_PRODUCERS..=VERSION_FILTERS);
-        if !of_all && !of_kind.contains(&u32_at(8)) {
+        if !kind.reads(u32_at(8)) {
             return Err(HeaderError::Version(u32_at(8)));
         }
         let salt = Salt::new(u32_at(12)).ok_or(HeaderError::Checksum)?;
         Ok(Header { salt, number: u64_at(16), created_ms: u64_at(24) })
-    }
-}
-
-/// The version that a file of an engine needs now.
-pub(crate) fn version_for(kind: FileKind, engine: &Engine) -> u32 {
-    if engine.has_filters() {
-        VERSION_FILTERS
-    } else if engine.has_documents() {
-        VERSION_DOCUMENTS
-    } else if engine.has_producers() {
-        VERSION_PRODUCERS
-    } else if kind == FileKind::Segment && engine.has_short_effects() {
-        VERSION_SHORT_EFFECTS
-    } else if kind != FileKind::Backup && engine.has_upstreams() {
-        VERSION_UPSTREAM
-    } else {
-        VERSION
     }
 }
 
@@ -300,13 +265,12 @@ mod tests {
 
     #[test]
     fn another_version_is_told_from_damage() {
-        use super::VERSION;
-
         let mut block = vec![0; HEADER_BYTES];
         header().encode(&mut block);
-        block[8] = VERSION as u8 + 1;
+        let newer = FileKind::Segment.version() + 1;
+        block[8] = newer as u8;
         let crc = crc32fast::hash(&block[..32]);
         block[32..36].copy_from_slice(&crc.to_le_bytes());
-        assert_eq!(Header::decode(&block), Err(HeaderError::Version(VERSION + 1)));
+        assert_eq!(Header::decode(&block), Err(HeaderError::Version(newer)));
     }
 }

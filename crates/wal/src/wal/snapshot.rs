@@ -166,7 +166,6 @@ fn write_unfinished(
     if !skipped.is_empty() {
         host.wait_durable(&skipped).map_err(SnapshotError::Log)?;
     }
-    file.set_version(segment::version_for(FileKind::Snapshot, engine)).map_err(failed)?;
     done.bytes = file.finish(log_from).map_err(failed)?;
     Ok(done)
 }

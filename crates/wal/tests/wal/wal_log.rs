@@ -11,7 +11,7 @@ use crabcache_wal::wal::files::SystemFiles;
 use crabcache_wal::wal::lane::{Lane, LaneOptions};
 use crabcache_wal::wal::log::{Hooks, Log};
 use crabcache_wal::wal::recovery::verify;
-use crabcache_wal::wal::segment::{VERSION, VERSION_SHORT_EFFECTS, file_name, version_of};
+use crabcache_wal::wal::segment::{file_name, version_of};
 use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
@@ -38,7 +38,7 @@ fn start(folder: PathBuf) -> (Arc<Engine>, Arc<Log>, JoinHandle<()>) {
 }
 
 #[test]
-fn segments_have_version_8_from_the_first_short_effect_on() {
+fn one_segment_of_version_11_takes_all_kinds_of_records() {
     let dir = tempfile::tempdir().expect("a directory");
     let folder = dir.path().join("wal");
     let (engine, log, thread) = start(folder.clone());
@@ -57,7 +57,7 @@ fn segments_have_version_8_from_the_first_short_effect_on() {
         &format!("hset {{a}}hash lasting {value} expiring {value}"),
         &format!("pfadd {{a}}distinct{elements}"),
     ];
-    assert_eq!(write(&plain), [VERSION]);
+    assert_eq!(write(&plain), [11]);
     let short = [
         "rename {a}old {a}moved",
         "copy {a}moved {a}copied",
@@ -65,7 +65,8 @@ fn segments_have_version_8_from_the_first_short_effect_on() {
         "hpersist {a}hash fields 1 lasting",
         "pfadd {a}distinct one two",
     ];
-    assert_eq!(write(&short), [VERSION, VERSION_SHORT_EFFECTS]);
+    assert_eq!(write(&short), [11]);
+    assert_eq!(write(&["json.set {a}json $ 1", "bf.add {a}filter one"]), [11]);
     log.end();
     thread.join().expect("the thread ends");
     assert!(verify(&folder).expect("a readable log").is_sound());

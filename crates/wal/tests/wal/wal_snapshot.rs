@@ -8,7 +8,7 @@ use cluster::record::{Epoch, Kind, Salt, Seq, frame::Frame};
 use cluster::slot::{Group, Slot};
 use crabcache_engine::engine::{Engine, EngineOptions, LogPiece, Payload};
 use crabcache_protocol::command::Time;
-use crabcache_wal::wal::backup::{BackupStream, verify};
+use crabcache_wal::wal::backup::{Appendix, BackupStream, BackupWriter, verify};
 use crabcache_wal::wal::files::{Call, Fault, FaultyFiles, Files, Outcome, SystemFiles, read_all};
 use crabcache_wal::wal::segment::{FileKind, HEADER_BYTES, Header};
 use crabcache_wal::wal::snapshot::{self, Host, SnapshotDone, SnapshotError, Target};
@@ -350,6 +350,12 @@ fn a_backup_is_whole_though_groups_are_given_up_meanwhile() {
     let is_left = |key: &&Vec<u8>| engine.is_whole(Slot::of(key).group());
     let left = items(&engine, Time(START_MS)).keys().filter(is_left).count() as u64;
     assert!(facts.groups == 1040 && (left..5000).contains(&facts.items), "{left}, {facts:?}");
+
+    let mut copy = Vec::new();
+    let mut writer = BackupWriter::new(&mut copy, file.path(), Appendix::default());
+    writer.begin_part(&bytes).expect("valid frames");
+    assert_eq!(writer.finish().expect("all groups"), facts);
+    assert!(copy == bytes, "the writer replaces the node's end marker and appendix");
     assert!(no_walk_is_left(&engine));
 }
 

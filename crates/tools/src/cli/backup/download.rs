@@ -80,9 +80,6 @@ impl<'a> Source<'a> {
                 return Err(BackupFailure::Behind(reason.into()));
             }
         }
-        if !download.is_temporary && download.writer.has_outdated_header() {
-            return Err(BackupFailure::NewFormat);
-        }
         Ok((download.writer.finish()?, warning))
     }
 
@@ -141,9 +138,6 @@ fn check_standby(
 /// A backup that is written at a limited rate.
 pub(in crate::cli) struct Download<'a> {
     pub(super) writer: BackupWriter<'a>,
-    /// Set if only this process reads the backup. The version in the header then does not matter,
-    /// since its purpose is to stop older releases.
-    pub(in crate::cli) is_temporary: bool,
     progress: Progress,
     began_nanos: u64,
     bytes_per_second: u64,
@@ -159,7 +153,6 @@ impl<'a> Download<'a> {
     ) -> Download<'a> {
         Download {
             writer: BackupWriter::new(out, name, appendix),
-            is_temporary: false,
             progress: Progress::new(quiet, "read"),
             began_nanos: clock::monotonic_nanos(),
             bytes_per_second: rate_mib.saturating_mul(1 << 20),
@@ -179,19 +172,6 @@ impl<'a> Download<'a> {
             Err(error @ BackupFailure::Transfer(_)) => Err(error),
             result => result.and(end(client, open)),
         }
-    }
-
-    /// Like [`Download::read`], but only notes the format version that the node's keys need.
-    pub(super) fn read_version(
-        &mut self,
-        client: &mut Client,
-        arguments: &[&[u8]],
-        open: &mut Option<Vec<u8>>,
-    ) -> Result<(), BackupFailure> {
-        let id = start(client, arguments, open)?;
-        let bytes = client.call(&[b"BACKUP", b"READ", id, b"0"])?.into_bulks()?.concat();
-        end(client, open)?;
-        Ok(self.writer.expect_part(&bytes)?)
     }
 
     fn read_to_end(&mut self, client: &mut Client, id: &[u8]) -> Result<(), BackupFailure> {

@@ -12,7 +12,7 @@ use crate::limits::operators::{
 };
 use crate::wal::recovery::group_name;
 use cluster::slot::{Group, SLOTS_PER_GROUP};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The nodes of the cluster, and the open connections to them.
 pub(in crate::cli) struct Nodes<'a> {
@@ -45,18 +45,6 @@ impl<'a> Nodes<'a> {
     /// Reads all groups.
     pub(super) fn copy(&mut self, download: &mut Download<'_>) -> Result<(), BackupFailure> {
         let (salt, mut open) = ((clock::random_u64() as u32).max(1), BTreeMap::new());
-        // The header comes first, and its version has to cover the keys of all primaries.
-        let mut asked = BTreeSet::<u64>::new();
-        for group in Group::with_pinned() {
-            while !self.status.nodes.iter().any(|it| asked.contains(&it.id) && leads(it, group)) {
-                asked.extend(self.attempt(group, |node, client| {
-                    let number = group.number().to_string();
-                    let arguments = [number.as_bytes(), number.as_bytes(), b"1"];
-                    download.read_version(client, &arguments, open.entry(node.id).or_default())?;
-                    Ok(node.id)
-                })?);
-            }
-        }
         while let Some(first) = download.writer.next_group() {
             self.attempt(first, |node, client| {
                 let later = Group::with_pinned().skip(first.number().into());

@@ -29,16 +29,11 @@ pub struct Appendix {
     pub users: Option<BTreeMap<String, String>>,
     /// The cluster settings that can be changed.
     pub settings: Option<BTreeMap<String, String>>,
-    /// The search indexes. The section is left out if there are none, for older releases.
+    /// The search indexes. The section is left out if there are none.
     pub indexes: Option<Indexes>,
 }
 
 impl Appendix {
-    /// Whether no section was saved.
-    pub fn is_empty(&self) -> bool {
-        *self == Appendix::default()
-    }
-
     /// The libraries as FUNCTION DUMP returns them.
     pub(super) fn function_dump(&self) -> Option<Vec<u8>> {
         Some(rdb::dump_functions(self.functions.as_ref()?.iter().map(Vec::as_slice)))

@@ -4,7 +4,7 @@
 use super::read::Content;
 use super::write::{INCOMPLETE_SOURCE, end_marker_at, restart_marker};
 use super::{Appendix, BackupError, BackupFacts};
-use crate::wal::segment::{self, FileKind, HEADER_BYTES, Header, VERSION_APPENDIX};
+use crate::wal::segment::{FileKind, HEADER_BYTES, Header};
 use cluster::record::GroupTime;
 use cluster::record::frame::Frame;
 use cluster::slot::Group;
@@ -19,22 +19,19 @@ pub struct BackupWriter<'a> {
     appendix: Appendix,
     /// The header of the first part, once that has begun.
     header: Option<Header>,
-    /// The version in the header. Before that is written, the least one that the keys need.
-    version: u32,
     end_time: GroupTime,
     content: Content,
     bytes: u64,
 }
 
 impl<'a> BackupWriter<'a> {
-    /// With an empty appendix, the backup has the format version of the node.
+    /// Starts a backup in the current format version, whichever version the nodes send.
     pub fn new(out: &'a mut dyn Write, name: &'a Path, appendix: Appendix) -> BackupWriter<'a> {
         BackupWriter {
             out,
             name,
             appendix,
             header: None,
-            version: 0,
             end_time: GroupTime(0),
             content: Content::default(),
             bytes: 0,
@@ -51,25 +48,6 @@ impl<'a> BackupWriter<'a> {
         Group::from_number(self.content.groups)
     }
 
-    /// Makes the header cover the keys of another node, given the first reply of any of its parts.
-    /// Call this before the first part begins.
-    ///
-    /// # Errors
-    /// When the bytes are invalid.
-    pub fn expect_part(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
-        Header::decode_as(FileKind::Backup, bytes).map_err(|it| self.invalid(it))?;
-        if segment::version_of(bytes) > segment::VERSION {
-            self.version = self.version.max(segment::version_of(bytes));
-        }
-        Ok(())
-    }
-
-    /// Whether a key needs a later version than the header has, because a node has stored its first
-    /// key of that kind during the backup.
-    pub fn has_outdated_header(&self) -> bool {
-        self.content.keys_version() > self.version.max(segment::VERSION)
-    }
-
     /// Records that the source is a standby that may lack data.
     pub fn mark_incomplete_source(&mut self) {
         self.end_time = INCOMPLETE_SOURCE;
@@ -83,19 +61,10 @@ impl<'a> BackupWriter<'a> {
     pub fn begin_part(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
         let header = Header::decode_as(FileKind::Backup, bytes).map_err(|it| self.invalid(it))?;
         if self.header.is_none() {
-            let mut version = segment::version_of(bytes).max(self.version);
-            if version < segment::VERSION {
-                // The backup of an older node is its way back from an upgrade.
-                self.appendix = Appendix::default();
-            } else if self.appendix.indexes.is_some() {
-                version = version.max(segment::VERSION_INDEXES);
-            } else if !self.appendix.is_empty() {
-                version = version.max(VERSION_APPENDIX);
-            }
-            (self.header, self.version) = (Some(header), version);
-            self.content = Content::new(FileKind::Backup, &header, version);
+            self.header = Some(header);
+            self.content = Content::new(FileKind::Backup, &header, FileKind::Backup.version());
             let mut block = vec![0; HEADER_BYTES];
-            header.encode_version(FileKind::Backup, version, &mut block);
+            header.encode_as(FileKind::Backup, &mut block);
             self.write(&block)?;
         } else if let Some(group) = self.next_group().filter(|_| self.content.is_within_group) {
             self.append(&restart_marker(group, &header))?;
@@ -103,8 +72,8 @@ impl<'a> BackupWriter<'a> {
         self.append(&bytes[HEADER_BYTES..])
     }
 
-    /// Adds whole frames. A node's end marker is left out, since only [`BackupWriter::finish`] may
-    /// make the file look complete.
+    /// Adds whole frames. A node's end marker and its empty appendix are left out, since only
+    /// [`BackupWriter::finish`] may make the file look complete.
     ///
     /// # Errors
     /// When they are invalid or cannot be written.
@@ -118,6 +87,9 @@ impl<'a> BackupWriter<'a> {
     fn verify(&mut self, frames: &[u8]) -> Result<usize, BackupError> {
         let (salt, mut at, mut last) = (self.header()?.salt, 0, 0);
         while at < frames.len() {
+            if self.content.closed && frames[at..] == Appendix::default().encode() {
+                break;
+            }
             let frame = Frame::read(&frames[at..], salt);
             let frame = frame.map_err(|_| self.invalid("a frame is corrupt"))?;
             for record in frame.records() {
@@ -139,15 +111,11 @@ impl<'a> BackupWriter<'a> {
         self.verify(&end)?;
         self.write(&end)?;
         let keys_end = self.bytes;
-        if self.version >= VERSION_APPENDIX {
-            let bytes = self.appendix.encode();
-            if Appendix::decode(&bytes).as_ref() != Some(&self.appendix) {
-                return Err(
-                    self.invalid("its functions, users, settings or indexes cannot be stored")
-                );
-            }
-            self.write(&bytes)?;
+        let bytes = self.appendix.encode();
+        if Appendix::decode(&bytes).as_ref() != Some(&self.appendix) {
+            return Err(self.invalid("its functions, users, settings or indexes cannot be stored"));
         }
+        self.write(&bytes)?;
         self.out.flush().map_err(BackupError::io(self.name))?;
         Ok(self.content.into_facts(header, self.bytes, keys_end, self.appendix))
     }

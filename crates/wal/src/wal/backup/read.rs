@@ -33,20 +33,8 @@ pub struct BackupFacts {
     pub absent: GroupSet,
     /// Whether it was made from a standby that may have lacked data.
     pub has_incomplete_source: bool,
-    /// The version that a snapshot of its keys needs, which can differ from that of the header.
-    pub keys_version: u32,
     /// What it holds besides keys.
     pub appendix: Appendix,
-}
-
-impl BackupFacts {
-    /// The header of a snapshot with this number and the same keys.
-    pub(super) fn snapshot_header(&self, number: u64) -> Vec<u8> {
-        let version = self.keys_version;
-        let mut block = vec![0; HEADER_BYTES];
-        Header { number, ..self.header }.encode_version(FileKind::Snapshot, version, &mut block);
-        block
-    }
 }
 
 /// Reads and verifies the whole backup. `seen` receives the number of bytes read from time to time.
@@ -149,9 +137,6 @@ pub(super) struct Content {
     pub(super) items: u64,
     pub(super) absent: GroupSet,
     has_incomplete_source: bool,
-    has_producers: bool,
-    has_documents: bool,
-    has_filters: bool,
     pub(super) closed: bool,
     /// Whether the current group has data already.
     pub(super) is_within_group: bool,
@@ -167,7 +152,6 @@ impl Content {
         keys_end: u64,
         appendix: Appendix,
     ) -> BackupFacts {
-        let keys_version = self.keys_version();
         let Content { groups, items, absent, has_incomplete_source, .. } = self;
         BackupFacts {
             header,
@@ -177,18 +161,7 @@ impl Content {
             items,
             absent,
             has_incomplete_source,
-            keys_version,
             appendix,
-        }
-    }
-
-    /// See [`BackupFacts::keys_version`].
-    pub(super) fn keys_version(&self) -> u32 {
-        match (self.has_documents, self.has_producers) {
-            _ if self.has_filters => segment::VERSION_FILTERS,
-            (true, _) => segment::VERSION_DOCUMENTS,
-            (false, true) => segment::VERSION_PRODUCERS,
-            (false, false) => segment::VERSION,
         }
     }
 
@@ -259,9 +232,6 @@ impl Content {
             if effect.source().is_some() {
                 return Err("a key is stored as a reference to another key");
             }
-            self.has_producers |= effect.changes_producers();
-            self.has_documents |= effect.has_document();
-            self.has_filters |= effect.has_filter();
             self.living.apply(&effect);
         }
         Ok(())

@@ -6,7 +6,7 @@ use crate::folder;
 use crate::wal::history::Record;
 use crate::wal::indexes;
 use crate::wal::lock;
-use crate::wal::segment::{self, HEADER_BYTES};
+use crate::wal::segment::{self, FileKind, HEADER_BYTES};
 use crate::wal::snapshot;
 use cluster::control::{HistoryId, fingerprint};
 use std::fs::{self, File};
@@ -113,7 +113,8 @@ pub(super) fn check_place(to: &Path) -> Result<(), BackupError> {
 
 /// Copies a backup as a snapshot, with another header and without the appendix.
 fn copy(from: &Path, facts: &BackupFacts, to: &PathBuf, number: u64) -> io::Result<()> {
-    let block = facts.snapshot_header(number);
+    let mut block = vec![0; HEADER_BYTES];
+    segment::Header { number, ..facts.header }.encode_as(FileKind::Snapshot, &mut block);
     let (mut source, mut file) = (File::open(from)?, folder::private_file().open(to)?);
     source.seek(SeekFrom::Start(HEADER_BYTES as u64))?;
     file.write_all(&block)?;

@@ -1,6 +1,7 @@
 //! Produces the bytes of a backup on request, by walking one group after the other. The caller
 //! provides the time. Knows no file.
 
+use super::Appendix;
 use crate::command::Time;
 use crate::engine::{Engine, WalkChunk, WalkId, WalkStep};
 use crate::limits;
@@ -16,7 +17,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The time of the end marker if the source was a standby that may have lacked data. It is 0 in
-/// other backups, and earlier releases ignore it.
+/// other backups.
 pub(super) const INCOMPLETE_SOURCE: GroupTime = GroupTime(1);
 
 /// A backup in progress. Dropping it ends its walk.
@@ -97,8 +98,7 @@ impl BackupStream {
         }
         let mut block = vec![0; HEADER_BYTES];
         let header = segment::Header { salt, number: 1, created_ms: now.0 };
-        let version = segment::version_for(FileKind::Backup, &engine);
-        header.encode_version(FileKind::Backup, version, &mut block);
+        header.encode_as(FileKind::Backup, &mut block);
         let out = Parts { whole: Vec::new(), bytes: block.len(), open: block };
         BackupStream {
             engine,
@@ -119,8 +119,7 @@ impl BackupStream {
     pub fn set_history(&mut self, history: HistoryId) {
         if let Ok(header) = segment::Header::decode_as(FileKind::Backup, &self.out.open) {
             let header = segment::Header { number: history.number(), ..header };
-            let version = segment::version_of(&self.out.open);
-            header.encode_version(FileKind::Backup, version, &mut self.out.open);
+            header.encode_as(FileKind::Backup, &mut self.out.open);
         }
     }
 
@@ -230,9 +229,12 @@ impl BackupStream {
         self.chunk.bytes.shrink_to(2 * limits::SNAPSHOT_FRAME_BYTES);
     }
 
-    /// Writes the last frame.
+    /// Writes the last frame and an empty appendix, which make the output a valid file.
     fn close(&mut self) {
         self.out.end_marker(self.offset + self.out.bytes as u64, GroupTime(0), self.salt);
+        let appendix = Appendix::default().encode();
+        self.out.open.extend_from_slice(&appendix);
+        self.out.bytes += appendix.len();
         self.finished = true;
     }
 

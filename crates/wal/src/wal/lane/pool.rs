@@ -4,9 +4,7 @@
 use super::{LaneError, Operation};
 use crate::limits::{WAL_BLOCK_BYTES, WAL_SPARE_SEGMENTS_MAX};
 use crate::wal::files::{AlignedBytes, Files, LogFile};
-use crate::wal::segment::{
-    FileKind, HEADER_BYTES, Header, VERSION, file_name, is_spare, number_of, spare_name,
-};
+use crate::wal::segment::{HEADER_BYTES, Header, file_name, is_spare, number_of, spare_name};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,8 +16,6 @@ pub(super) struct Pool {
     /// The size of new segments, and what it is while the disk has enough space.
     segment_bytes: u64,
     configured_bytes: u64,
-    /// The format version of the next segments.
-    pub(super) version: u32,
     /// Spare files of `segment_bytes` each.
     spares: Vec<Spare>,
 }
@@ -58,14 +54,7 @@ impl Pool {
             files.remove(&folder.join(&spare.name)).map_err(failed)?;
         }
         let (segment_bytes, spares) = (in_blocks(segment_bytes), Vec::new());
-        Ok(Pool {
-            files,
-            folder,
-            segment_bytes,
-            configured_bytes: segment_bytes,
-            version: VERSION,
-            spares,
-        })
+        Ok(Pool { files, folder, segment_bytes, configured_bytes: segment_bytes, spares })
     }
 
     pub(super) fn folder(&self) -> &Path {
@@ -111,7 +100,7 @@ impl Pool {
         let path = self.folder.join(file_name(header.number));
         let made = found.and_then(|mut file| {
             let mut block = AlignedBytes::zeroed(HEADER_BYTES);
-            header.encode_version(FileKind::Segment, self.version, &mut block);
+            header.encode(&mut block);
             file.write_at(&block, 0)?;
             file.sync()?;
             self.files.rename(&from, &path)?;

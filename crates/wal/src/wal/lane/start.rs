@@ -82,7 +82,6 @@ impl Lane {
             file: Box::new(NoFile),
             path: folder,
             header: Header { salt, number: first_number.wrapping_sub(1), created_ms: 0 },
-            version: pool.version,
             bytes: 0,
             synced: HEADER_BYTES as u64,
             noted: 0,

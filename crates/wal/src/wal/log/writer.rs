@@ -10,7 +10,6 @@ use crate::wal::bell::Alarm;
 use crate::wal::collect::{Ages, Collector, Marks, wants_snapshot};
 use crate::wal::gather::Gather;
 use crate::wal::lane::{Lane, LaneError};
-use crate::wal::segment::{FileKind, version_for};
 use crate::{clock, free_memory, limits, logging};
 use cluster::replication::Mark;
 use std::sync::Arc;
@@ -210,7 +209,6 @@ impl Writer {
             self.log.end_round();
         }
         while let Some(piece) = self.unsynced.get(self.written) {
-            self.lane.use_version(version_for(FileKind::Segment, &self.log.engine))?;
             let bytes = put(&mut self.lane, piece)?;
             piece.marks().iter().for_each(|mark| self.last.note(mark.group, mark.last));
             self.collector.wrote(clock::now().0);

@@ -34,18 +34,6 @@ impl SnapshotFile {
         Ok(SnapshotFile { file, header, buffer, base, filled, head })
     }
 
-    /// Changes the format version, which is known only when all groups have been written.
-    pub(super) fn set_version(&mut self, version: u32) -> io::Result<()> {
-        if self.base == 0 {
-            self.header.encode_version(FileKind::Snapshot, version, &mut self.buffer);
-        } else if version != segment::VERSION {
-            let mut block = AlignedBytes::zeroed(HEADER_BYTES);
-            self.header.encode_version(FileKind::Snapshot, version, &mut block);
-            self.file.write_at(&block, 0)?;
-        }
-        Ok(())
-    }
-
     /// Writes a frame with one record, whose payload consists of these parts. Returns its length.
     pub(super) fn put(&mut self, header: &Header, parts: &[&[u8]]) -> io::Result<u64> {
         let mut head = std::mem::take(&mut self.head);

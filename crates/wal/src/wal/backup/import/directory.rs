@@ -6,8 +6,9 @@ use super::sorter::Sorter;
 use crate::command::Time;
 use crate::engine::{WalkChunk, WalkStep};
 use crate::limits::SNAPSHOT_FRAME_BYTES;
+use crate::wal::backup::read::scan;
 use crate::wal::backup::restore::{NUMBER, check_place, fill};
-use crate::wal::backup::{BackupError, BackupFacts, end_marker, verify};
+use crate::wal::backup::{BackupError, BackupFacts, end_marker};
 use crate::wal::history::Record;
 use crate::wal::segment::{self, FileKind, HEADER_BYTES};
 use crate::wal::snapshot::chunk;
@@ -20,7 +21,6 @@ use cluster::record::{Header, Kind, Salt};
 use cluster::slot::{GROUPS, Group, Slot};
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Seek, Write};
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 /// Stands for a key without an expiry time.
@@ -96,12 +96,8 @@ impl DirectoryWriter {
         let restored = Some(fingerprint(identity.iter().copied()));
         fill(&self.path, Record { restored, ..Record::default() }, |path| {
             write_libraries(&self.path, &self.libraries).map_err(BackupError::io(&self.path))?;
-            let written = write_backup(path, &mut self.keys, refused);
-            let file = written.map_err(BackupError::io(path))?;
-            let facts = verify(path, seen)?;
-            let block = facts.snapshot_header(facts.header.number);
-            let synced = file.write_all_at(&block, 0).and_then(|()| file.sync_all());
-            synced.map(|()| facts).map_err(BackupError::io(path))
+            write_snapshot(path, &mut self.keys, refused).map_err(BackupError::io(path))?;
+            scan(path, FileKind::Snapshot, seen, &mut |_, _| Ok(()))
         })
     }
 }
@@ -120,14 +116,14 @@ fn write_libraries(directory: &Path, libraries: &[Vec<u8>]) -> io::Result<()> {
     file.sync_all()
 }
 
-fn write_backup(path: &Path, keys: &mut Sorter, refused: &mut Refused<'_>) -> io::Result<File> {
+fn write_snapshot(path: &Path, keys: &mut Sorter, refused: &mut Refused<'_>) -> io::Result<()> {
     let salt = Salt::new((clock::random_u64() as u32).max(1));
     let Some(salt) = salt else { unreachable!("the number is not 0") };
     let (file, now) = (BufWriter::new(folder::private_file().open(path)?), clock::now());
     let mut out = GroupWriter { file, salt, now, values: Database::new() };
     let mut block = vec![0; HEADER_BYTES];
     let header = segment::Header { salt, number: NUMBER, created_ms: now.0 };
-    header.encode_as(FileKind::Backup, &mut block);
+    header.encode_as(FileKind::Snapshot, &mut block);
     out.file.write_all(&block)?;
     out.values.engine.open_log();
     out.values.engine.count_only();
@@ -147,7 +143,7 @@ fn write_backup(path: &Path, keys: &mut Sorter, refused: &mut Refused<'_>) -> io
     }
     let end = end_marker(out.file.stream_position()?, salt);
     out.file.write_all(&end)?;
-    Ok(out.file.into_inner()?)
+    out.file.into_inner()?.sync_all()
 }
 
 /// Converts payloads to the records of a snapshot by passing them through an engine.
