@@ -1,5 +1,4 @@
-//! The part of the control state that needs protocol 9. It is encoded after the rest, and only if
-//! it is in use, so that older nodes can read all other states.
+//! The part of the control state that needs protocol 9. It is encoded after the rest.
 
 use super::settings::ExtendedSettings;
 use super::state::ControlState;
@@ -17,11 +16,6 @@ pub struct Extension {
 }
 
 impl ControlState {
-    /// Whether older nodes would misread this state.
-    pub fn is_extended(&self) -> bool {
-        self.settings.are_extended() || self.extension() != Extension::default()
-    }
-
     /// What must be stored beside the state.
     pub fn extension(&self) -> Extension {
         Extension {

@@ -11,8 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The part of the state that describes pinned databases. It is encoded after the rest, so that the
-/// state of a cluster without them looks as it did before they existed.
+/// The part of the state that describes pinned databases. It is encoded after the rest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PinnedState {
     groups: [GroupConfig; PINNED_DATABASES as usize],

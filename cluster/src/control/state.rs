@@ -38,8 +38,7 @@ pub struct ControlState {
     pub protocol: u16,
     /// How many times a group was recreated empty because no replica was left.
     pub groups_lost: u64,
-    /// Libraries of functions. Encoded apart from the state, so that the state of a cluster without
-    /// any looks as it did before there were libraries.
+    /// Libraries of functions. Encoded apart from the state.
     #[serde(skip)]
     pub functions: Arc<Functions>,
     /// The users. Encoded apart from the state, like the libraries.

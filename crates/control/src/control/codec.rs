@@ -5,27 +5,14 @@ use crate::limits::CONTROL_MESSAGE_BYTES_MAX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Format version: the first byte of everything encoded. Increase it whenever the form of an
-/// encoded type changes, because bincode does not describe types.
-pub(super) const FORMAT: u8 = 3;
-/// Format version of what contains libraries of functions, which older versions do not know. The
-/// rest has not changed.
-pub(super) const FORMAT_FUNCTIONS: u8 = 4;
-/// Format version of what mentions pinned databases.
-pub(super) const FORMAT_DATABASES: u8 = 5;
-/// Format version of what contains users.
-pub(super) const FORMAT_USERS: u8 = 6;
-/// Format version of what needs protocol 9.
-pub(super) const FORMAT_EXTENDED: u8 = 7;
-/// Format version of what contains a history.
-pub(super) const FORMAT_HISTORY: u8 = 8;
-/// Format version of what contains shared settings.
-pub(super) const FORMAT_SHARED: u8 = 9;
-/// Format version of what contains a pairing with another cluster.
-pub(super) const FORMAT_PAIRING: u8 = 10;
-/// Format version of what contains search indexes.
-pub(super) const FORMAT_INDEXES: u8 = 11;
-const FORMAT_LATEST: u8 = FORMAT_INDEXES;
+/// The format version of the Raft store, including snapshots that are sent to other nodes. It is
+/// the first byte of every stored value. Increase it whenever the form of a stored type changes,
+/// because bincode does not describe types.
+pub(super) const STORE_FORMAT: u8 = 11;
+/// The first byte of every message. The cluster's message version decides which messages exist.
+const MESSAGE_FORMAT: u8 = 3;
+/// The oldest format version that is read. Since then, only the layout of snapshots has changed.
+const FORMAT_MIN: u8 = 3;
 
 /// Why bytes cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,7 +21,7 @@ pub(super) enum CodecError {
     #[error("empty input")]
     Empty,
     /// They have this format, which another version wrote.
-    #[error("unsupported format {0}: this version reads up to {FORMAT_LATEST}")]
+    #[error("unsupported format {0}: this version reads up to {STORE_FORMAT}")]
     Format(u8),
     /// They exceed the limit.
     #[error("{0} bytes exceed the limit of {CONTROL_MESSAGE_BYTES_MAX}")]
@@ -44,19 +31,23 @@ pub(super) enum CodecError {
     Bad(String),
 }
 
-/// Encodes a value.
+/// Encodes a message to another node.
 ///
 /// # Errors
-/// When they would be more than [`CONTROL_MESSAGE_BYTES_MAX`].
+/// When the result would be longer than [`CONTROL_MESSAGE_BYTES_MAX`].
 pub(super) fn encode<T: Serialize>(thing: &T) -> Result<Vec<u8>, CodecError> {
-    encode_as(FORMAT, thing)
+    encode_as(MESSAGE_FORMAT, thing)
 }
 
-/// Encodes a value in this format.
+/// Encodes a value for the Raft store.
 ///
 /// # Errors
 /// As [`encode`].
-pub(super) fn encode_as<T: Serialize>(format: u8, thing: &T) -> Result<Vec<u8>, CodecError> {
+pub(super) fn encode_stored<T: Serialize>(thing: &T) -> Result<Vec<u8>, CodecError> {
+    encode_as(STORE_FORMAT, thing)
+}
+
+fn encode_as<T: Serialize>(format: u8, thing: &T) -> Result<Vec<u8>, CodecError> {
     let mut out = vec![format];
     let written =
         bincode::serde::encode_into_std_write(thing, &mut out, bincode::config::standard());
@@ -74,7 +65,7 @@ pub(super) fn encode_as<T: Serialize>(format: u8, thing: &T) -> Result<Vec<u8>, 
 /// When they are of another format, too many, not such a thing, or more than one.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (&format, body) = bytes.split_first().ok_or(CodecError::Empty)?;
-    if !(FORMAT..=FORMAT_LATEST).contains(&format) {
+    if !(FORMAT_MIN..=STORE_FORMAT).contains(&format) {
         return Err(CodecError::Format(format));
     }
     if bytes.len() > CONTROL_MESSAGE_BYTES_MAX {

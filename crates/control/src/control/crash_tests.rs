@@ -149,7 +149,7 @@ impl Follower {
             last_membership: Stored::new(Some(id(1, 0)), members),
             snapshot_id: "1-2000".into(),
         };
-        let data = codec::encode(&ControlState::default()).unwrap();
+        let data = super::snapshot::encode(&ControlState::default()).unwrap();
         let vote = Vote::new_committed(1, 7);
         let request = InstallSnapshotRequest { vote, meta, offset: 0, data, done: true };
         self.0.install_snapshot(request).await.expect("an answer");
@@ -235,7 +235,7 @@ fn a_log_that_was_cut_before_its_snapshot_was_stored_is_found() {
     let dir = tempfile::tempdir().unwrap();
     block(async {
         let (disk, _, thread) = Disk::open(folder(dir.path()), 7).unwrap();
-        let purged = codec::encode(&id(1, 511)).unwrap();
+        let purged = codec::encode_stored(&id(1, 511)).unwrap();
         disk.write(vec![Write::Put(Row::Purged, purged), Write::CutThrough(511)]).await.unwrap();
         drop(disk);
         thread.join().unwrap();

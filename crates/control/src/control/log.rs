@@ -149,7 +149,7 @@ impl Log {
     }
 
     async fn cut(&self, through: LogId) -> io::Result<()> {
-        let purged = codec::encode(&through).map_err(io::Error::other)?;
+        let purged = codec::encode_stored(&through).map_err(io::Error::other)?;
         let put = Write::Put(Row::Purged, purged);
         self.disk.write(vec![put, Write::CutThrough(through.index)]).await
     }
@@ -234,8 +234,7 @@ impl RaftLogStorage<Group> for Log {
         {
             let mut kept = self.kept.lock();
             for entry in entries {
-                let encoded = codec::encode_as(format_of(&entry), &entry)
-                    .map_err(|e| failed(ErrorSubject::Log(entry.log_id), io::Error::other(e)))?;
+                let encoded = bytes(&entry, ErrorSubject::Log(entry.log_id))?;
                 writes.push(Write::Entry(entry.log_id.index, encoded));
                 kept.entries.insert(entry.log_id.index, entry);
             }
@@ -279,24 +278,6 @@ fn text_bytes(entry: &Entry) -> usize {
     }
 }
 
-fn format_of(entry: &Entry) -> u8 {
-    match &entry.payload {
-        EntryPayload::Normal(ControlCommand::Functions { .. }) => codec::FORMAT_FUNCTIONS,
-        EntryPayload::Normal(ControlCommand::Users { .. }) => codec::FORMAT_USERS,
-        EntryPayload::Normal(ControlCommand::Found(_)) => codec::FORMAT_HISTORY,
-        EntryPayload::Normal(ControlCommand::Configure { .. }) => codec::FORMAT_SHARED,
-        EntryPayload::Normal(ControlCommand::Pair(_)) => codec::FORMAT_PAIRING,
-        EntryPayload::Normal(ControlCommand::Indexes { .. } | ControlCommand::FoundIndexed(..)) => {
-            codec::FORMAT_INDEXES
-        }
-        EntryPayload::Normal(command) if command.is_extended() => codec::FORMAT_EXTENDED,
-        EntryPayload::Normal(command) if command.mentions_databases() => codec::FORMAT_DATABASES,
-        EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => {
-            codec::FORMAT
-        }
-    }
-}
-
 /// Encodes data for the disk. All of it comes from this node or passed a decoder with the same
 /// limit, so an error is as serious as one of the disk.
 #[expect(clippy::result_large_err, reason = "the error is openraft's")]
@@ -304,7 +285,7 @@ pub(super) fn bytes<T: Serialize>(
     thing: &T,
     subject: ErrorSubject<u64>,
 ) -> Result<Vec<u8>, StorageError> {
-    codec::encode(thing).map_err(|e| failed(subject, io::Error::other(e)))
+    codec::encode_stored(thing).map_err(|e| failed(subject, io::Error::other(e)))
 }
 
 /// Creates an error that ends this run of the Raft group.

@@ -4,12 +4,12 @@
 use super::codec::{self, CodecError};
 use super::disk::StoredState;
 use super::log::{Log, bytes, failed};
+use super::snapshot;
 use super::types::{
     Answer, Entry, Group, LogId, Membership, Snapshot, SnapshotMeta, StorageError, node,
 };
-use cluster::control::{ControlState, Functions, Indexes, SharedSettings};
+use cluster::control::ControlState;
 use cluster::node::NodeId;
-use cluster::standby::Pairing;
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, ErrorSubject, OptionalSend, RaftSnapshotBuilder};
 use serde::{Deserialize, Serialize};
@@ -95,7 +95,7 @@ impl Machine {
 impl Stored {
     fn applied(&self) -> Result<Applied, CodecError> {
         Ok(Applied {
-            state: Arc::new(decoded(&self.state)?),
+            state: Arc::new(snapshot::decode(&self.state)?),
             last: self.meta.last_log_id,
             membership: self.meta.last_membership.clone(),
         })
@@ -174,108 +174,12 @@ impl RaftSnapshotBuilder<Group> for Builder {
             snapshot_id: format!("{}-{at}", last.map_or(0, |last| last.leader_id.term)),
         };
         let subject = ErrorSubject::Snapshot(Some(meta.signature()));
-        let state = encoded(state).map_err(|e| failed(subject, io::Error::other(e)))?;
+        let state = snapshot::encode(state).map_err(|e| failed(subject, io::Error::other(e)))?;
         let stored = Stored { meta, state };
         let snapshot = stored.snapshot();
         store(&self.log, &self.snapshot, stored).await?;
         Ok(snapshot)
     }
-}
-
-/// Encodes a state in the oldest format that can hold it. Function libraries, pinned databases and
-/// users follow the rest.
-pub(super) fn encoded(state: &ControlState) -> Result<Vec<u8>, CodecError> {
-    match (&*state.functions, state.pinned_state()) {
-        (functions, pinned)
-            if state.is_extended()
-                || state.stored_history.is_some()
-                || state.shared.version > 0
-                || state.indexes.version > 0
-                || state.pairing.version > 0 =>
-        {
-            let parts = (state, functions, pinned, &*state.users, state.extension());
-            match &state.stored_history {
-                history if state.indexes.version > 0 => {
-                    let all = (parts, history, &*state.shared, state.pairing, &*state.indexes);
-                    codec::encode_as(codec::FORMAT_INDEXES, &all)
-                }
-                history if state.pairing.version > 0 => {
-                    let all = (parts, history, &*state.shared, state.pairing);
-                    codec::encode_as(codec::FORMAT_PAIRING, &all)
-                }
-                history if state.shared.version > 0 => {
-                    codec::encode_as(codec::FORMAT_SHARED, &(parts, history, &*state.shared))
-                }
-                Some(history) => codec::encode_as(codec::FORMAT_HISTORY, &(parts, history)),
-                None => codec::encode_as(codec::FORMAT_EXTENDED, &parts),
-            }
-        }
-        (functions, pinned) if state.users.version > 0 => {
-            codec::encode_as(codec::FORMAT_USERS, &(state, functions, pinned, &*state.users))
-        }
-        (Functions { version: 0, .. }, None) => codec::encode(state),
-        (functions, None) => codec::encode_as(codec::FORMAT_FUNCTIONS, &(state, functions)),
-        (functions, Some(pinned)) => {
-            codec::encode_as(codec::FORMAT_DATABASES, &(state, functions, pinned))
-        }
-    }
-}
-
-pub(super) fn decoded(bytes: &[u8]) -> Result<ControlState, CodecError> {
-    let (mut state, functions): (ControlState, Functions) = match bytes.first() {
-        Some(&codec::FORMAT_FUNCTIONS) => codec::decode(bytes)?,
-        Some(&codec::FORMAT_DATABASES) => {
-            let (mut state, functions, pinned) = codec::decode::<(ControlState, _, _)>(bytes)?;
-            state.restore_pinned(pinned);
-            (state, functions)
-        }
-        Some(&codec::FORMAT_USERS) => {
-            let (mut state, functions, pinned, users) =
-                codec::decode::<(ControlState, _, Option<_>, _)>(bytes)?;
-            if let Some(pinned) = pinned {
-                state.restore_pinned(pinned);
-            }
-            state.users = Arc::new(users);
-            (state, functions)
-        }
-        Some(&format @ codec::FORMAT_EXTENDED..=codec::FORMAT_INDEXES) => {
-            let (none, mut pairing) = (SharedSettings::default(), Pairing::default());
-            let mut indexes = Indexes::default();
-            let (parts, history, shared) = match format {
-                codec::FORMAT_EXTENDED => (codec::decode(bytes)?, None, none),
-                codec::FORMAT_HISTORY => {
-                    codec::decode(bytes).map(|(parts, history)| (parts, Some(history), none))?
-                }
-                codec::FORMAT_SHARED => codec::decode(bytes)?,
-                codec::FORMAT_PAIRING => {
-                    let (parts, history, shared, stored) = codec::decode(bytes)?;
-                    pairing = stored;
-                    (parts, history, shared)
-                }
-                _ => {
-                    let (parts, history, shared);
-                    (parts, history, shared, pairing, indexes) = codec::decode(bytes)?;
-                    (parts, history, shared)
-                }
-            };
-            let (mut state, functions, pinned, users, extension): (
-                ControlState,
-                _,
-                Option<_>,
-                _,
-                _,
-            ) = parts;
-            (state.stored_history, state.pairing) = (history, pairing);
-            (state.shared, state.indexes) = (Arc::new(shared), Arc::new(indexes));
-            pinned.into_iter().for_each(|pinned| state.restore_pinned(pinned));
-            state.users = Arc::new(users);
-            state.restore_extension(extension);
-            (state, functions)
-        }
-        _ => return codec::decode(bytes),
-    };
-    state.functions = Arc::new(functions);
-    Ok(state)
 }
 
 /// Keeps a snapshot, unless a later one is kept already: the log begins after the latest one.

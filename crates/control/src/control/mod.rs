@@ -40,6 +40,7 @@ mod removed;
 mod run;
 mod runtime;
 mod setback;
+mod snapshot;
 #[cfg(test)]
 mod store_tests;
 pub mod transport;

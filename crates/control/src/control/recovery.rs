@@ -5,10 +5,10 @@
 //! the whole recovery: Raft sends the snapshot to the others, and the planner chooses more voters.
 
 use super::core::{Core, encoded};
-use super::machine;
 use super::message::{AskPositions, Kind, Positions};
 use super::positions::Answer;
 use super::pulse::now;
+use super::snapshot;
 use super::types::{LogId, MemberStore, Membership, Snapshot, SnapshotMeta, Vote};
 use crate::limits::{
     CONTROL_WRITE_MS_MAX, RECOVERY_FORWARDS_MAX, RECOVERY_MS_MAX, RECOVERY_READS_MAX,
@@ -202,7 +202,7 @@ impl Core {
             last_membership: Membership::new(last_log_id, members),
             snapshot_id: format!("{term}-{index}"),
         };
-        let bytes = machine::encoded(state).map_err(|error| error.to_string())?;
+        let bytes = snapshot::encode(state).map_err(|error| error.to_string())?;
         let snapshot = Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) };
         self.heard_raft();
         let installed = raft.install_full_snapshot(vote, snapshot).await;

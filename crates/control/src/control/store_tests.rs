@@ -4,7 +4,8 @@
 use super::codec;
 use super::disk::{Disk, DiskError, StoreLocation, StoredState};
 use super::log::Log;
-use super::machine::{Applied, Machine, Watcher, decoded, encoded};
+use super::machine::{Applied, Machine, Watcher};
+use super::snapshot;
 use super::types::{Entry, Group, LogId, MemberStore, StorageError, Vote};
 use cluster::control::{
     ControlCommand, ControlState, FUNCTIONS_CHANGE_BYTES_MAX, Functions, FunctionsChange,
@@ -166,7 +167,7 @@ fn what_is_damaged_is_refused_and_not_forgotten() {
     let (disk, _, _) = Disk::open(StoreLocation::Memory, 7).unwrap();
     let held = StoredState { vote: Some(vec![1]), ..StoredState::default() };
     assert!(Log::new(disk.clone(), &held).is_err());
-    let hole = [1, 3].map(|index| (index, codec::encode(&entry(index)).unwrap()));
+    let hole = [1, 3].map(|index| (index, codec::encode_stored(&entry(index)).unwrap()));
     let held = StoredState { log: hole.to_vec(), ..StoredState::default() };
     assert!(!Log::new(disk, &held).unwrap().join(Some(id(1, 0))), "entry 2 is missing");
 }
@@ -228,54 +229,86 @@ fn a_full_disk_acknowledges_nothing_any_more() {
 #[test]
 fn stored_bytes_do_not_change() {
     let hex = |bytes: Vec<u8>| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
-    let of_vote = hex(codec::encode(&Vote::new_committed(300, 7)).unwrap());
-    assert_eq!(of_vote, "03fb2c010701");
+    let of_vote = hex(codec::encode_stored(&Vote::new_committed(300, 7)).unwrap());
+    assert_eq!(of_vote, "0bfb2c010701");
     let mut blank = entry(5);
     blank.payload = openraft::EntryPayload::Blank;
-    assert_eq!(hex(codec::encode(&blank).unwrap()), "0301070500");
+    assert_eq!(hex(codec::encode_stored(&blank).unwrap()), "0b01070500");
     let mut phase = Entry::from_app_data(ControlCommand::SetPhase {
         node: NodeId::new(2).unwrap(),
         phase: Phase::Draining,
         at: None,
     });
     phase.log_id = id(2, 6);
-    assert_eq!(hex(codec::encode(&phase).unwrap()), "0302070601030202".to_owned() + "00");
-    // As commit dead436 wrote it, until there are libraries.
-    let state = ControlState::blank();
-    assert_eq!(encoded(&state).unwrap(), codec::encode(&state).unwrap());
+    assert_eq!(hex(codec::encode_stored(&phase).unwrap()), "0b02070601030202".to_owned() + "00");
     let nodes = BTreeMap::from([(1, MemberStore { store: 9 }), (2, MemberStore { store: 8 })]);
     let members: Membership<u64, MemberStore> = Membership::new(vec![BTreeSet::from([1])], nodes);
     let mut membership = blank;
     membership.payload = openraft::EntryPayload::Membership(members);
-    assert_eq!(hex(codec::encode(&membership).unwrap()), "03010705020101010201090208");
+    assert_eq!(hex(codec::encode_stored(&membership).unwrap()), "0b010705020101010201090208");
 }
 
-#[test]
-fn libraries_of_functions_have_a_format_of_their_own() {
-    let source = Source(b"code".as_slice().into());
-    let change = FunctionsChange::from([("old".into(), None), ("new".into(), Some(source))]);
-    let mut changed = Entry::from_app_data(ControlCommand::Functions { at: 3, change });
-    changed.log_id = id(1, 5);
+/// Decodes a snapshot of this format version, and checks that the current version loses nothing of
+/// its state.
+#[track_caller]
+fn stored_state(format: u8, bytes: &[u8]) -> ControlState {
+    let state = snapshot::decode(bytes).unwrap();
+    let written = snapshot::encode(&state).unwrap();
+    assert_eq!((bytes[0], written[0]), (format, 11));
+    assert_eq!(snapshot::decode(&written).unwrap(), state);
+    state
+}
+
+/// Like [`stored_state`], for a file in `tests/data`.
+#[track_caller]
+fn sample(format: u8) -> ControlState {
+    let path = format!("{}/tests/data/control_state_{format}.bin", env!("CARGO_MANIFEST_DIR"));
+    stored_state(format, &std::fs::read(path).unwrap())
+}
+
+/// Checks that these bytes are read as entry 5 with this command, and that the entry is written
+/// with the same bytes after the current format version.
+#[track_caller]
+fn check_entry(command: ControlCommand, stored: &[u8]) {
+    let mut entry = Entry::from_app_data(command);
+    entry.log_id = id(1, 5);
     let dir = tempfile::tempdir().unwrap();
     block(async {
         let mut open = Open::at(folder(dir.path()));
-        open.log.blocking_append([changed.clone()]).await.unwrap();
+        open.log.blocking_append([entry.clone()]).await.unwrap();
         open.close();
     });
-    let (disk, held, _) = Disk::open(folder(dir.path()), 7).unwrap();
-    assert_eq!(
-        held.log,
-        [(5, b"\x04\x01\x07\x05\x01\x09\x03\x02\x03new\x01\x04code\x03old\0".to_vec())]
-    );
+    let (disk, mut held, _) = Disk::open(folder(dir.path()), 7).unwrap();
+    assert_eq!(held.log, [(5, [&[11], &stored[1..]].concat())]);
+    held.log = vec![(5, stored.to_vec())];
     let mut log = Log::new(disk, &held).unwrap();
-    assert_eq!(block(log.try_get_log_entries(..)).unwrap(), [changed]);
+    assert_eq!(block(log.try_get_log_entries(..)).unwrap(), [entry]);
+}
+
+#[test]
+fn formats_3_and_4_are_read_with_their_function_libraries() {
+    let source = Source(b"code".as_slice().into());
+    let change =
+        FunctionsChange::from([("old".into(), None), ("new".into(), Some(source.clone()))]);
+    check_entry(
+        ControlCommand::Functions { at: 3, change },
+        b"\x04\x01\x07\x05\x01\x09\x03\x02\x03new\x01\x04code\x03old\0",
+    );
     let mut state = ControlState::blank();
-    let libraries = BTreeMap::from([("new".into(), Source(b"code".as_slice().into()))]);
+    let body = codec::encode_stored(&state).unwrap().split_off(1);
+    assert_eq!(stored_state(3, &[&[3], &body[..]].concat()), state);
+    let libraries = BTreeMap::from([("new".into(), source)]);
     state.functions = Arc::new(Functions { version: 4, libraries });
-    let bytes = encoded(&state).unwrap();
-    assert_eq!(bytes[0], 4, "older versions refuse it by its format");
-    assert!(bytes.ends_with(b"\x04\x01\x03new\x04code"));
-    assert_eq!(decoded(&bytes).unwrap(), state);
+    assert_eq!(stored_state(4, &[&[4], &body[..], b"\x04\x01\x03new\x04code"].concat()), state);
+}
+
+#[test]
+fn snapshot_of_an_unknown_format_is_refused() {
+    let mut bytes = snapshot::encode(&ControlState::blank()).unwrap();
+    for format in [2, 12] {
+        bytes[0] = format;
+        assert_eq!(snapshot::decode(&bytes), Err(codec::CodecError::Format(format)));
+    }
 }
 
 /// The settings with which the stored states were formed.
@@ -284,7 +317,7 @@ fn stored_settings() -> Settings {
 }
 
 #[test]
-fn old_state_and_log_with_pinned_databases_keep_their_format() {
+fn format_5_is_read_with_its_pinned_databases() {
     let node = |number| NodeId::new(number).unwrap();
     let protocol = Protocols { min: 1, max: DATABASES_PROTOCOL };
     let nodes = (1..=2).map(|n| Registration { protocol, ..Registration::current(node(n), n) });
@@ -294,25 +327,12 @@ fn old_state_and_log_with_pinned_databases_keep_their_format() {
     let group = cluster::slot::Group::from_number(1026).unwrap();
     let place = ControlCommand::PlaceDatabase { group, primary: Some(node(2)) };
     state.apply(&place);
-    let stored = include_bytes!("../../tests/data/control_state_5.bin");
-    assert_eq!(stored[0], 5, "older versions refuse it by its format");
-    assert_eq!(decoded(stored).unwrap(), state);
-    assert_eq!(encoded(&state).unwrap(), stored);
-
-    let mut placed = Entry::from_app_data(place);
-    placed.log_id = id(1, 5);
-    let dir = tempfile::tempdir().unwrap();
-    block(async {
-        let mut open = Open::at(folder(dir.path()));
-        open.log.blocking_append([placed]).await.unwrap();
-        open.close();
-    });
-    let (_, held, _) = Disk::open(folder(dir.path()), 7).unwrap();
-    assert_eq!(held.log, [(5, b"\x05\x01\x07\x05\x01\x0b\xfb\x02\x04\x01\x02".to_vec())]);
+    assert_eq!(sample(5), state);
+    check_entry(place, b"\x05\x01\x07\x05\x01\x0b\xfb\x02\x04\x01\x02");
 }
 
 #[test]
-fn old_state_with_users_keeps_its_format() {
+fn format_6_is_read_with_its_users() {
     let protocol = Protocols { min: 1, max: USERS_PROTOCOL };
     let nodes =
         vec![Registration { protocol, ..Registration::current(NodeId::new(1).unwrap(), 1) }];
@@ -322,59 +342,44 @@ fn old_state_with_users_keeps_its_format() {
         settings: stored_settings(),
         nodes,
     });
-    assert_eq!(encoded(&state).unwrap()[0], 5, "a cluster without users keeps its format");
     let rules = BTreeMap::from([("app".into(), Some(Rules("on +get".into())))]);
     let change = UsersChange { rules, login_key: Some(LoginKey([9; 32])) };
     state.apply(&ControlCommand::Users { at: 0, change });
-    let stored = include_bytes!("../../tests/data/control_state_6.bin");
-    assert_eq!(stored[0], 6, "older versions refuse it by its format");
-    assert_eq!(decoded(stored).unwrap(), state);
-    assert_eq!(encoded(&state).unwrap(), stored);
+    assert_eq!(sample(6), state);
 }
 
 #[test]
-fn extended_settings_and_weights_keep_their_format() {
-    let mut state = decoded(include_bytes!("../../tests/data/control_state_6.bin")).unwrap();
+fn format_7_is_read_with_its_extended_settings_and_weights() {
+    let mut state = sample(6);
     let member = state.member(state.voters().next().unwrap()).unwrap();
     state.apply(&ControlCommand::Weight(member.node, 2));
     state.apply(&ControlCommand::Stopped(member));
     state.settings.extended.min_isr = 3;
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control_state_7.bin");
-    let stored = std::fs::read(path).unwrap();
-    assert_eq!((stored[0], state.weight(member.node)), (7, 2));
-    assert_eq!(decoded(&stored).unwrap(), state);
-    assert_eq!(encoded(&state).unwrap(), stored);
+    assert_eq!(state.weight(member.node), 2);
+    assert_eq!(sample(7), state);
 }
 
 #[test]
-fn history_has_a_format_of_its_own() {
-    let older = decoded(include_bytes!("../../tests/data/control_state_7.bin")).unwrap();
-    let stored = include_bytes!("../../tests/data/control_state_8.bin");
-    let mut state = decoded(stored).unwrap();
-    assert_eq!((stored[0], state.history().unwrap().id.number()), (8, 77));
-    assert_eq!(encoded(&state).unwrap(), stored);
+fn format_8_is_read_with_its_history() {
+    let mut state = sample(8);
+    assert_eq!(state.history().unwrap().id.number(), 77);
     state.stored_history = None;
-    assert_eq!(state, older);
+    assert_eq!(state, sample(7));
 }
 
 #[test]
-fn shared_settings_have_a_format_of_their_own() {
-    let older = decoded(include_bytes!("../../tests/data/control_state_8.bin")).unwrap();
-    let stored = include_bytes!("../../tests/data/control_state_9.bin");
-    let mut state = decoded(stored).unwrap();
+fn format_9_is_read_with_its_shared_settings() {
+    let (older, mut state) = (sample(8), sample(9));
     let values = BTreeMap::from([("memory.policy".to_owned(), "noeviction".to_owned())]);
-    assert_eq!((stored[0], state.shared.values()), (9, values));
+    assert_eq!(state.shared.values(), values);
     assert!(state.shared.is_set_since("slowlog.max_len", 1));
-    assert_eq!(encoded(&state).unwrap(), stored);
-    state.stored_history = None;
-    assert_eq!(decoded(&encoded(&state).unwrap()).unwrap(), state);
-    (state.stored_history, state.shared) = (older.stored_history.clone(), older.shared.clone());
+    state.shared = older.shared.clone();
     assert_eq!(state, older);
 }
 
 #[test]
-fn a_pairing_has_a_format_of_its_own() {
-    let mut state = decoded(include_bytes!("../../tests/data/control_state_9.bin")).unwrap();
+fn format_10_is_read_with_its_pairing() {
+    let mut state = sample(9);
     state.pairing = cluster::standby::Pairing {
         version: 2,
         role: cluster::standby::Role::Draining { id: 3, timeout_ms: 4 },
@@ -384,35 +389,25 @@ fn a_pairing_has_a_format_of_its_own() {
         accepted_losses: 8,
         flush: cluster::database::DatabaseSet::ALL,
     };
-    let stored = include_bytes!("../../tests/data/control_state_10.bin");
-    assert_eq!((stored[0], decoded(stored).unwrap()), (10, state.clone()));
-    assert_eq!(encoded(&state).unwrap(), stored);
+    assert_eq!(sample(10), state);
 }
 
 #[test]
-fn search_indexes_have_a_format_of_their_own() {
-    let mut state = decoded(include_bytes!("../../tests/data/control_state_10.bin")).unwrap();
+fn format_11_is_read_and_written_with_its_search_indexes() {
+    let mut state = sample(10);
     let name = |name: &str| (cluster::database::Database::STANDALONE, name.into());
     let change = IndexesChange::from([
         (name("a"), Some(IndexEntry::Alias("i".into()))),
         (name("i"), Some(IndexEntry::Definition(Source(b"text".as_slice().into())))),
     ]);
     state.indexes = Arc::new(state.indexes.with(&change).unwrap());
+    assert_eq!(sample(11), state);
     let stored = include_bytes!("../../tests/data/control_state_11.bin");
-    assert_eq!((stored[0], decoded(stored).unwrap()), (11, state.clone()));
-    assert_eq!(encoded(&state).unwrap(), stored);
-
-    let mut entry = Entry::from_app_data(ControlCommand::Indexes { at: 3, change });
-    entry.log_id = id(1, 5);
-    let dir = tempfile::tempdir().unwrap();
-    block(async {
-        let mut open = Open::at(folder(dir.path()));
-        open.log.blocking_append([entry]).await.unwrap();
-        open.close();
-    });
-    let (_, held, _) = Disk::open(folder(dir.path()), 7).unwrap();
-    let bytes = b"\x0b\x01\x07\x05\x01\x14\x03\x02\x10\x01a\x01\x01\x01i\x10\x01i\x01\x00\x04text";
-    assert_eq!(held.log, [(5, bytes.to_vec())]);
+    assert_eq!(snapshot::encode(&state).unwrap(), stored);
+    check_entry(
+        ControlCommand::Indexes { at: 3, change },
+        b"\x0b\x01\x07\x05\x01\x14\x03\x02\x10\x01a\x01\x01\x01i\x10\x01i\x01\x00\x04text",
+    );
 }
 
 #[test]
