@@ -267,7 +267,6 @@ pub(super) fn apply_one(
         }
         return Ok(());
     };
-    store.formats.observe(effect);
     store.replaying(|store| match *effect {
         Effect::Set { value, deadline, .. } => {
             let value = large.map_or(Value::Slice(value), Value::Shared);

@@ -33,7 +33,6 @@ impl Engine {
             log: self.log.clone(),
             watches: self.watches.clone(),
             listeners: self.listeners.clone(),
-            formats: self.formats.clone(),
         };
         Database::pinned().map(handle).collect()
     }

@@ -78,14 +78,6 @@ pub(super) struct LogShared {
     has_restarted: Box<[AtomicBool]>,
     /// For each group, whether it has only a part of a copy from another cluster.
     pub(super) is_copying: Box<[AtomicBool]>,
-    /// Whether any group has had a position in another cluster's log since the node started.
-    pub(super) has_upstreams: AtomicBool,
-    /// See [`Engine::log_whole_values`].
-    whole_values: AtomicBool,
-    /// See [`Engine::allow_short_effects`].
-    allows_short_effects: AtomicBool,
-    /// See [`Engine::has_short_effects`].
-    has_short_effects: AtomicBool,
     /// Called when there are records to collect after there were none.
     nudge: OnceLock<Nudge>,
     /// The same for the thread that writes them to disk.
@@ -127,10 +119,6 @@ impl LogShared {
             restarts: Group::with_pinned().map(|_| AtomicU32::new(0)).collect(),
             has_restarted: Group::with_pinned().map(|_| AtomicBool::new(false)).collect(),
             is_copying: Group::with_pinned().map(|_| AtomicBool::new(false)).collect(),
-            has_upstreams: AtomicBool::new(false),
-            whole_values: AtomicBool::new(false),
-            allows_short_effects: AtomicBool::new(true),
-            has_short_effects: AtomicBool::new(false),
             nudge: OnceLock::new(),
             writer: OnceLock::new(),
         }
@@ -174,21 +162,6 @@ impl LogShared {
         let counted = if is_behind { bytes } else { bytes.min(LOG_POSTPONED_BYTES) };
         self.add(1, counted);
         counted
-    }
-
-    pub(super) fn needs_whole_values(&self) -> bool {
-        self.whole_values.load(Ordering::Acquire)
-    }
-
-    pub(super) fn allows_short_effects(&self) -> bool {
-        self.allows_short_effects.load(Ordering::Acquire)
-    }
-
-    /// A record with a short effect is about to enter the log.
-    pub(super) fn note_short_effect(&self) {
-        if !self.has_short_effects.load(Ordering::Acquire) {
-            self.has_short_effects.store(true, Ordering::Release);
-        }
     }
 
     pub(super) fn mark_joined(&self, shard: usize) {
@@ -468,25 +441,6 @@ impl Engine {
             let merges = databases.contains(guard.store().database());
             guard.store().journal().into_iter().for_each(|it| it.merges_commands = merges);
         }
-    }
-
-    /// Sets whether records carry whole values instead of the effects Patch and Copy, which nodes
-    /// of older versions do not know.
-    pub fn log_whole_values(&self, is_needed: bool) {
-        self.log.whole_values.store(is_needed, Ordering::Release);
-    }
-
-    /// Sets whether new records may contain short effects. They may at first, so a node must call
-    /// this before it serves clients beside nodes that cannot read them.
-    #[doc(hidden)]
-    pub fn allow_short_effects(&self, is_allowed: bool) {
-        self.log.allows_short_effects.store(is_allowed, Ordering::Release);
-    }
-
-    /// Whether any record since the node started has had a short effect.
-    #[doc(hidden)]
-    pub fn has_short_effects(&self) -> bool {
-        self.log.has_short_effects.load(Ordering::Acquire)
     }
 
     /// Whether there are records to collect.

@@ -8,12 +8,10 @@ mod ceiling;
 mod client_memory;
 mod compaction;
 mod databases;
-mod deprecated;
 mod division;
 mod execute;
 mod export;
 mod extents;
-mod formats;
 mod full;
 mod glob;
 mod guards;
@@ -57,8 +55,6 @@ pub use apply::{ApplyError, Payload, Refused};
 pub use client_memory::{Charge, ClientMemory, ClientTable};
 #[doc(hidden)]
 pub use compaction::Compaction;
-#[allow(deprecated, reason = "exported for programs that still use it")]
-pub use deprecated::Landing;
 pub use execute::Access;
 pub use extents::BigBuffer;
 #[doc(hidden)]
@@ -192,7 +188,6 @@ pub struct Engine {
     log: Arc<LogShared>,
     watches: Arc<watch::Watches>,
     listeners: Arc<listen::Listeners>,
-    formats: Arc<formats::Formats>,
 }
 
 /// The node's limits, other than those of the pool.
@@ -233,7 +228,7 @@ impl Engine {
                 ShardCell(Mutex::new(Shard { store }))
             })
             .collect();
-        let SharedParts { arena, extents, listeners, pool, formats } = shared;
+        let SharedParts { arena, extents, listeners, pool } = shared;
         let mut engine = Engine {
             database: Database::SPREAD,
             pinned: Box::default(),
@@ -253,7 +248,6 @@ impl Engine {
             log: Arc::new(LogShared::new(layout.all().len())),
             watches: Arc::new(watch::Watches::new(HashSeed::new(options.hash_seed))),
             listeners,
-            formats,
         };
         engine.pinned = engine.pinned_handles();
         Database::all()

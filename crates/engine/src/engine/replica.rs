@@ -314,11 +314,6 @@ impl Engine {
             let bad = |error| FollowError::Payload(ApplyError::Effect(error));
             let effect = Effect::decode(&mut rest).map_err(bad)?;
             let key = self.key_of_effect(&effect, group).map_err(FollowError::Payload)?;
-            if effect.is_short() {
-                // The payload goes into this node's log as it is.
-                self.log.note_short_effect();
-            }
-            self.formats.observe(&effect);
             let large = match effect {
                 Effect::Set { value, .. } | Effect::SetWith { value, .. }
                     if value.len() >= SHARED_VALUE_BYTES_MIN =>

@@ -65,11 +65,6 @@ impl Engine {
         self.log.is_copying[usize::from(group.number())].load(Ordering::Acquire)
     }
 
-    /// Whether records and walks may contain [`Effect::Upstream`].
-    pub fn has_upstreams(&self) -> bool {
-        self.log.has_upstreams.load(Ordering::Acquire)
-    }
-
     /// The state of each of these groups that this node leads. Skips the shards that a long command
     /// holds.
     pub fn group_states(&self, groups: &GroupSet) -> Vec<GroupState> {

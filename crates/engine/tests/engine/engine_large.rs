@@ -56,6 +56,11 @@ pub(crate) fn records(engine: &Engine) -> Vec<(Header, Bytes)> {
     all
 }
 
+/// Whether the payload of a record has an effect for which [`Effect::is_short`] holds.
+pub(crate) fn has_short_effect(mut payload: &[u8]) -> bool {
+    std::iter::from_fn(|| Effect::decode(&mut payload).ok()).any(|effect| effect.is_short())
+}
+
 pub(crate) fn logged_bytes(engine: &Engine) -> usize {
     records(engine).iter().map(|(_, payload)| payload.len()).sum()
 }
@@ -169,17 +174,16 @@ fn log_replicas_and_walks_give_the_same_items() {
         if seed % 2 == 1 {
             primary.keep_groups_apart();
         }
-        primary.log_whole_values(seed == 7);
-        primary.allow_short_effects(seed != 6);
         replica.begin_copy(group());
         replica.end_copy(group(), Epoch(1), Seq(0), GroupTime(0));
         let mut walks = [&primary, &replica].map(|from| (from, Copying::new(from)));
-        let (mut random, mut ended) = (Rng::with_seed(seed), 0);
+        let (mut random, mut ended, mut short) = (Rng::with_seed(seed), 0, 0);
         for round in 0..400 {
             (0..2).for_each(|_| random_step(&primary, &mut random));
             for (header, payload) in records(&primary) {
                 apply(&replayed, header.group, &payload);
                 if header.group == group() {
+                    short += usize::from(has_short_effect(&payload));
                     assert_eq!(replica.follow_at(&header, &payload, NOW), Ok(Followed::Applied));
                 }
             }
@@ -193,7 +197,7 @@ fn log_replicas_and_walks_give_the_same_items() {
             assert!(i >= 4 || content(&primary, key) == content(&replica, key), "{key} replicated");
         }
         assert!(ended > 10, "{ended} walks");
-        assert_eq!(replica.has_short_effects(), seed != 6 && seed != 7);
+        assert!(short > 0, "the replica has received no short effect");
     }
 }
 
@@ -348,9 +352,6 @@ fn bits_change_in_place_and_only_they_are_logged() {
     assert_eq!(command(&engine, "bitcount kept"), Reply::Integer(5));
     assert_eq!(command(&engine, "bitcount bits"), Reply::Integer(7));
     records(&engine);
-    engine.log_whole_values(true);
-    command(&engine, "setbit bits 3 1");
-    assert!(logged_bytes(&engine) > 10_000_000, "older nodes receive the whole value");
     assert_eq!(engine.loose_bytes(), 0);
     command(&engine, "del bits kept");
     assert_eq!(engine.big_bytes(), 0);

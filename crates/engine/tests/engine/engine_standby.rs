@@ -1,6 +1,6 @@
 //! A standby's primary applies the records of an active engine, and passes its own to a replica.
 
-use crate::engine_large::{KEYS, content, random_step};
+use crate::engine_large::{KEYS, content, has_short_effect, random_step};
 use crate::engine_ops::generate::{self, START_MS, steps};
 use crate::engine_ops::{run, stored, words};
 use crate::engine_replica::{config, engine, taken};
@@ -14,6 +14,7 @@ use crabcache_engine::engine::{Engine, EngineOptions, Followed, Policy};
 use crabcache_protocol::command::Time;
 use crabcache_protocol::command::reply::Reply;
 use proptest::prelude::proptest;
+use std::cell::Cell;
 
 const LINK: u64 = 7;
 /// The standby's clock is far ahead, so that it would expire every key if it went by that.
@@ -23,6 +24,8 @@ struct Chain {
     active: Engine,
     standby: Engine,
     replica: Engine,
+    /// Whether a short effect has reached the replica.
+    has_short_effects: Cell<bool>,
 }
 
 impl Chain {
@@ -32,6 +35,7 @@ impl Chain {
             active: engine(4, &plain),
             standby: engine(1, options),
             replica: engine(2, &EngineOptions::default()),
+            has_short_effects: Cell::new(false),
         };
         Group::with_pinned().for_each(|group| chain.replica.become_replica(group));
         let pairing = Pairing { role: Role::Standby, link: LINK, ..Pairing::default() };
@@ -55,6 +59,7 @@ impl Chain {
         }
         self.standby.lock(0).store().upkeep(AHEAD);
         for (header, payload) in taken(&self.standby) {
+            self.has_short_effects.set(self.has_short_effects.get() || has_short_effect(&payload));
             assert_eq!(self.replica.follow(&header, &payload), Ok(Followed::Applied));
         }
     }
@@ -118,7 +123,7 @@ fn a_standby_and_its_replica_apply_records_that_refer_to_stored_data() {
             assert!(active == standby && active == replica, "{key} in round {round}");
         }
     }
-    assert!(chain.standby.has_short_effects() && chain.replica.has_short_effects());
+    assert!(chain.has_short_effects.get());
 }
 
 #[test]

@@ -38,8 +38,6 @@ fn replica_applies_a_stored_collection_at_once() {
         let options = EngineOptions::default();
         let (primary, replica) = (engine(2, &options), engine(2, &options));
         primary.keep_groups_apart();
-        // As in a cluster with older nodes, so that COPY logs the elements.
-        primary.log_whole_values(true);
         Group::all().for_each(|group| replica.become_replica(group));
         let members: String = (0..len).map(|i| format!(" member-{i:030}")).collect();
         let pairs: String = (0..len).map(|i| format!(" {i} member-{i:030}")).collect();
@@ -54,7 +52,11 @@ fn replica_applies_a_stored_collection_at_once() {
         check("ZUNIONSTORE {t}out 2 {t}sorted {t}set");
         check("SORT {t}set ALPHA STORE {t}out");
         check("ZRANGESTORE {t}out {t}sorted 0 -1");
-        check("COPY {t}hash {t}hash2");
-        check("COPY {t}stream {t}stream2");
+        for name in ["hash", "stream"] {
+            check(&format!("COPY {{t}}{name} {{t}}{name}2"));
+            // Only a copy from another group always logs the elements.
+            run(&primary, &words(&format!("COPY {{t}}{name} {{u}}{name}")), NOW);
+            check(&format!("COPY {{u}}{name} {{t}}{name}3"));
+        }
     }
 }

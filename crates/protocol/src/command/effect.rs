@@ -379,44 +379,12 @@ impl<'a> Effect<'a> {
     }
 
     /// Whether this is one of the short effects, which stand for a Set or Change without repeating
-    /// the stored bytes. They need message version 16 and log version 8, and snapshots, backups and
-    /// copies of groups never contain them.
+    /// the stored bytes. Snapshots, backups and copies of groups never contain them.
     #[inline]
     pub fn is_short(&self) -> bool {
         matches!(
             self,
             Effect::CopyString { .. } | Effect::Splice { .. } | Effect::FieldDeadline { .. }
-        )
-    }
-
-    /// Whether it changes the idempotent producers of a stream. That needs message version 18 and
-    /// file version 9.
-    #[doc(hidden)]
-    #[inline]
-    pub fn changes_producers(&self) -> bool {
-        matches!(self, Effect::Change { kind: Kind::Stream, edits, .. }
-            if values::stream::changes_producers(edits))
-    }
-
-    /// Whether it stores or changes a JSON document. That needs message version 19 and file
-    /// version 10.
-    #[doc(hidden)]
-    #[inline]
-    pub fn has_document(&self) -> bool {
-        matches!(
-            self,
-            Effect::Put { kind: Kind::Json, .. } | Effect::Change { kind: Kind::Json, .. }
-        )
-    }
-
-    /// Whether it stores or changes a Bloom filter. That needs message version 21 and file
-    /// version 11.
-    #[doc(hidden)]
-    #[inline]
-    pub fn has_filter(&self) -> bool {
-        matches!(
-            self,
-            Effect::Put { kind: Kind::Bloom, .. } | Effect::Change { kind: Kind::Bloom, .. }
         )
     }
 

@@ -15,8 +15,7 @@ pub const PREFIX: &[u8] = b"mc ";
 pub const IMPORT_PREFIX: &str = "mc import ";
 /// The option [`Options::claims`], which is written last.
 const CLAIM: &[u8; 2] = b" w";
-/// The option [`Options::wants_cas`] for a token of 4 bytes, which is written first. Older nodes
-/// ignore the digit, and return the whole token.
+/// The option [`Options::wants_cas`] for a token of 4 bytes, which is written first.
 pub(crate) const SHORT_TOKEN: &[u8] = b" c4";
 /// Ends the options of an imported item that is stale.
 pub const IMPORT_STALE: &str = " X";

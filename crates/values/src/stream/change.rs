@@ -17,7 +17,6 @@ const CONSUMER: u8 = 8;
 const DROP_CONSUMER: u8 = 9;
 const DELIVER: u8 = 10;
 const ACKNOWLEDGE: u8 = 11;
-// Release 0.1.1 cannot read the following; see `changes_producers`.
 const IDEMPOTENCE: u8 = 12;
 const REMEMBER: u8 = 13;
 const FORGET: u8 = 14;
@@ -232,16 +231,6 @@ pub fn is_about_groups(change: &[u8]) -> bool {
 
 fn is_about_producers(change: &[u8]) -> bool {
     matches!(change.first(), Some(&(IDEMPOTENCE | REMEMBER | FORGET)))
-}
-
-/// Whether any of the checked edits of a stream concerns idempotent producers, and so needs a newer
-/// format of files and messages. It reads only the first bytes of each edit.
-pub fn changes_producers(mut edits: &[u8]) -> bool {
-    let mut changes = std::iter::from_fn(|| {
-        edits = edits.get(1..)?;
-        take_bytes(&mut edits)
-    });
-    changes.any(is_about_producers)
 }
 
 fn put_id(out: &mut Vec<u8>, id: Id) {

@@ -22,8 +22,8 @@ use std::sync::Arc;
 use tree::Tree;
 
 pub use block::{BLOCK_ENTRIES_MAX, Entry};
+pub use change::is_about_groups;
 pub(crate) use change::is_valid;
-pub use change::{changes_producers, is_about_groups};
 pub use group::{Consumer, Group};
 pub use id::Id;
 pub use producers::{Idempotence, Producers, Retention};

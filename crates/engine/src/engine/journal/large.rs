@@ -9,11 +9,6 @@ use crate::engine::store::Origin;
 use cluster::record::Kind;
 
 impl Journal {
-    /// Whether some replicas may not know the effects Patch and Copy.
-    pub(in crate::engine) fn needs_whole_values(&self) -> bool {
-        self.shared.needs_whole_values()
-    }
-
     /// Records that the key at `position` has received a collection, perhaps that of `origin`.
     pub(in crate::engine) fn record_large(
         &mut self,
@@ -33,7 +28,7 @@ impl Journal {
             return;
         }
         let fits = export.encoded_bytes_max().is_some_and(|bytes| bytes <= RECORD_BYTES_MAX);
-        match origin.filter(|_| !self.needs_whole_values()) {
+        match origin {
             Some(Origin { key: from, is_move }) => {
                 let copy = Effect::Copy { key: &export.key, from: from.bytes, is_move };
                 self.record(local, &copy, Scope::Log);

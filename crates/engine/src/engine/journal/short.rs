@@ -1,6 +1,5 @@
 //! Records a change by referring to stored data instead of repeating it. Only the log can do that.
-//! A walk may not have reached that data yet, so it receives the plain effect, which also keeps
-//! snapshots and backups readable by earlier releases.
+//! A walk may not have reached that data yet, so it receives the plain effect.
 
 use super::{Journal, Mode, Scope};
 use crate::command::effect::Effect;
@@ -20,9 +19,6 @@ impl Journal {
         if saving < SHORT_EFFECT_SAVING_BYTES_MIN || !self.may_record(local, short) {
             return self.record(local, plain, scope);
         }
-        if short.is_short() {
-            self.shared.note_short_effect();
-        }
         if self.groups[local].walked {
             self.forward(self.group(local), plain, scope);
         }
@@ -33,8 +29,6 @@ impl Journal {
     pub(super) fn may_record(&self, local: usize, effect: &Effect<'_>) -> bool {
         self.mode == Mode::Record
             && !self.replays(local)
-            && !self.needs_whole_values()
-            && (!effect.is_short() || self.shared.allows_short_effects())
             && !effect.source().is_some_and(|(from, _)| self.may_supersede(from))
     }
 }

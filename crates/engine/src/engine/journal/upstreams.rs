@@ -31,7 +31,6 @@ impl Journal {
         }
         if self.upstreams.is_empty() {
             self.upstreams = vec![Upstream::default(); self.groups.len()];
-            self.shared.has_upstreams.store(true, Ordering::Release);
         }
         self.upstreams[local] = upstream;
         if upstream.is_copying != before.is_copying {

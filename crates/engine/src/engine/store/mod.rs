@@ -61,7 +61,6 @@ pub(super) use several::{Needs, SeveralRoom};
 
 use super::compaction::TurnoverMeter;
 use super::extents::Extents;
-use super::formats::Formats;
 use super::journal::Journal;
 use super::layout::{Layout, ShardGroups};
 use super::listen::{Listeners, Names};
@@ -103,14 +102,13 @@ pub(super) struct SharedParts {
     pub(super) extents: Arc<Extents>,
     pub(super) listeners: Arc<Listeners>,
     pub(super) pool: Arc<Pool>,
-    pub(super) formats: Arc<Formats>,
 }
 
 impl SharedParts {
     pub(super) fn new(shards: usize, block_bytes: usize) -> SharedParts {
         let (arena, extents) = (Arc::new(Arena::new(block_bytes)), Extents::new());
         let pool = Arc::new(Pool::new(shards, block_bytes, extents.clone()));
-        SharedParts { arena, extents, listeners: Arc::default(), pool, formats: Arc::default() }
+        SharedParts { arena, extents, listeners: Arc::default(), pool }
     }
 }
 
@@ -180,13 +178,12 @@ pub struct Store {
     /// Names of the events of the change in progress; see [`Store::named`].
     pub(in crate::engine) naming: Names,
     pub(in crate::engine) published: Arc<Published>,
-    pub(in crate::engine) formats: Arc<Formats>,
 }
 
 impl Store {
     /// Creates an empty store without limits: the shard with this index.
     pub(super) fn new(options: &EngineOptions, shard: usize, shared: SharedParts) -> Store {
-        let SharedParts { arena, extents, listeners, pool, formats } = shared;
+        let SharedParts { arena, extents, listeners, pool } = shared;
         let groups = Layout::new(options.shards).groups(shard);
         let collections_meter = TurnoverMeter::for_collections(pool.turnover.clone());
         let indexes_meter = TurnoverMeter::for_indexes(pool.turnover.clone());
@@ -234,7 +231,6 @@ impl Store {
             listeners,
             naming: &[],
             published: Arc::default(),
-            formats,
         }
     }
 

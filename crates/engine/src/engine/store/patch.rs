@@ -173,7 +173,7 @@ impl Store {
         let (item, position) = (self.view(self.index.get(&at).offset()), key.position());
         let metadata = self.metadata_at(self.index.get(&at).offset());
         let whole = Effect::of_string(key.bytes, item.value.bytes(), deadline, metadata.stored());
-        let (effect, scope) = match (may_be_missing || journal.needs_whole_values(), item.value) {
+        let (effect, scope) = match (may_be_missing, item.value) {
             (false, _) => (Effect::Patch { key: key.bytes, patches }, Scope::Item(position)),
             (true, ItemValue::Shared(value)) => (whole, Scope::Shared(position, value)),
             (true, _) => (whole, Scope::Item(position)),

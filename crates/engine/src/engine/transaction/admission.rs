@@ -104,14 +104,6 @@ impl Transaction<'_> {
         missing <= 0
     }
 
-    /// Memory that commands need beyond their arguments: for copies of keys, for strings that grow
-    /// to an offset, for members that are stored twice, for restored values, and for stored results
-    /// as far as the overdraft might not cover them.
-    pub fn implied_bytes(&mut self, needs: &Requirements<'_>) -> u64 {
-        let replies = ReplyLimit { bytes: u64::MAX, copies_values: false };
-        self.forecast(needs, Some(replies)).stored_bytes(self.overdraft_bytes())
-    }
-
     /// Decides whether known commands can all run to their end. A transaction that only its scripts
     /// may grow is not admitted yet, because these are checked at their first write.
     ///

@@ -74,9 +74,6 @@ fn setrange_changes_a_large_string_in_place_and_keeps_its_ttl() {
     assert!(matches!(&unsent, Reply::Bulk(bytes) if bytes.starts_with(b"abo")));
     assert_eq!(command(&engine, "getrange text 0 2"), Reply::bulk("cbo"));
     assert!(logged_bytes(&engine) < 40);
-    engine.log_whole_values(true);
-    prepared(&engine, "append text d");
-    assert!(logged_bytes(&engine) > 11 * MIB, "older nodes receive the whole value");
 }
 
 #[test]

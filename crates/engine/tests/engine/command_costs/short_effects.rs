@@ -1,6 +1,8 @@
 //! When records may refer to stored data, and when they must repeat it.
 
-use crate::engine_large::{NOW, apply, command, content, logged_bytes, logging, records};
+use crate::engine_large::{
+    NOW, apply, command, content, has_short_effect, logged_bytes, logging, records,
+};
 use crate::engine_ops::{run, run_by, words};
 use cluster::slot::{Group, Slot};
 use crabcache_engine::engine::{
@@ -26,27 +28,16 @@ fn filled() -> Engine {
 }
 
 #[test]
-fn older_readers_receive_no_short_effect() {
-    let engine = filled();
-    engine.allow_short_effects(false);
-    records(&engine);
-    for line in CHANGES {
-        command(&engine, line);
-        assert!(logged_bytes(&engine) > 800, "{line}");
-    }
-    assert!(!engine.has_short_effects());
-}
-
-#[test]
-fn primary_and_replica_know_when_their_logs_have_a_short_effect() {
+fn primary_and_replica_log_short_effects() {
     for line in CHANGES {
         let (primary, replica) = (filled(), logging(&EngineOptions::default()));
         Group::all().for_each(|group| replica.become_replica(group));
         let pass = || {
-            for (header, payload) in records(&primary) {
-                assert_eq!(replica.follow_at(&header, &payload, NOW), Ok(Followed::Applied));
+            let sent = records(&primary);
+            for (header, payload) in &sent {
+                assert_eq!(replica.follow_at(header, payload, NOW), Ok(Followed::Applied));
             }
-            [&primary, &replica].map(Engine::has_short_effects)
+            [sent, records(&replica)].map(|all| all.iter().any(|(_, it)| has_short_effect(it)))
         };
         assert_eq!(pass(), [false; 2]);
         command(&primary, line);

@@ -114,9 +114,9 @@ fn records_reproduce_filters_and_known_items_log_nothing() {
         }
         let state = |engine: &Engine| {
             let digest = engine.digest(Slot::of(b"a").group(), NOW, &Digester::new(1));
-            (digest.map(|(_, digest)| digest), engine.has_filters())
+            digest.map(|(_, digest)| digest)
         };
-        let expected = (state(&primary).0, true);
+        let expected = state(&primary);
         assert_eq!([state(&replica), state(&loaded)], [expected; 2], "{line:.40}");
         assert!(!digests.contains(&expected), "{line:.40}");
         digests.push(expected);
@@ -124,17 +124,6 @@ fn records_reproduce_filters_and_known_items_log_nothing() {
     assert_eq!(["{a}k", "{a}large", "{a}copy"].map(|key| found(&loaded, key, 0..5)), [5, 3, 4]);
     command(&primary, &format!("bf.madd {{a}}k{}", items(0..1000)));
     assert!(records(&primary).is_empty());
-}
-
-#[test]
-fn filters_are_not_stored_while_other_nodes_cannot_read_them() {
-    let engine = Engine::new(&EngineOptions::default());
-    engine.allow_filters(false);
-    for line in ["bf.reserve k 0.1 1", "bf.add k a", "bf.insert k items a"] {
-        assert!(text(&command(&engine, line)).contains("finish the upgrade"), "{line}");
-    }
-    assert!(restore(&engine, vec![layer()]).contains("finish the upgrade"));
-    assert_eq!((text(&command(&engine, "dbsize")), engine.has_filters()), ("0".into(), false));
 }
 
 #[test]

@@ -86,10 +86,9 @@ fn records_reproduce_documents_of_any_size_and_reveal_the_newer_format() {
         }
         let state = |engine: &Engine| {
             let digest = engine.digest(Slot::of(b"a").group(), NOW, &Digester::new(1));
-            (digest.map(|(_, digest)| digest), engine.has_documents())
+            digest.map(|(_, digest)| digest)
         };
         assert_eq!([state(&replica), state(&loaded)], [state(&primary); 2], "{line:.40}");
-        assert_eq!(primary.has_documents(), !line.starts_with("set"));
     }
     let first = command(&loaded, "json.mget {a}k {a}medium {a}large {a}huge [0]");
     assert_eq!(text(&first), "[100 100 0 1]");
@@ -111,19 +110,6 @@ fn naming_a_key_again_multiplies_neither_work_nor_records() {
     command(&engine, &format!("json.mset {}", format!("many $[*] {} ", document(1000)).repeat(20)));
     let logged: usize = records(&engine).iter().map(|(_, payload)| payload.len()).sum();
     assert!((100_000..300_000).contains(&logged), "{logged}");
-}
-
-#[test]
-fn documents_are_not_stored_while_other_nodes_cannot_read_them() {
-    let engine = Engine::new(&EngineOptions::default());
-    engine.allow_documents(false);
-    for line in ["json.set k $ 1", "json.merge k $ 1", "json.mset k $ 1"] {
-        assert!(text(&command(&engine, line)).contains("finish the upgrade"), "{line}");
-    }
-    let mut restore = crate::engine_ops::words("restore k 0");
-    restore.push(rdb::dump(&rdb::Value::Json(b"1".into())));
-    assert!(text(&crate::engine_ops::run(&engine, &restore, NOW)).contains("finish the upgrade"));
-    assert_eq!((text(&command(&engine, "dbsize")), engine.has_documents()), ("0".into(), false));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Idempotent producers of streams: what depends on time, memory and the versions of other nodes.
+//! Idempotent producers of streams: what depends on time and memory, and what is logged.
 
 use super::{check, text};
 use crate::engine_large::{NOW, apply, command, logging, records};
@@ -64,17 +64,17 @@ fn producers_count_against_the_memory_limit_until_they_expire_and_are_freed() {
 }
 
 #[test]
-fn records_reproduce_the_producers_and_reveal_the_newer_format() {
+fn records_reproduce_the_producers() {
     let options = EngineOptions::default();
     let (primary, replica, loaded) = (logging(&options), logging(&options), Engine::new(&options));
     Group::all().for_each(|group| replica.become_replica(group));
-    for (line, has_producers) in [
-        ("xadd {a}s 1 a b", false),
-        ("xadd {a}s idmp p 1 * a b", true),
-        ("xadd {a}s idmp p 1 * a b", true),
-        ("xcfgset {a}s idmp-maxsize 2", true),
-        ("xadd {a}s idmpauto p * a b", true),
-        ("copy {a}s {a}t", true),
+    for line in [
+        "xadd {a}s 1 a b",
+        "xadd {a}s idmp p 1 * a b",
+        "xadd {a}s idmp p 1 * a b",
+        "xcfgset {a}s idmp-maxsize 2",
+        "xadd {a}s idmpauto p * a b",
+        "copy {a}s {a}t",
     ] {
         command(&primary, line);
         let records = records(&primary);
@@ -85,29 +85,11 @@ fn records_reproduce_the_producers_and_reveal_the_newer_format() {
         }
         let state = |engine: &Engine| {
             let digest = engine.digest(Slot::of(b"a").group(), NOW, &Digester::new(1));
-            (digest.map(|(_, digest)| digest), engine.has_producers())
+            digest.map(|(_, digest)| digest)
         };
         assert_eq!([state(&replica), state(&loaded)], [state(&primary); 2], "{line}");
-        assert_eq!(primary.has_producers(), has_producers);
     }
     assert_eq!(text(&command(&loaded, "xadd {a}t idmpauto p * a b")), format!("{}-1", NOW.0));
-}
-
-#[test]
-fn producers_are_not_stored_while_other_nodes_cannot_read_them() {
-    let [source, engine] = [(); 2].map(|()| Engine::new(&EngineOptions::default()));
-    command(&source, "xadd s idmp p 1 * a b");
-    engine.allow_producers(false);
-    assert_eq!(restore(&engine, "s 0", dump(&source, "s")), "OK");
-    let record = format!("xidmprecord s p 2 {}", NOW.0);
-    for line in ["xadd s idmp p 1 * a b", "xcfgset s idmp-maxsize 2", &record] {
-        assert!(text(&command(&engine, line)).contains("finish the upgrade"), "{line}");
-    }
-    assert_eq!((command(&engine, "xlen s"), engine.has_producers()), (Reply::Integer(1), false));
-
-    // The version of a standby is unknown while it is unreachable.
-    source.allow_producers(false);
-    assert_eq!(text(&command(&source, "xadd s idmp p 1 * a b")), format!("{}-0", NOW.0));
 }
 
 fn dump(engine: &Engine, key: &str) -> Vec<u8> {
@@ -185,11 +167,12 @@ fn new_settings_forget_many_messages_and_keep_the_entries() {
 }
 
 #[test]
-fn commands_that_store_nothing_do_not_need_the_newer_format() {
+fn commands_that_add_no_entry_store_no_producer() {
     let engine = Engine::new(&EngineOptions::default());
     command(&engine, "xadd missing nomkstream idmp p 1 * a b");
     command(&engine, &format!("xadd full {0}-{0} a b", u64::MAX));
     assert!(text(&command(&engine, "xadd full idmp p 1 * a b")).contains("exhausted"));
     assert_eq!(restore(&engine, "expired 1 absttl", payload_with_producers(&[1], 1)), "OK");
-    assert!(!engine.has_producers());
+    assert_eq!(command(&engine, "dbsize"), Reply::Integer(1));
+    assert!(text(&command(&engine, "xinfo stream full")).contains("pids-tracked 0"));
 }

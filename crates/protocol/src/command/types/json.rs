@@ -4,10 +4,6 @@ use super::{SeveralOp, TypedOp, on_key, on_several};
 use crate::command::parse::{Action, Call, Parsed};
 use crate::command::{Args, Command, KeyOp, Names};
 
-/// The reply to a command that would store the first document beside nodes that cannot read it.
-pub const JSON_NEEDS_UPGRADE: &str = "ERR JSON needs release 0.1.2 on all nodes and on the \
-     standby cluster; finish the upgrade first";
-
 /// A command on one document.
 #[derive(Clone, Copy, Debug)]
 pub struct JsonOp<'a> {

@@ -5,7 +5,7 @@ mod groups;
 mod producers;
 
 pub use groups::{AutoClaimOp, ClaimOp, DeleteOp, GroupOp, PendingOp, ReadOp, References};
-pub use producers::{PRODUCER_ID_TOO_LONG, PRODUCERS_NEED_UPGRADE, ProducerOption, retention};
+pub use producers::{PRODUCER_ID_TOO_LONG, ProducerOption, retention};
 
 use super::{SeveralOp, TypedOp, on_several};
 use crate::command::parse::{Action, Call, Parsed, number, wrong_number, wrong_subcommand};

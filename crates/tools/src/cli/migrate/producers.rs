@@ -8,7 +8,7 @@ use super::report::Report;
 use super::target::Target;
 use crate::cli::client::Reply;
 use crate::cli::completeness::Evidence;
-use crate::command::types::streams::{PRODUCER_ID_TOO_LONG, PRODUCERS_NEED_UPGRADE};
+use crate::command::types::streams::PRODUCER_ID_TOO_LONG;
 use crate::wal::backup::{StoredKey, has_long_producer_id, idempotence_of};
 use rdb::Idempotence;
 
@@ -21,7 +21,6 @@ pub(super) fn refusal(error: &str) -> Option<&'static str> {
     let reasons = [
         ("ERR unknown", "it lacks XCFGSET or XIDMPRECORD"),
         ("NOPERM", "the user may not run XCFGSET or XIDMPRECORD"),
-        (PRODUCERS_NEED_UPGRADE, PRODUCERS_NEED_UPGRADE),
         (PRODUCER_ID_TOO_LONG, PRODUCER_ID_TOO_LONG),
     ];
     reasons.into_iter().find(|(start, _)| error.starts_with(start)).map(|(_, reason)| reason)

@@ -10,7 +10,6 @@ use super::{Done, Refusal};
 use crate::command::Args;
 use crate::command::reply::ReplyWriter;
 use crate::command::types::bloom::{BloomOp, FilterOptions, PROPERTIES};
-use crate::engine::Store;
 use crate::engine::execute::Target;
 use crate::limits::{BLOOM_PROBES_MAX, BLOOM_UNCHECKED_BYTES};
 use draft::{Bounds, Draft};
@@ -23,10 +22,6 @@ const EXISTS: Refusal = Refusal::Other("ERR item exists");
 const DAMAGED: Refusal = Refusal::Other("ERR the Bloom filter is damaged");
 const TOO_MANY_ITEMS: Refusal =
     Refusal::Other("ERR too many items for this Bloom filter in one command; send smaller batches");
-const NEEDS_UPGRADE: Refusal = Refusal::Other(
-    "ERR Bloom filters need release 0.1.2 on all nodes and on the standby cluster; finish the \
-     upgrade first",
-);
 
 pub(super) fn execute(at: &mut Target<'_>, op: BloomOp<'_>, out: &mut dyn ReplyWriter) -> Done {
     match op {
@@ -61,11 +56,6 @@ pub(super) fn execute(at: &mut Target<'_>, op: BloomOp<'_>, out: &mut dyn ReplyW
     Ok(())
 }
 
-/// Checks that all readers of this node's records and files can take a filter.
-pub(super) fn admit(store: &Store) -> Done {
-    if store.formats.filters.admit() { Ok(()) } else { Err(NEEDS_UPGRADE) }
-}
-
 /// The last layer of a stored value, if that is a filter.
 pub(in crate::engine) fn last_layer(view: View<'_>) -> Option<Layer> {
     if view.kind() == Kind::Bloom { open(view).ok()?.1.pop() } else { None }
@@ -97,13 +87,11 @@ fn edit<T>(
     change: impl Fn(&mut Draft<'_>) -> Result<T, Refusal>,
 ) -> Result<T, Refusal> {
     let (value_bytes, mut memory_bytes) = (at.store.value_bytes_max(), BLOOM_UNCHECKED_BYTES);
-    let is_allowed = at.store.formats.filters.is_allowed();
     loop {
         let (stored, layers) = open(at.look(Kind::Bloom)?)?;
         let last = match (layers.last(), options) {
             (Some(last), _) => *last,
             (None, None) => return Err(NOT_FOUND),
-            (None, Some(_)) if !is_allowed => return Err(NEEDS_UPGRADE),
             (None, Some(options)) => Layer::first(options, value_bytes).map_err(Refusal::Other)?,
         };
         let largest = last.after(items, value_bytes);
@@ -122,7 +110,6 @@ fn edit<T>(
             Err(refusal) => return Err(refusal),
             Ok(result) if stored.is_empty() => {
                 let filter = Collection::filter(&draft.into_filter());
-                admit(at.store)?;
                 at.store.put_collection(at.key, filter, None, at.now)?;
                 return Ok(result);
             }

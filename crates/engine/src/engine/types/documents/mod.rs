@@ -12,8 +12,7 @@ mod set;
 use super::{Done, Refusal};
 use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
-use crate::command::types::json::{JSON_NEEDS_UPGRADE, JsonCommand, JsonOp, SeveralJson};
-use crate::engine::Store;
+use crate::command::types::json::{JsonCommand, JsonOp, SeveralJson};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
 use crate::limits::commands::REPEATED_UNCHECKED_BYTES;
@@ -63,11 +62,6 @@ pub(in crate::engine) fn document_matches(view: View<'_>, path: &[u8]) -> u64 {
     let found =
         Path::parse(path).and_then(|it| Document::new(text, &Budget::default()).select(&it));
     found.map_or(0, |found| found.len() as u64)
-}
-
-/// Checks that all readers of this node's records and files can take a document.
-pub(super) fn admit(store: &Store) -> Done {
-    if store.formats.documents.admit() { Ok(()) } else { Err(Refusal::Other(JSON_NEEDS_UPGRADE)) }
 }
 
 /// Why a command on a document failed. Nothing was changed or written.

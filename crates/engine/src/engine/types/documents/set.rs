@@ -1,6 +1,6 @@
 //! JSON.SET, JSON.MERGE and JSON.MSET, which store whole documents or values at a path.
 
-use super::{Failure, admit, apply, plan};
+use super::{Failure, apply, plan};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::json::{JsonCommand, JsonOp};
 use crate::command::{Args, SetCondition};
@@ -102,7 +102,6 @@ fn condition(options: Args<'_>) -> Result<SetCondition, &'static str> {
 
 /// Stores a whole document. The key keeps its deadline.
 fn put(at: &mut Target<'_>, text: &[u8]) -> Done {
-    admit(at.store)?;
     let deadline = at.peek().and_then(|item| item.deadline);
     let document = Collection::document(text, at.store.elements_seed());
     Ok(at.store.put_collection(at.key, document, deadline, at.now)?)
@@ -173,7 +172,6 @@ fn plan_several(
         let (text, added) = match assignment.plan(document, bytes_max)? {
             Plan::Nothing => continue,
             Plan::Whole => {
-                admit(at.store)?;
                 pending.edits = None;
                 (Some(assignment.value.text().to_vec()), name.len() + assignment.value.text().len())
             }

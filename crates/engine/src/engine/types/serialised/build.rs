@@ -16,17 +16,10 @@ pub(super) enum Built {
 }
 
 /// Reads a payload whose value may take `memory_max` bytes. Expired hash fields are left out.
-/// A stream gets its idempotent producers only with `keeps_producers`.
-pub(super) fn build(
-    payload: &[u8],
-    memory_max: u64,
-    seed: u64,
-    now: Time,
-    keeps_producers: bool,
-) -> Result<Built, Error> {
+pub(super) fn build(payload: &[u8], memory_max: u64, seed: u64, now: Time) -> Result<Built, Error> {
     let (built, edits) = (None, Edits::new());
     let mut builder = Builder { built, edits, elements: 0, applied_bytes: 0, memory_max, seed };
-    rdb::load_parts(payload, memory_max, &mut |part| builder.add(part, now, keeps_producers))?;
+    rdb::load_parts(payload, memory_max, &mut |part| builder.add(part, now))?;
     builder.apply()?;
     builder.built.ok_or(Error::Data("the payload has no value"))
 }
@@ -44,7 +37,7 @@ struct Builder {
 }
 
 impl Builder {
-    fn add(&mut self, part: Part<'_>, now: Time, keeps_producers: bool) -> Result<(), Error> {
+    fn add(&mut self, part: Part<'_>, now: Time) -> Result<(), Error> {
         let (edits, mut added) = (&mut self.edits, 1);
         let kind = match part {
             Part::String(string) => {
@@ -92,7 +85,7 @@ impl Builder {
             }
             Part::StreamEnd(stream) => {
                 streams::put_counters_and_groups(&stream, edits);
-                if stream.idempotence != rdb::Idempotence::default() && keeps_producers {
+                if stream.idempotence != rdb::Idempotence::default() {
                     for (producer, message, id) in
                         streams::put_idempotence(&stream.idempotence, now, edits)
                     {

@@ -3,9 +3,8 @@
 mod build;
 mod streams;
 
-use super::{Done, Refusal, bloom, documents};
+use super::{Done, Refusal, bloom};
 use crate::command::reply::{ReplyWriter, errors};
-use crate::command::types::streams::PRODUCERS_NEED_UPGRADE;
 use crate::command::types::{RestoreOp, SerialisedOp};
 use crate::command::{Time, Value};
 use crate::engine::Store;
@@ -113,7 +112,7 @@ pub(in crate::engine) fn restored_layer(
 /// Builds the value of a payload for a forecast.
 fn preview(store: &mut Store, payload: &[u8], now: Time) -> Result<Built, Error> {
     let memory_max = store.memory_max().clamp(RESTORE_MEMORY_MIN, RESTORE_MEMORY_MAX);
-    build(payload, memory_max, store.elements_seed(), now, true)
+    build(payload, memory_max, store.elements_seed(), now)
 }
 
 fn restore(at: &mut Target<'_>, op: &RestoreOp<'_>, out: &mut dyn ReplyWriter) -> Done {
@@ -122,8 +121,7 @@ fn restore(at: &mut Target<'_>, op: &RestoreOp<'_>, out: &mut dyn ReplyWriter) -
     }
     // While the payload is read, its value is not counted among the data.
     let memory_max = at.store.memory_max().clamp(RESTORE_MEMORY_MIN, RESTORE_MEMORY_MAX);
-    let keeps_producers = at.store.formats.producers.is_allowed();
-    let built = build(op.payload, memory_max, at.store.elements_seed(), at.now, keeps_producers);
+    let built = build(op.payload, memory_max, at.store.elements_seed(), at.now);
     let built = built.map_err(|error| match error {
         Error::Version(_) | Error::Checksum => Refusal::Other(BAD_CHECKSUM),
         Error::TooLarge if memory_max < RESTORE_MEMORY_MAX => Refusal::Other(NO_MEMORY),
@@ -142,20 +140,9 @@ fn restore(at: &mut Target<'_>, op: &RestoreOp<'_>, out: &mut dyn ReplyWriter) -
             at.remove();
         }
         Built::Collection(new) => {
-            let stream = new.view().as_large().and_then(Large::as_stream);
-            if stream.is_some_and(|it| it.producers().is_some())
-                && !at.store.formats.producers.admit()
-            {
-                return Err(Refusal::Other(PRODUCERS_NEED_UPGRADE));
-            }
             let (kind, bytes_max) = (new.view().kind(), at.store.value_bytes_max());
             if kind.is_buffer() && new.view().iter().any(|bytes| bytes.len() > bytes_max) {
                 return Err(Refusal::Other(errors::TOO_LONG));
-            }
-            match kind {
-                Kind::Json => documents::admit(at.store)?,
-                Kind::Bloom => bloom::admit(at.store)?,
-                _ => {}
             }
             at.store.put_collection(at.key, new, op.deadline, at.now)?;
         }

@@ -45,7 +45,7 @@ pub(super) fn stream(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWri
     Ok(())
 }
 
-/// These fields come last, so that the others keep the positions that they have in release 0.1.1.
+/// These fields come last, because some clients read the others by position.
 fn write_idempotence(stream: &Stream, now: u64, out: &mut dyn ReplyWriter) {
     let idempotence = stream.idempotence();
     let (producers, messages) =

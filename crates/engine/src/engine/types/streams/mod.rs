@@ -122,7 +122,7 @@ fn get<'t>(at: &'t mut Target<'_>) -> Result<Option<&'t Stream>, Refusal> {
 
 fn add(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
     match AddOp::parse_with_options(args)? {
-        (op, references, None) => append(at, (&op, references), |_, _, _| Ok(()), out),
+        (op, references, None) => append(at, (&op, references), |_, _| {}, out),
         (op, references, Some(option)) => producers::add(at, (&op, references), option, out),
     }
 }
@@ -132,7 +132,7 @@ fn add(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcom
 fn append(
     at: &mut Target<'_>,
     (op, references): (&AddOp<'_>, References),
-    note: impl FnOnce(&Target<'_>, Id, &mut Edits) -> Outcome,
+    note: impl FnOnce(Id, &mut Edits),
     out: &mut dyn ReplyWriter,
 ) -> Outcome {
     let (last, block_len, len) = match look(at)? {
@@ -152,7 +152,7 @@ fn append(
         fields.push(op.fields.get(i), op.fields.get(i + 1));
     }
     edits.entry(id, &fields.as_fields(), block_len >= at.store.stream_block_entries);
-    note(at, id, &mut edits)?;
+    note(id, &mut edits);
     let (mut names, mut trim): (Names, _) = (&["xadd"], op.trim);
     // The common case needs no second change.
     if let (

@@ -5,7 +5,7 @@ use super::{Outcome, append, look};
 use crate::command::Args;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::streams::{
-    self, AddOp, PRODUCER_ID_TOO_LONG, PRODUCERS_NEED_UPGRADE, ProducerOption, References,
+    self, AddOp, PRODUCER_ID_TOO_LONG, ProducerOption, References,
 };
 use crate::engine::execute::Target;
 use crate::engine::types::{Done, Refusal};
@@ -29,13 +29,10 @@ pub(super) fn add(
     let message = option.message_id(op.fields);
     let producers = stream.and_then(Stream::producers);
     let Some(id) = producers.and_then(|all| all.find(option.producer, &message, now)) else {
-        let note = |at: &Target<'_>, id, edits: &mut Edits| {
-            remember(old, (option.producer, &message), id, now, edits);
-            admit(at)
-        };
+        let note =
+            |id, edits: &mut Edits| remember(old, (option.producer, &message), id, now, edits);
         return append(at, (op, references), note, out);
     };
-    admit(at)?;
     // The count makes a duplicate a write. Its reply therefore waits for the disk and the replicas,
     // which may not have the original entry yet.
     let mut edits = Edits::new();
@@ -50,7 +47,6 @@ pub(super) fn configure(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn Reply
     let old = look(at)?.ok_or(errors::NO_SUCH_KEY)?.idempotence();
     let retention = streams::retention(args, old.retention)?;
     if retention != old.retention {
-        admit(at)?;
         let mut edits = Edits::new();
         edits.idempotence(&Idempotence { retention, ..old });
         at.change_anyway(Kind::Stream, &edits)?;
@@ -83,7 +79,6 @@ pub(super) fn record(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWri
             return Err(text.into());
         }
         None => {
-            admit(at)?;
             let mut edits = Edits::new();
             remember(stream.idempotence(), (producer, message), id, now, &mut edits);
             reclaiming(at, |at| at.change(Kind::Stream, &edits))?;
@@ -115,10 +110,6 @@ fn forget_expired(at: &mut Target<'_>) -> Result<bool, Refusal> {
     edits.forget(producers.idempotence().retention.horizon(now), PRODUCER_MESSAGES_RECLAIMED_MAX);
     at.change_anyway(Kind::Stream, &edits)?;
     Ok(true)
-}
-
-fn admit(at: &Target<'_>) -> Outcome {
-    if at.store.formats.producers.admit() { Ok(()) } else { Err(PRODUCERS_NEED_UPGRADE.into()) }
 }
 
 /// Remembers and counts a message. Expired ones are freed here, faster than new ones arrive.

@@ -8,11 +8,6 @@ use std::borrow::Cow;
 use values::stream::Retention;
 use xxhash_rust::xxh3::Xxh3Default;
 
-/// The reply while other nodes could not read what the command would store.
-#[doc(hidden)]
-pub const PRODUCERS_NEED_UPGRADE: &str = "ERR IDMP needs release 0.1.2 on all nodes and on the \
-    standby cluster; finish the upgrade, or reconnect or detach the standby";
-
 /// The reply to a producer ID above [`PRODUCER_ID_BYTES_MAX`].
 #[doc(hidden)]
 pub const PRODUCER_ID_TOO_LONG: &str = "ERR producer ID must be at most 256 bytes";
