@@ -1,28 +1,7 @@
-//! CrabCache as a library. These modules are offered to other programs:
+//! The CrabCache server. [`node`] builds a node from the other modules and runs it.
 //!
-//! - [`node`] starts and runs a node.
-//! - [`config`] loads its settings.
-//! - [`engine`] stores items and executes commands, without a network.
-//! - [`command`] parses commands and builds replies.
-//! - [`resp`] decodes and encodes the Redis protocol.
-//!
-//! Slots and the ring are in `slot` and `ring` of the crate `crabcache-cluster`.
-//! `tests/api/main.rs` has an example of each. All other modules are public only for the project's
-//! own tests and benchmarks, and may change in any release.
-//!
-//! # Compatibility
-//!
-//! Documented items may be deprecated, but are not removed. A program keeps compiling with later
-//! releases if it follows two rules:
-//!
-//! - End the literals of [`config::Config`], the other structs of [`config`] that implement
-//!   `Default`, and [`engine::EngineOptions`] with `..Default::default()`, and their patterns with
-//!   `..`. New settings are new public fields.
-//! - Match the enums of [`command`] with a wildcard arm, and do not rely on the length of their
-//!   `ALL` arrays. New commands and options are new variants.
-//!
-//! Errors and all other enums gain variants only if they are `#[non_exhaustive]`. A new kind of
-//! failure is reported in an existing variant, such as [`node::NodeError::System`].
+//! The modules are public only for the project's own binary, tests and benchmarks, and may change
+//! in any release. Applications use the crate `crabcache-client`.
 
 pub mod node;
 

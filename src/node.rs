@@ -95,12 +95,9 @@ pub struct Environment {
     /// Whether the node has the listeners of a cluster.
     pub clustered: bool,
     /// Versions of the protocol between nodes that it supports. Tests use others to imitate older
-    /// or newer programs.
+    /// or newer releases.
     pub protocols: Protocols,
 }
-
-/// The earlier name of [`Environment`].
-pub type Around = Environment;
 
 impl Environment {
     /// The real environment.
@@ -124,8 +121,8 @@ pub fn run(config: Config, file: Option<&Path>) -> Result<(), NodeError> {
     run_with(config, file, environment, |_, _| {})
 }
 
-/// Runs a node within another program, for tests. `prepared` receives the workers' shared state and
-/// the node's address before it serves clients.
+/// Like [`run`], with an environment that a test has chosen. `prepared` receives the workers'
+/// shared state and the node's addresses before it serves clients.
 ///
 /// # Errors
 /// As [`run`].

@@ -158,15 +158,6 @@ impl Registration {
             restored: false,
         }
     }
-
-    /// Like [`Registration::current`], but supports only protocol version 1.
-    #[deprecated(since = "0.1.2", note = "use `Registration::current`")]
-    pub fn new(node: NodeId, start: u64) -> Registration {
-        Registration {
-            protocol: Protocols { min: 1, max: 1 },
-            ..Registration::current(node, start)
-        }
-    }
 }
 
 impl NodeId {

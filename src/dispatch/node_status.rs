@@ -62,16 +62,16 @@ impl Settings {
             write: server.write_timeout,
             keepalive: server.tcp_keepalive,
             slow_nanos: config.slowlog.threshold.map_or(u64::MAX, nanos),
-            forwards: config.clients.routing == Routing::Forward,
+            forwards: config.cluster.routing == Routing::Forward,
             leave: config.cluster.leave_wait,
             replica_staleness_nanos: nanos(config.cluster.replica_staleness_max),
             rate_per_address: config
-                .rates
+                .guard
                 .rate_per_address
                 .try_into()
                 .ok()
                 .and_then(NonZeroU32::new),
-            throttle_wait: config.rates.wait,
+            throttle_wait: config.guard.wait,
         }
     }
 }

@@ -81,8 +81,6 @@ pub struct ViewParts {
     pub lease: Lease,
     /// Listeners of this node, in order.
     pub entrances: Arc<[Entrance]>,
-    /// Whether clients are told about replicas.
-    pub announce_replicas: bool,
 }
 
 /// The cluster as seen by this node.
@@ -281,11 +279,6 @@ impl ClusterView {
         &self.parts.published.topology
     }
 
-    /// Map from groups to nodes, to be kept.
-    pub fn topology_kept(&self) -> Arc<Topology> {
-        self.parts.published.topology.clone()
-    }
-
     /// Whether the node seems to be up. This one always does.
     pub fn is_up(&self, node: NodeId) -> bool {
         let published = &self.parts.published;
@@ -318,11 +311,6 @@ impl ClusterView {
     #[inline]
     pub(crate) fn is_leased_at(&self, now_nanos: u64) -> bool {
         self.parts.lease.holds(now_nanos)
-    }
-
-    /// Whether clients are told about replicas.
-    pub fn announces_replicas(&self) -> bool {
-        self.parts.announce_replicas
     }
 
     /// Whether the listener with this index has the option `local`.

@@ -4,10 +4,6 @@ use super::PEER_QUEUE_BYTES_MAX;
 
 /// Most events from the data plane's endpoint that wait for the replication thread.
 pub const REPLICATION_EVENTS_MAX: usize = 4096;
-/// Unused, and kept for programs that name it.
-pub const REPLICATION_FLUSH_TRIES: u32 = 50;
-/// Unused, and kept for programs that name it.
-pub const REPLICATION_FLUSH_MS: u64 = 20;
 /// Records are sent to a node while less than this is waiting to be sent.
 pub const REPLICATION_AHEAD_BYTES: usize = PEER_QUEUE_BYTES_MAX / 4;
 /// Time limit for opening a stream, in milliseconds.

@@ -17,8 +17,7 @@ pub enum NodeError {
     /// An address cannot be listened on since another program does; the setting that names it.
     #[error("cannot listen on {0}: {2}; set {1} to a free port")]
     Taken(SocketAddr, &'static str, io::Error),
-    /// Any other failure. One that does not come from the operating system has the kind
-    /// [`io::ErrorKind::Other`], and [`io::Error::downcast`] returns its cause.
+    /// Any other failure.
     #[error("{}", describe_system_error(.0))]
     System(io::Error),
     /// The memory limit is too small for the number of shards.

@@ -20,12 +20,6 @@ pub fn server(shared: &Arc<Shared>) -> Arc<ForwardServer> {
     Arc::new(ForwardServer::new(shared.clone()))
 }
 
-/// Another name for [`server`].
-#[doc(hidden)]
-pub fn here(shared: &Arc<Shared>) -> Arc<ForwardServer> {
-    server(shared)
-}
-
 /// Lets the workers forward commands over `endpoint`. Call it within the endpoint's runtime.
 pub fn start(shared: &Shared, server: Arc<ForwardServer>, endpoint: Endpoint) {
     let exchange = Arc::new(Exchange::new(server, endpoint));

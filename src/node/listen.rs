@@ -50,14 +50,6 @@ pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<D
             );
         }
     }
-    if clustered && config.clients.announce_replicas {
-        tracing::warn!(
-            "cluster.announce_replicas is deprecated: it announces addresses as both primary and \
-             replica, so clients such as redis-py and Valkey GLIDE send FLUSHALL and SCAN to only \
-             some nodes and miss keys without an error. Use a listener with the option replicated \
-             or local instead"
-        );
-    }
     let mut by_worker: Vec<Vec<ListeningSocket>> = (0..workers).map(|_| Vec::new()).collect();
     let (mut addresses, mut entrances, mut announced) = (Vec::new(), Vec::new(), Vec::new());
     let mut transports = Vec::new();

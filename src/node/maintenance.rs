@@ -11,7 +11,7 @@ use crate::limits::{OVERHEAD_CHANGE_PART, OVERHEAD_SAMPLE_MS, OVERHEAD_SETTLED_M
 use crate::messages::Sweep;
 use crate::server::Server;
 use crate::vitals::{MemorySample, Overhead};
-use crate::worker::{Shared, allocator};
+use crate::worker::Shared;
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -22,8 +22,7 @@ use std::time::Duration;
 pub(super) struct Maintenance {
     stop: mpsc::Sender<()>,
     thread: Option<JoinHandle<()>>,
-    /// Compaction relies on how the node's own allocator lays out its pages.
-    _compaction: Option<CompactionThread>,
+    _compaction: CompactionThread,
 }
 
 impl Maintenance {
@@ -34,12 +33,10 @@ impl Maintenance {
     ) -> io::Result<Maintenance> {
         let (stop, stopped) = mpsc::channel();
         let resident = Resident::new(&shared.engine, is_clustered);
-        let owns_process = allocator::is_in_use();
-        let compaction = owns_process.then(|| CompactionThread::start(&shared, resident));
+        let _compaction = CompactionThread::start(&shared, resident)?;
         let (last_resident, overhead) = Default::default();
-        let meter = OverheadMeter { resident, owns_process, last_resident, overhead };
+        let meter = OverheadMeter { resident, last_resident, overhead };
         shared.insight.start_sampling(&shared.engine);
-        let _compaction = compaction.transpose()?;
         let thread = thread::Builder::new()
             .name("maintenance".into())
             .spawn(move || run(&shared, &server, meter, &stopped))?;
@@ -89,7 +86,6 @@ fn run(shared: &Shared, server: &Server, mut meter: OverheadMeter, stopped: &mps
 /// Tells the engine how much memory the process holds beside the data.
 struct OverheadMeter {
     resident: Resident,
-    owns_process: bool,
     last_resident: u64,
     overhead: Overhead,
 }
@@ -114,7 +110,6 @@ impl OverheadMeter {
             known: shared.scripting.runtime_bytes()
                 + shared.buffers.used()
                 + shared.mailboxes.bytes(),
-            owns_process: self.owns_process,
             evicts: engine.can_evict_for_overhead(),
         };
         engine.set_overhead_bytes(self.overhead.update(&sample) + simulation_bytes);

@@ -302,7 +302,7 @@ impl Storage {
             files: self.files.clone(),
             folder,
             rate: config.wal.snapshot_rate,
-            previous_max: config.retention.keep_snapshots.saturating_sub(1),
+            previous_max: config.data.keep_snapshots.saturating_sub(1),
             last_save_ms,
             wait_durable: Box::new(move |groups| {
                 waiting.as_ref().map_or(Ok(()), |l| l.wait_durable(groups))

@@ -1,6 +1,6 @@
 //! Makes the general allocator, mimalloc, return unused memory to the system.
 
-use libmimalloc_sys::{mi_is_in_heap_region, mi_malloc, mi_option_set_default, mi_option_t};
+use libmimalloc_sys::{mi_malloc, mi_option_set_default, mi_option_t};
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 use std::ops::RangeInclusive;
@@ -92,11 +92,4 @@ pub(crate) fn configure() {
         // SAFETY: this changes a number that the allocator reads.
         unsafe { mi_option_set_default(option, value) };
     }
-}
-
-/// Whether the process uses this allocator. A program that embeds a node may have another one.
-pub(crate) fn is_in_use() -> bool {
-    let probe = Box::new(0_u64);
-    // SAFETY: this only looks the address up.
-    unsafe { mi_is_in_heap_region(std::ptr::from_ref(&*probe).cast()) }
 }

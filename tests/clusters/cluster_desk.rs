@@ -143,7 +143,6 @@ impl Desk {
             handovers: GroupSet::default(),
             lease: local.lease.clone(),
             entrances: local.shared.entrances.clone(),
-            announce_replicas: false,
         }))));
         let state = Arc::new(Mutex::new(state));
         let fake = Fake {

@@ -101,7 +101,6 @@ impl World {
                 handovers: GroupSet::default(),
                 lease: node.lease.clone(),
                 entrances: node.shared.entrances.clone(),
-                announce_replicas: node.config.clients.announce_replicas,
             };
             change(&mut parts);
             node.shared.views.publish(Some(Arc::new(ClusterView::new(parts))));

@@ -292,10 +292,8 @@ fn a_replica_that_no_primary_has_confirmed_forwards_readonly_reads() {
 
 #[test]
 fn replicas_are_told_of_only_where_that_is_wanted() {
-    for (set, nodes) in
-        [("cluster.announce_replicas=false", 3), ("cluster.announce_replicas=true", 4)]
-    {
-        let world = World::start(2, &[set]);
+    for (sets, nodes) in [(&[][..], 3), (&["server.listeners=copy 127.0.0.1:0 replicated"], 4)] {
+        let world = World::start(2, sets);
         world.publish(&|group| if group.number() < 512 { vec![0, 1] } else { vec![1, 0] });
         let slots = ask(&mut world.connect(0), &["CLUSTER", "SLOTS"]);
         assert_eq!(slots.list().len(), 2);

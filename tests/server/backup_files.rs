@@ -302,6 +302,25 @@ fn users_are_restored_only_on_request() {
 }
 
 #[test]
+fn server_that_is_too_old_is_neither_backed_up_nor_copied() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ((_node, address, _), file) = (start_node(&[]), dir.path().join("file"));
+    let old = proxy(&address, |line| match line {
+        "HELLO 2" => Action::Reply("*2\r\n+crabcache_version\r\n+0.1.0\r\n".into()),
+        "INFO" => Action::bulk("crabcache_version:0.1.0\r\n"),
+        _ => Action::Forward,
+    });
+    for command in [
+        format!("backup -a {old} --to {}", file.display()),
+        format!("export -a {old} --rdb {}", file.display()),
+        format!("migrate --from {old} --to {address}"),
+    ] {
+        run(&command).expect(1, &["runs CrabCache 0.1.0", "binary of the server's release"]);
+    }
+    assert!(files(dir.path()).is_empty());
+}
+
+#[test]
 fn backup_of_format_6_is_read() {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/format-6/backup.crab");
     let settings = verify(file.as_ref(), &mut |_| {}).expect("a backup").appendix.settings;

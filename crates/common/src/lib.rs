@@ -1,6 +1,6 @@
 //! Settings, users, certificates, metrics and the clock.
 //!
-//! This crate is a part of CrabCache and may change in any release. Programs use `crabcache`.
+//! This crate is a part of CrabCache and may change in any release.
 
 pub mod acl;
 pub mod clock;

@@ -35,6 +35,24 @@ fn settings_of_earlier_versions_are_read() {
 }
 
 #[test]
+fn removed_flag_is_accepted_only_if_it_is_false() {
+    let layers = |value: &str| {
+        [
+            load(format!("[cluster]\nannounce_replicas = {value}"), &[], &[]),
+            load("", &[("CRABCACHE_CLUSTER__ANNOUNCE_REPLICAS", value)], &[]),
+            load("", &[], &[&format!("cluster.announce_replicas={value}")]),
+        ]
+    };
+    for loaded in layers("false") {
+        assert_eq!(loaded, Ok(Config::default()));
+    }
+    for loaded in layers("true") {
+        let error = loaded.expect_err("a removed setting");
+        assert!(error.contains("was removed") && error.contains("\"replicated\""), "{error}");
+    }
+}
+
+#[test]
 fn the_documented_file_has_every_key_in_order_with_a_comment() {
     let text = std::fs::read_to_string(DOCUMENTED).expect("the file");
     let mut section = "";

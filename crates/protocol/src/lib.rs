@@ -1,6 +1,6 @@
 //! Commands, and the Redis and memcached protocols that carry them.
 //!
-//! This crate is a part of CrabCache and may change in any release. Programs use `crabcache`.
+//! This crate is a part of CrabCache and may change in any release.
 
 pub mod command;
 pub mod limits;

@@ -1,6 +1,6 @@
 //! The command-line tools: cluster administration, backups, migration, demo and benchmark.
 //!
-//! This crate is a part of CrabCache and may change in any release. Programs use `crabcache`.
+//! This crate is a part of CrabCache and may change in any release.
 
 pub mod cli;
 pub mod limits;

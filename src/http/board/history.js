@@ -8,7 +8,7 @@ import { member } from './hosts.js';
  * @property {object} vitals
  * @property {Object<string, number[]>} lines
  * @property {Object<string, number[]>} [day]
- * @property {{lines: number[], day: number[]}} [times_ms] The previous release does not send them.
+ * @property {{lines: number[], day: number[]}} [times_ms] A last report has none.
  */
 
 /** @type {Object<string, import('./chart.js').Period & {field: string, name: string}>} */
@@ -61,8 +61,6 @@ export async function loadHistories(ids) {
  */
 export function pointsOf(history, series, { field, stepMs }) {
   const values = history?.[field]?.[series] ?? [];
-  // The last point of ten minutes is still growing, while that of a day is complete.
-  const ageMs = () => field === 'day' ? history.vitals.uptime_s * 1000 % stepMs : 0;
-  const estimate = index => history.at_ms - ageMs() - (values.length - 1 - index) * stepMs;
+  const estimate = index => history.at_ms - (values.length - 1 - index) * stepMs;
   return values.map((value, index) => ({ ms: history.times_ms?.[field][index] ?? estimate(index), value }));
 }

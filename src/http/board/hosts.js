@@ -21,7 +21,7 @@ import { h, last } from './board.js';
  */
 
 /**
- * The members in the latest overview. A single node and the previous release report none.
+ * The members in the latest overview. A single node reports none.
  * @returns {Member[]}
  */
 export const members = () => last?.members ?? [];

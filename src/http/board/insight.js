@@ -6,7 +6,7 @@ import { ask, badge, bar, bytes, card, draw, h, keyLink, none, percent, row, sai
 const REPORT_AGE_MS_MAX = 5000;
 const PREFIXES_SHOWN = 15;
 const SCALE_NAMES = { 0.5: 'half', 1: 'now', 2: 'twice', 4: 'four times' };
-const MISSING_REASONS = { down: 'is down', no_reply: 'did not reply or runs an older version', disabled: 'has insight.enabled turned off' };
+const MISSING_REASONS = { down: 'is down', no_reply: 'did not reply', disabled: 'has insight.enabled turned off' };
 const CHART = { width: 480, height: 212, top: 22, barWidth: 72, barHeight: 148 };
 
 const share = (part, whole) => whole ? part / whole : 0;

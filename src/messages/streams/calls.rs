@@ -14,12 +14,6 @@ pub trait Cluster: Send + Sync {
     /// This node; `None` until it has joined its cluster.
     fn me(&self) -> Option<u64>;
 
-    /// Whether all nodes know these calls.
-    #[deprecated(since = "0.1.2", note = "all nodes support event streams")]
-    fn is_supported(&self) -> bool {
-        true
-    }
-
     /// The primary of a channel's slot.
     fn primary(&self, channel: &[u8]) -> Option<u64>;
 
@@ -51,12 +45,6 @@ impl Streams {
     /// This node's number; `None` until it can serve streams.
     pub fn node(&self) -> Option<u64> {
         self.cluster.get()?.me()
-    }
-
-    /// Whether all nodes of the cluster are new enough for streams.
-    #[deprecated(since = "0.1.2", note = "all nodes support event streams")]
-    pub fn is_supported(&self) -> bool {
-        self.cluster.get().is_some()
     }
 
     pub(super) fn primary(&self, channel: &[u8]) -> Option<u64> {

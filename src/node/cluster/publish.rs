@@ -192,7 +192,6 @@ impl Glue {
             handovers: self.handovers.borrow().groups(),
             lease: self.lease.clone(),
             entrances,
-            announce_replicas: self.announce_replicas,
         }))));
         streams::follow_view(&self.shared);
         if published.me.is_some() {

@@ -42,7 +42,7 @@ impl Operator {
                     .then(|| format!("address {address} already has {open} other connections"))
             }
             "guard.rate_per_address" => (1..LOCKOUT_RATE_MIN)
-                .contains(&next.rates.rate_per_address)
+                .contains(&guard.rate_per_address)
                 .then(|| format!("{name} would throttle your commands too")),
             "server.max_clients" => (server.max_clients <= self.others)
                 .then(|| format!("this node already has {} other connections", self.others)),

@@ -219,7 +219,7 @@ impl Server {
             uptime_s: facts.uptime_seconds(),
             items: inner.counted.as_ref().map_or(0, |counted| counted.items),
             memory: inner.counted.as_ref().map(|counted| counted.used_bytes),
-            cpu: Some(inner.history.now().get(Series::Cpu)),
+            cpu: inner.history.now().get(Series::Cpu),
             memory_max: facts.max_memory_bytes,
             clients_max: facts.max_clients,
             database_ops: inner.client_rates.per_second(),

@@ -3,7 +3,7 @@
 use crate::command::reply::ReplyWriter;
 use crate::dispatch::{ClusterView, ListenerMap, Reached};
 use cluster::node::NodeId;
-use cluster::slot::{Group, SLOTS_PER_GROUP};
+use cluster::slot::SLOTS_PER_GROUP;
 use cluster::slot_map::{Endpoint, GroupRange};
 use std::net::IpAddr;
 
@@ -26,30 +26,7 @@ fn shard(map: &ListenerMap, master: NodeId) -> Vec<(Endpoint, &Reached)> {
 fn runs(view: &ClusterView, entrance: u8) -> Vec<Run<'_>> {
     let map = view.listener_map(entrance);
     let ranges = map.slots().ranges().into_iter();
-    let runs = ranges.map(|range| Run { range, endpoints: shard(map, range.master) });
-    match view.announces_replicas() && !view.entrance(entrance).is_some_and(|it| it.is_local) {
-        true => runs.flat_map(|run| with_holders(view, map, &run)).collect(),
-        false => runs.collect(),
-    }
-}
-
-/// Splits a run for `cluster.announce_replicas`, which also lists the master address of each node
-/// that holds a replica.
-fn with_holders<'a>(view: &ClusterView, map: &'a ListenerMap, whole: &Run<'a>) -> Vec<Run<'a>> {
-    let mut runs: Vec<Run<'_>> = Vec::new();
-    for group in (whole.range.first.number()..=whole.range.last.number()).filter_map(Group::new) {
-        let holders = view.topology().holders(group).replicas.iter().copied().map(Endpoint::Master);
-        let holders = holders.filter_map(|it| Some((it, map.address(it)?)));
-        let endpoints: Vec<_> = whole.endpoints.iter().copied().chain(holders).collect();
-        match runs.last_mut() {
-            Some(run) if run.endpoints == endpoints => run.range.last = group,
-            _ => {
-                let range = GroupRange { first: group, last: group, ..whole.range };
-                runs.push(Run { range, endpoints });
-            }
-        }
-    }
-    runs
+    ranges.map(|range| Run { range, endpoints: shard(map, range.master) }).collect()
 }
 
 /// The first and the last slot of a range.

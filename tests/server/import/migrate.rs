@@ -420,7 +420,7 @@ fn source_that_cannot_report_memcached_flags_is_complete_only_without_a_listener
             (start_node(settings), start_node(&[]));
         source.run(keys("key", 1));
         let from = proxy(&from, |command| match command.starts_with("mc ") {
-            true => Action::Reply("-ERR unknown command\r\n".into()),
+            true => Action::Reply("-NOPERM no permissions\r\n".into()),
             false => Action::Forward,
         });
         migrate(&from, &to, &[]).expect(code, &[text]);

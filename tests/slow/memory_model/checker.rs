@@ -302,7 +302,7 @@ impl Checker {
     /// Asserts that all primaries and replicas have the model's data and no other keys.
     pub(super) fn audit(&mut self) {
         eventually("a replica of every key", || {
-            self.servers.refresh_slots();
+            self.servers.refresh_holders();
             self.data.keys().all(|key| self.servers.holders(*key).len() == self.servers.factor)
         });
         for node in self.servers.connected() {

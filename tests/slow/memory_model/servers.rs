@@ -3,13 +3,24 @@
 use super::LIMIT;
 use super::data::{Depth, Key, Observed};
 use crate::connection::{Info, Usage, Words, is_retryable};
+use cluster::slot::{SLOTS_PER_GROUP, Slot};
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 use testkit::nodes::Nodes;
 use testkit::replies::Reply;
 use testkit::{Client, eventually};
 
 /// Keys that are read in one pipeline.
 const READ_BATCH: usize = 200;
+
+/// A command for each group, in their order, that reads a key which does not exist.
+static PROBES: LazyLock<Vec<Words>> = LazyLock::new(|| {
+    let names = (0..100_000).map(|number| format!("probe:{number}"));
+    let by_group: BTreeMap<_, _> =
+        names.map(|name| (Slot::of(name.as_bytes()).group().number(), name)).collect();
+    assert_eq!(by_group.len(), 1024);
+    by_group.into_values().map(|name| vec!["EXISTS".to_owned(), name]).collect()
+});
 
 /// Where a client connects.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +43,8 @@ pub(super) struct Servers {
     pub(super) factor: usize,
     /// The direct and the forwarding connection to each node that is up.
     connections: BTreeMap<u16, [Client; 2]>,
-    /// The nodes of each slot, beginning with its primary.
+    /// The nodes of each slot, beginning with its primary. Replicas are known only from
+    /// [`Servers::refresh_holders`] until the next refresh.
     holders: Vec<Vec<u16>>,
 }
 
@@ -41,14 +53,17 @@ impl Servers {
         let factor = usize::from(count.min(2));
         let limit = format!("memory.max_memory={LIMIT}");
         let copies = format!("cluster.replication_factor={factor}");
-        let settings = [&limit, &copies, "wal.policy=async", "cluster.announce_replicas=true"];
+        let settings = [&limit, &copies, "wal.policy=async"];
         let nodes = Nodes::start(count, &settings);
         nodes.hurry();
         nodes.operate(1, &["config", "set", "linger=0s"]);
         let holders = vec![Vec::new(); 16384];
         let mut servers = Servers { nodes, factor, connections: BTreeMap::new(), holders };
         (1..=count).for_each(|node| servers.connect(node));
-        servers.refresh_slots();
+        eventually("a replica of every slot", || {
+            servers.refresh_holders();
+            servers.holders.iter().all(|holders| holders.len() == factor)
+        });
         servers
     }
 
@@ -94,14 +109,30 @@ impl Servers {
         self.holders.iter().filter(|holders| holders.contains(&node)).count()
     }
 
+    /// Reads the primary of each slot.
     pub(super) fn refresh_slots(&mut self) {
         let port = Port::Direct(self.connected()[0]);
         let base = usize::from(self.nodes.port(0));
         for range in items(&self.at(port).run(&["CLUSTER", "SLOTS"])) {
             let range = items(range);
-            let node = |address: &Reply| (number(&items(address)[1]) - base) as u16;
-            let nodes: Vec<u16> = range[2..].iter().map(node).collect();
-            self.holders[number(&range[0])..=number(&range[1])].fill(nodes);
+            let primary = (number(&items(&range[2])[1]) - base) as u16;
+            self.holders[number(&range[0])..=number(&range[1])].fill(vec![primary]);
+        }
+    }
+
+    /// Also finds the replicas, which no slot map lists in full: after READONLY, a node redirects
+    /// a read unless it stores the key. A replica that stays far behind is not found.
+    pub(super) fn refresh_holders(&mut self) {
+        self.refresh_slots();
+        for node in self.connected() {
+            let replies = self.at(Port::Direct(node)).run_all(PROBES.as_slice());
+            for (group, reply) in self.holders.chunks_mut(SLOTS_PER_GROUP.into()).zip(replies) {
+                // A group without a primary has no holders yet.
+                let is_new = !group[0].is_empty() && !group[0].contains(&node);
+                if is_new && reply == Reply::Integer(0) {
+                    group.iter_mut().for_each(|holders| holders.push(node));
+                }
+            }
         }
     }
 

@@ -105,7 +105,7 @@ fn a_redis_cluster_serves_replica_reads_and_redirects_a_batch_in_order() {
 
 #[test]
 fn crabcache_serves_replica_reads_only_on_its_cluster_port() {
-    let nodes = Nodes::start(3, &["cluster.announce_replicas=true"]);
+    let nodes = Nodes::start(3, &["server.listeners=copy 127.0.0.1:0 replicated"]);
     nodes.until_well();
     run(async {
         let mut others = Vec::new();

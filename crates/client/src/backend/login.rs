@@ -35,7 +35,7 @@ pub(super) async fn log_in(node: &Node, router: &Router) -> Result<Connection> {
     let is_cluster = field("mode") == Some("cluster")
         && (url.database == 0 || field("server") == Some("valkey"));
     if node.kind == NodeKind::Data {
-        // Nodes of older CrabCache releases report `standalone` while they load their data.
+        // A redirection may already have shown that this is a cluster.
         router.is_cluster.fetch_or(is_cluster, Relaxed);
         router.is_crabcache.store(field("server_name") == Some("crabcache"), Relaxed);
         router.primary.note_role(node, &reply);

@@ -2,7 +2,7 @@
 //! Knows no certificate and no connection.
 
 use super::value::{Expected, Kind, Raw, Words};
-use super::{ConfigError, LOOPBACK, Setting};
+use super::{ConfigError, LOOPBACK, Routing, Setting};
 use ::cluster::control::{ExtendedSettings, Join, Replication, Settings};
 use ::cluster::database::DatabaseSet;
 use std::net::IpAddr;
@@ -56,6 +56,8 @@ pub struct Cluster {
     pub gone_after: Duration,
     /// Whether the system may split packets for the node.
     pub gso: bool,
+    /// How connections handle commands for other nodes by default.
+    pub routing: Routing,
 }
 
 impl Default for Cluster {
@@ -83,6 +85,7 @@ impl Default for Cluster {
             replica_staleness_max: Duration::from_secs(1),
             gone_after: Duration::ZERO,
             gso: true,
+            routing: Routing::default(),
         }
     }
 }

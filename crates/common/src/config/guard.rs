@@ -5,9 +5,10 @@ use super::{Config, ConfigError};
 use crate::limits::connections::NETWORKS_MAX;
 use ipnet::{IpNet, Ipv4Net};
 use std::net::IpAddr;
+use std::time::Duration;
 
 /// Limits on clients by their address.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Guard {
     /// The networks that may connect; empty: all.
     pub allow: Vec<IpNet>,
@@ -17,6 +18,23 @@ pub struct Guard {
     pub connections_per_address: usize,
     /// The networks that may connect to listeners with the option `proxy`.
     pub trusted_proxies: Vec<IpNet>,
+    /// Most commands per second from one address; 0: no limit.
+    pub rate_per_address: usize,
+    /// Longest delay of a command over any rate limit before it is refused.
+    pub wait: Duration,
+}
+
+impl Default for Guard {
+    fn default() -> Guard {
+        Guard {
+            allow: Vec::new(),
+            deny: Vec::new(),
+            connections_per_address: 0,
+            trusted_proxies: Vec::new(),
+            rate_per_address: 0,
+            wait: Duration::from_secs(1),
+        }
+    }
 }
 
 impl Config {

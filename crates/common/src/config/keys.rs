@@ -30,7 +30,6 @@ pub enum Effective {
 
 /// Whether a key belongs to one node or to its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Scope {
     /// Only the node's own configuration sets it.
     Node,
@@ -195,8 +194,8 @@ pub static KEYS: &[Key] = &[
     key!(guard.deny, Cluster, Live, Networks, ()),
     key!(guard.connections_per_address, Cluster, Live, Number, 0..=limits::CLIENTS_MAX as u64),
     key!(guard.trusted_proxies, Cluster, Live, Networks, ()),
-    key!(guard.rate_per_address in rates, Cluster, Live, Number, 0..=u64::from(u32::MAX)),
-    key!(guard.wait in rates, Cluster, Live, Time, ()),
+    key!(guard.rate_per_address, Cluster, Live, Number, 0..=u64::from(u32::MAX)),
+    key!(guard.wait, Cluster, Live, Time, ()),
     key!(guard.audit in audit, Cluster, Live, Word, ()),
     key!(guard.audit_file in audit, Node, Live, Folder, ()),
     key!(http.bind, Node, AtStart, Address, ()),
@@ -213,7 +212,7 @@ pub static KEYS: &[Key] = &[
     key!(databases.policy, Cluster, Live, ByDatabase, ()),
     key!(databases.max_memory, Cluster, Live, ByDatabase, ()),
     key!(data.dir, Node, AtStart, Folder, ()),
-    key!(data.keep_snapshots in retention, Node, AtStart, Number, 1..=100),
+    key!(data.keep_snapshots, Node, AtStart, Number, 1..=100),
     key!(wal.policy, Node, AtStart, Word, ()),
     key!(wal.interval, Node, AtStart, Time, ()),
     key!(wal.on_error, Node, AtStart, Word, ()),
@@ -244,8 +243,7 @@ pub static KEYS: &[Key] = &[
     key!(cluster.leave_wait, Cluster, Live, Time, ()),
     key!(cluster.gone_after, Node, AtStart, Time, ()),
     key!(cluster.gso, Node, AtStart, Flag, ()),
-    key!(cluster.routing in clients, Cluster, Live, Word, ()),
-    key!(cluster.announce_replicas in clients, Node, AtStart, Flag, ()),
+    key!(cluster.routing, Cluster, Live, Word, ()),
     key!(cluster.replica_staleness_max, Cluster, Live, Time, ()),
     key!(standby.peer, Node, AtStart, Hosts, ()),
     key!(standby.user, Node, AtStart, Name, ()),
@@ -267,6 +265,13 @@ pub static KEYS: &[Key] = &[
     key!(insight.enabled, Cluster, Live, Flag, ()),
     key!(insight.prefixes, Cluster, Live, Prefixes, ()),
 ];
+
+/// Flags that no longer exist, each with what replaces it. They may still be set to false, since
+/// files that were copied from the documented one have them.
+pub(super) const REMOVED_FLAGS: &[(&str, &str)] = &[(
+    "cluster.announce_replicas",
+    "add a listener with the option \"replicated\" to server.listeners",
+)];
 
 #[cfg(test)]
 mod tests {

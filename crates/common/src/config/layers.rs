@@ -2,9 +2,10 @@
 
 mod variables;
 
+use super::keys::REMOVED_FLAGS;
 use super::redis::{self, Directive, Note, Origin, Translator, instead_of};
 use super::text::{Text, TextError, lookalike};
-use super::value::Raw;
+use super::value::{Flag, Kind, Raw};
 use super::{Config, ConfigError, KEYS, Key, Place, password_in_variable, passwords};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -18,15 +19,6 @@ const PREFIX: &str = "CRABCACHE_";
 const CONFIG_DIR: &str = "${config_dir}/";
 /// The variable that the container image sets, and the directory that the image has for data.
 const IN_CONTAINER: (&str, &str) = ("CRABCACHE_IN_CONTAINER", "/data");
-
-/// Applies the defaults, then `file`, then `env`, then `sets`. Later values override earlier ones.
-pub(super) fn load(
-    file: Option<&Path>,
-    env: impl Iterator<Item = (String, String)>,
-    sets: &[String],
-) -> Result<Config, ConfigError> {
-    Config::load_with_flags(file, env, &[], sets)
-}
 
 impl Config {
     /// Like [`Config::load`], with Redis's flags between the environment and `sets`.
@@ -166,8 +158,8 @@ fn read_section(
     for (key, value) in keys {
         let name = format!("{}.{}", section.get_ref().as_ref(), key.get_ref());
         let place = || source.place(key.span().start);
-        let found = Key::find(&name).ok_or_else(|| unknown(place(), &name))?;
         let raw = raw(value.get_ref(), &source.text[value.span()]);
+        let Some(found) = find(&name, &raw, place)? else { continue };
         put(config, found, &source.with_directory(raw), place)?;
     }
     Ok(())
@@ -212,7 +204,7 @@ fn read_env(
         };
         let name = format!("{section}.{key}").to_ascii_lowercase();
         let place = || Place::Environment(variable.clone());
-        let found = Key::find(&name).ok_or_else(|| unknown(place(), &name))?;
+        let Some(found) = find(&name, &Raw::Text(value.clone()), place)? else { continue };
         let is_password = found.name == "server.requirepass";
         let text = if is_password { password_in_variable(&value) } else { &value };
         if text.is_empty() && !value.is_empty() {
@@ -239,8 +231,24 @@ fn read_set(
     if redis::is_directive(name) {
         return translator.apply(config, &Directive::new(name, vec![value.to_owned()], place()));
     }
-    let found = Key::find(name).ok_or_else(|| unknown(place(), name))?;
-    put(config, found, &Raw::Text(value.to_owned()), place)
+    let raw = Raw::Text(value.to_owned());
+    find(name, &raw, place)?.map_or(Ok(()), |found| put(config, found, &raw, place))
+}
+
+/// The key that is being set to `raw`, or `None` for a removed flag that is turned off.
+fn find(
+    name: &str,
+    raw: &Raw,
+    place: impl Fn() -> Place,
+) -> Result<Option<&'static Key>, ConfigError> {
+    match REMOVED_FLAGS.iter().find(|(removed, _)| *removed == name) {
+        None => Key::find(name).map(Some).ok_or_else(|| unknown(place(), name)),
+        Some(_) if Flag::read(raw, ()) == Ok(false) => Ok(None),
+        Some((_, replacement)) => {
+            let reason = format!("{name} was removed: delete this setting, and {replacement}");
+            Err(ConfigError::Syntax { place: place(), reason })
+        }
+    }
 }
 
 pub(super) fn put(

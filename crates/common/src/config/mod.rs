@@ -14,7 +14,6 @@ mod layers;
 mod listeners;
 pub mod machine;
 mod passwords;
-mod rates;
 pub mod redis;
 mod rewrite;
 mod secret;
@@ -40,11 +39,10 @@ pub use insight::Insight;
 pub use keys::{Effective, KEYS, Key, Scope};
 pub use layers::Given;
 pub use listeners::{
-    Advertised, Clients, Listener, Routing, Service, is_local_listener, is_memcached_listener,
+    Advertised, Listener, Routing, Service, is_local_listener, is_memcached_listener,
     is_proxy_listener, is_replicated_listener, is_tls_listener, listener_name,
 };
 pub use passwords::password_in_variable;
-pub use rates::Rates;
 pub use rewrite::{replace_file, rewrite, rewrite_users};
 pub use secret::Secret;
 pub use sentinel::{Master, Sentinel};
@@ -54,7 +52,7 @@ pub use tls::{CertificateUsers, ClientCertificates, Port, Tls};
 pub use trace::Trace;
 pub use users::{read_acl_file, read_acl_file_and_text};
 pub use value::{Setting, format_duration, format_size, parse_duration, parse_size, plural};
-pub use wal::{Data, OnError, Retention, Wal, WalPolicy};
+pub use wal::{Data, OnError, Wal, WalPolicy};
 
 use crate::engine::Policy;
 use crate::limits;
@@ -71,16 +69,12 @@ const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 pub struct Config {
     /// Section `server`: listener and limits for clients.
     pub server: Server,
-    /// Part of section `cluster`: how clients see the cluster.
-    pub clients: Clients,
     /// Section `sentinel`: what the Sentinel port offers.
     pub sentinel: Sentinel,
     /// Section `tls`: TLS for clients.
     pub tls: Tls,
     /// Section `guard`: limits on clients by their address.
     pub guard: Guard,
-    /// Part of section `guard`: rate limits.
-    pub rates: Rates,
     /// Part of section `guard`: the audit log.
     pub audit: Audit,
     /// Section `http`: metrics and health.
@@ -93,8 +87,6 @@ pub struct Config {
     pub databases: Databases,
     /// Section `data`: where data is stored on disk.
     pub data: Data,
-    /// Part of section `data`: how many snapshots are kept.
-    pub retention: Retention,
     /// Section `wal`: the write-ahead log and the snapshots.
     pub wal: Wal,
     /// Section `cluster`: the other nodes.
@@ -127,7 +119,7 @@ impl Config {
         env: impl Iterator<Item = (String, String)>,
         sets: &[String],
     ) -> Result<Config, ConfigError> {
-        layers::load(file, env, sets)
+        Config::load_with_flags(file, env, &[], sets)
     }
 }
 

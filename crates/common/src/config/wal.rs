@@ -6,23 +6,18 @@ use crate::limits::{WAL_BUFFER_BYTES_LEAST, WAL_BUFFER_PART};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Location of the node's data on disk.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The node's data on disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Data {
     /// The data folder; empty: data is kept in memory only.
     pub dir: PathBuf,
-}
-
-/// How much history the data directory keeps.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Retention {
-    /// The number of snapshots, including the newest.
+    /// The number of snapshots that are kept, including the newest.
     pub keep_snapshots: usize,
 }
 
-impl Default for Retention {
-    fn default() -> Retention {
-        Retention { keep_snapshots: 3 }
+impl Default for Data {
+    fn default() -> Data {
+        Data { dir: PathBuf::new(), keep_snapshots: 3 }
     }
 }
 

@@ -36,7 +36,7 @@ pub struct Curve {
     /// The last day.
     pub day: Tally,
     /// For how long the nodes have been counting: the shortest and the longest time. A tally covers
-    /// no more than that. `None` for a node that has no part in the database or runs release 0.1.1.
+    /// no more than that. `None` for a node that has no part in the database.
     pub counted_ms: Option<[u64; 2]>,
 }
 

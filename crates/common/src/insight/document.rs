@@ -47,7 +47,7 @@ pub enum MissingReason {
     Down,
     /// It has `insight.enabled = false`.
     Disabled,
-    /// It did not reply in time, or runs an older version.
+    /// It did not reply in time.
     #[serde(other)]
     NoReply,
 }

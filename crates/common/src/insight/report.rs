@@ -58,7 +58,7 @@ pub struct PrefixRow {
     pub collapsed: u8,
     /// Its memory and traffic.
     pub counts: Counts,
-    /// One of its keys. Release 0.1.1 reports none.
+    /// One of its keys.
     pub example: Option<Example>,
 }
 

@@ -100,10 +100,7 @@ impl Majority {
             let rates = report.database_ops.as_ref()?;
             Some(databases.iter().filter_map(|database| rates.get(database.index())).sum())
         };
-        // A node of an earlier release does not tell its databases apart, so all of its commands
-        // count against the majority.
-        let at_most = |it: &Vitals| known(it).unwrap_or_else(|| recent_peak(&it.lines.ops));
-        let all: f32 = reports.iter().map(at_most).sum();
+        let all: f32 = reports.iter().filter_map(known).sum();
         let rates = reports.iter().filter_map(|report| Some((report.id, known(report)?)));
         let (node, ops) = rates.max_by(|a, b| a.1.total_cmp(&b.1))?;
         Some(Majority { node, ops, share: ops / all.max(1.0), first_at: now, last_at: now })
@@ -297,16 +294,6 @@ mod tests {
             assert!(primary.after(400, &skewed).is_some());
             change(&mut primary.placement);
             assert_eq!(primary.after(20, &skewed), None);
-        }
-    }
-
-    #[test]
-    fn all_commands_of_an_older_node_count_against_the_majority() {
-        for (old_ops, is_reported) in [(100, true), (900, false), (9000, false)] {
-            let mut reports = reports(&[(16, [0, 900, 0])]);
-            let old = format!(r#"{{"id":3,"lines":{{"ops":[{old_ops},0]}}}}"#);
-            reports[2] = serde_json::from_str(&old).expect("a report");
-            assert_eq!(Primary::new().after(600, &reports).is_some(), is_reported, "{old_ops}");
         }
     }
 

@@ -22,17 +22,16 @@ pub struct Vitals {
     /// Number of items.
     pub items: u64,
     /// The swaps that it has advised or started as the leader.
-    #[serde(default)]
     pub swaps: Vec<super::SwapReport>,
-    /// Current memory of the data in bytes; `None` from earlier versions.
+    /// Current memory of the data in bytes; `None` before the first sample.
     pub memory: Option<u64>,
     /// Memory limit of the data in bytes; 0: none.
     pub memory_max: u64,
     /// Most connections allowed.
     pub clients_max: u64,
-    /// Processor cores in use; `None` from earlier versions.
-    pub cpu: Option<f32>,
-    /// Its clients' recent commands per second, by database; `None` from earlier versions.
+    /// Processor cores in use.
+    pub cpu: f32,
+    /// Its clients' recent commands per second, by database; `None` before the second sample.
     pub database_ops: Option<Vec<f32>>,
     /// Lines of the last ten minutes.
     pub lines: Lines,
@@ -209,7 +208,7 @@ impl Row {
         self.ops = joined(&[&lines.ops, &lines.peer_ops], |a, b| a + b);
         self.p99_us = last(&lines.p99_us);
         self.client_p99_us = lines.client_p99_us.last().copied();
-        self.cpu = vitals.cpu.map(rounded);
+        self.cpu = Some(rounded(vitals.cpu));
         self.hit_ratio = (reads > 0.0).then(|| rounded(last(&lines.hits) / reads));
         self.memory = last(&lines.memory);
         self.clients = last(&lines.clients);

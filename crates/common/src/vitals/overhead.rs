@@ -30,8 +30,6 @@ pub struct MemorySample {
     pub large_collections: u64,
     /// Script runtimes, connection buffers and unread messages.
     pub known: u64,
-    /// Whether all memory of the process is the node's, so that the rest counts too.
-    pub owns_process: bool,
     /// Whether the policy may evict any key.
     pub evicts: bool,
 }
@@ -59,7 +57,7 @@ impl Overhead {
         // A node that has evicted nothing yet, or cannot, keeps most of its limit for data.
         let unused = limit.saturating_sub(data + sample.reserved);
         let is_full = evicts && unused <= self.bytes + limit / FULL_FREE_PART;
-        let counts_all = sample.owns_process && counts_measured_memory(limit);
+        let counts_all = counts_measured_memory(limit);
         let mut early = self.bytes.max(limit / OVERHEAD_EARLY_PART);
         if counts_all {
             // Otherwise the process would far exceed the limit before the node is full.
@@ -103,7 +101,7 @@ pub(super) fn counts_measured_memory(limit: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{MemorySample, OVERHEAD_SAMPLES, Overhead};
+    use super::{MemorySample, OVERHEAD_SAMPLES, Overhead, allowance};
 
     const MIB: u64 = 1 << 20;
 
@@ -118,6 +116,13 @@ mod tests {
             evicts: true,
             ..Default::default()
         }
+    }
+
+    /// A node of 96 MiB, which is too small to count all resident memory.
+    fn small(excess_mib: u64, data_mib: u64) -> MemorySample {
+        let limit = 96 * MIB;
+        let resident = (data_mib + excess_mib) * MIB + allowance(limit);
+        MemorySample { limit, resident, ..sample(0, data_mib) }
     }
 
     fn settle(overhead: &mut Overhead, sample: MemorySample) -> u64 {
@@ -143,8 +148,8 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_not_full_or_cannot_evict_keeps_nine_tenths() {
-        assert_eq!(settle(&mut Overhead::default(), sample(1400, 1000)), 75);
+    fn a_small_node_that_is_not_full_or_a_node_that_cannot_evict_keeps_nine_tenths() {
+        assert_eq!(settle(&mut Overhead::default(), small(26, 80)), 6);
         let refusing = MemorySample { evicts: false, ..sample(1500, 1200) };
         assert_eq!(settle(&mut Overhead::default(), refusing), 75);
     }
@@ -152,7 +157,7 @@ mod tests {
     #[test]
     fn much_overhead_counts_before_a_node_is_full() {
         for evicts in [true, false] {
-            let own = |mib| MemorySample { evicts, owns_process: true, ..sample(mib, 800) };
+            let own = |mib| MemorySample { evicts, ..sample(mib, 800) };
             let counted = [970, 1200].map(|mib| settle(&mut Overhead::default(), own(mib)));
             assert_eq!(counted, [75, 287]);
         }
@@ -161,29 +166,28 @@ mod tests {
     #[test]
     fn on_a_node_that_cannot_evict_much_overhead_takes_only_unused_memory() {
         let mut overhead = Overhead::default();
-        let queue =
-            |mib| MemorySample { evicts: false, owns_process: true, ..sample(mib + 400, mib) };
+        let queue = |mib| MemorySample { evicts: false, ..sample(mib + 400, mib) };
         let counted = [1200, 1050, 800, 1100].map(|mib| settle(&mut overhead, queue(mib)));
         assert_eq!(counted, [75, 150, 287, 100]);
     }
 
     #[test]
     fn a_node_is_full_if_only_reserved_memory_is_free() {
-        let reserving = MemorySample { reserved: 150 * MIB, ..sample(1400, 1000) };
-        assert_eq!(settle(&mut Overhead::default(), reserving), 325);
+        let reserving = MemorySample { reserved: 12 * MIB, ..small(26, 80) };
+        assert_eq!(settle(&mut Overhead::default(), reserving), 26);
     }
 
     #[test]
-    fn without_large_collections_only_scripts_and_buffers_count() {
-        let strings = MemorySample { large_collections: 0, ..sample(1500, 1200) };
+    fn on_a_small_node_without_large_collections_only_scripts_and_buffers_count() {
+        let strings = MemorySample { large_collections: 0, ..small(20, 96) };
         assert_eq!(settle(&mut Overhead::default(), strings), 0);
-        let scripts = MemorySample { known: 64 * MIB, ..strings };
-        assert_eq!(settle(&mut Overhead::default(), scripts), 64);
+        let scripts = MemorySample { known: 8 * MIB, ..strings };
+        assert_eq!(settle(&mut Overhead::default(), scripts), 8);
     }
 
     #[test]
-    fn memory_of_any_kind_counts_in_a_process_of_its_own() {
-        let own = MemorySample { large_collections: 0, owns_process: true, ..sample(1400, 1200) };
-        assert_eq!(settle(&mut Overhead::default(), own), 125);
+    fn memory_of_any_kind_counts_on_a_large_node() {
+        let strings = MemorySample { large_collections: 0, ..sample(1400, 1200) };
+        assert_eq!(settle(&mut Overhead::default(), strings), 125);
     }
 }

@@ -31,7 +31,7 @@ pub enum Question {
 }
 
 impl Question {
-    /// The question about a key, in the form that older nodes know if its database is 0.
+    /// The question about a key in the database with this number.
     pub fn key(database: u8, name: Vec<u8>) -> Question {
         if database == 0 { Question::Key(name) } else { Question::KeyIn(database, name) }
     }

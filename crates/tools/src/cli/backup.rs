@@ -152,17 +152,15 @@ fn make(options: &BackupOptions) -> Result<(), BackupFailure> {
         true => Source::everything(&target)?,
         false => Source::node(&target)?,
     };
-    let (appendix, mut unsaved) = source.sections(&options.without)?;
+    let (appendix, unsaved) = source.sections(&options.without)?;
     check_complete(options, &unsaved)?;
-    let download = Download::new(&mut output.file, &output.name, appendix.clone(), *rate, *quiet);
+    let download = Download::new(&mut output.file, &output.name, appendix, *rate, *quiet);
     let policy = match keep {
         Some(_) => Policy::ProtectBackups,
         None if options.allow_partial => Policy::Accept,
         None => Policy::RejectUnlessSuperseded,
     };
     let (facts, standby_warning) = source.copy(download, policy)?;
-    unsaved.extend(sections::dropped(&appendix, &facts.appendix));
-    check_complete(options, &unsaved)?;
     if keep.is_some() {
         check_source(Evidence::of_backup(&facts), policy).map_err(BackupFailure::Incomplete)?;
         output.name = to.join(retention::file_name(&facts.header));

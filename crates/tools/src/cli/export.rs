@@ -11,7 +11,7 @@ use super::client::ServerOptions;
 use super::completeness::{Evidence, Policy};
 use super::files::{Output, Temporary, is_standard, report_on, with_input};
 use super::migrate::{FileSource, MigrateError, Report, exit_code, indexes_left_behind};
-use crate::wal::backup::{Appendix, DatabaseMap, KeyFile, Renumbering};
+use crate::wal::backup::{DatabaseMap, KeyFile, Renumbering};
 use clap::Args;
 use cluster::database::Database;
 use rdb_file::{Flavor, RdbFile};
@@ -77,22 +77,15 @@ fn export(options: &ExportOptions, load: SharedCheck<'_>) -> Result<bool, Migrat
         })?;
     } else {
         let backup = back_up(options, &mut report);
-        let (backup, appendix) = backup.map_err(|error| MigrateError::Fatal(error.to_string()))?;
-        let mut file = verify(options, &backup.path())?;
-        file.contents.libraries = appendix.functions.clone().unwrap_or_default();
-        file.contents.appendix = appendix;
-        convert(options, &map, &file, &output, &mut report, load)?;
+        let backup = backup.map_err(|error| MigrateError::Fatal(error.to_string()))?;
+        convert(options, &map, &verify(options, &backup.path())?, &output, &mut report, load)?;
     }
     let headline = format!("exported to {}: {} keys", output.finish()?.display(), report.copied);
     Ok(report.conclude_with(&headline, options.quiet, &|line| report_on(&options.rdb, line)))
 }
 
 /// Backs the server up beside the output, since the directory for temporary files may be small.
-/// The libraries are returned separately, because the backup of an older node cannot hold them.
-fn back_up(
-    options: &ExportOptions,
-    report: &mut Report,
-) -> Result<(Temporary, Appendix), BackupFailure> {
+fn back_up(options: &ExportOptions, report: &mut Report) -> Result<Temporary, BackupFailure> {
     let mut backup = Temporary::new(options.rdb.parent().filter(|_| !is_standard(&options.rdb)))?;
     let target = options.server.target();
     let mut source = Source::everything(&target)?;
@@ -101,11 +94,11 @@ fn back_up(
         refusals.iter().for_each(|refusal| report.problem(refusal.to_string()));
     }
     let Temporary { file, name } = &mut backup;
-    let download = Download::new(file, name, Appendix::default(), options.rate, options.quiet);
+    let download = Download::new(file, name, appendix, options.rate, options.quiet);
     if let (_, Some(warning)) = source.copy(download, Policy::of(options.allow_partial))? {
         report.note(warning);
     }
-    Ok((backup, appendix))
+    Ok(backup)
 }
 
 fn verify(options: &ExportOptions, backup: &Path) -> Result<KeyFile, MigrateError> {

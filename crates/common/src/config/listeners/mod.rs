@@ -94,15 +94,6 @@ pub enum Routing {
     Forward,
 }
 
-/// How clients see the cluster: a part of section `cluster`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Clients {
-    /// How connections handle commands for other nodes by default.
-    pub routing: Routing,
-    /// Whether CLUSTER SLOTS includes replicas.
-    pub announce_replicas: bool,
-}
-
 /// Name of the listener on `server.port`.
 const MAIN: &str = "";
 /// Name of the listener on `server.forward_port`.

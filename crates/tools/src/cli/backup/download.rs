@@ -96,8 +96,8 @@ impl<'a> Source<'a> {
         Ok(status.and_then(|status| status.standby))
     }
 
-    /// Updates the metric for the last backup. Older nodes lack the command, and any other failure
-    /// shows as an old backup, so errors are ignored.
+    /// Updates the metric for the last backup. A failure shows as an old backup, so errors are
+    /// ignored.
     pub(super) fn record_success(&mut self) {
         let record = |client: &mut Client| drop(client.call(&[b"BACKUP", b"DONE"]));
         match self {

@@ -2,7 +2,7 @@
 //! ordinary commands, so a backup has nothing that its user could not read anyway.
 
 use super::{BackupFailure, is_single_node};
-use crate::cli::client::{Client, ClientError, Reply};
+use crate::cli::client::{Client, ClientError, Reply, call_within_rate, check_release};
 use crate::cli::cluster::document::{self, Settings};
 use crate::limits::BACKUP_APPENDIX_BYTES_MAX;
 use crate::wal::backup::Appendix;
@@ -27,15 +27,6 @@ impl Section {
             Section::Users => ("users", ["ACL", "LIST"]),
             Section::Settings => ("settings", ["CRABCACHE", "SETTINGS"]),
             Section::Indexes => ("indexes", ["BACKUP", "INDEXES"]),
-        }
-    }
-
-    fn has_entries(self, appendix: &Appendix) -> bool {
-        match self {
-            Section::Functions => appendix.functions.as_ref().is_some_and(|all| !all.is_empty()),
-            Section::Users => appendix.users.is_some(),
-            Section::Settings => appendix.settings.is_some(),
-            Section::Indexes => appendix.indexes.is_some(),
         }
     }
 
@@ -91,16 +82,8 @@ impl fmt::Display for Unsaved {
     }
 }
 
-/// The sections that were read, but for which the format of an older node has no place.
-pub(super) fn dropped(read: &Appendix, saved: &Appendix) -> Vec<Unsaved> {
-    const REASON: &str = "backups of this node hold only keys until it is upgraded";
-    let all = Section::value_variants().iter().copied();
-    let dropped = all.filter(|it| it.has_entries(read) && !it.has_entries(saved));
-    dropped.map(|section| Unsaved { section, reason: REASON.into() }).collect()
-}
-
 /// Returns the sections, and those that the node refused. If the caller `can_retry`, an outage of
-/// the cluster is an error instead.
+/// the cluster is an error instead. A node that is too old is always one.
 pub(super) fn read(
     client: &mut Client,
     without: &[Section],
@@ -113,7 +96,9 @@ pub(super) fn read(
             Err(ClientError::Refused(_))
                 if *section == Section::Settings && has_no_cluster(client) => {}
             Err(ClientError::Refused(text))
-                if *section == Section::Indexes && has_no_indexes(client, &text) => {}
+                if *section == Section::Indexes
+                    && text.starts_with("NOPERM ")
+                    && has_no_indexes(client) => {}
             Err(ClientError::Refused(text)) if text.ends_with("does not support scripts") => {
                 appendix.functions = Some(Vec::new());
             }
@@ -123,6 +108,10 @@ pub(super) fn read(
             reply => section.add_to(&mut appendix, reply?)?,
         }
     }
+    let hello = call_within_rate(client, &[b"HELLO", b"2"])?;
+    if let Some(version) = hello.field("crabcache_version") {
+        check_release(&version.into_text()?)?;
+    }
     Ok((appendix, refusals))
 }
 
@@ -130,17 +119,11 @@ fn has_no_cluster(client: &mut Client) -> bool {
     client.call(&[b"CRABCACHE", b"STATUS"]).is_err_and(|error| is_single_node(&error))
 }
 
-/// Whether a node that has refused BACKUP INDEXES is too old to have any, or reports that it has
-/// none. A user with rights for single subcommands then needs no further one.
-fn has_no_indexes(client: &mut Client, refusal: &str) -> bool {
-    if !refusal.starts_with("NOPERM ") {
-        return refusal.to_ascii_lowercase().starts_with("err unknown ");
-    }
+/// Whether the node reports that it has no search indexes. A user with rights for single
+/// subcommands then does not need BACKUP INDEXES.
+fn has_no_indexes(client: &mut Client) -> bool {
     let info = client.call(&[b"INFO", b"everything"]).and_then(Reply::into_text);
-    info.is_ok_and(|info| {
-        let count = info.lines().find_map(|line| line.strip_prefix("search_number_of_indexes:"));
-        count.is_none_or(|count| count == "0")
-    })
+    info.is_ok_and(|info| info.lines().any(|line| line == "search_number_of_indexes:0"))
 }
 
 /// Whether an error concerns only this command, so that the keys can still be saved.

@@ -102,12 +102,6 @@ impl<'a> Nodes<'a> {
         });
         let error = match result {
             Err(error) if error.is_temporary() => error,
-            Err(BackupFailure::Transfer(ClientError::Refused(text)))
-                if text.contains("wrong number of arguments") =>
-            {
-                let reason = "a node is too old for --cluster: upgrade it, or back up each node";
-                return Err(CallError::Other(reason.into()).into());
-            }
             result => {
                 self.failing = None;
                 return result.map(Some);

@@ -95,14 +95,8 @@ impl Change {
 
 /// Shows the settings with these names, or all. `names` is `None` without the subcommand `get`.
 fn get(names: Option<&[String]>, target: &Target) -> CallResult {
-    let answer = SettingsReport::request(target)?;
-    let SettingsReport { settings, fixed, sources: mut rows, no_reply } = read(&answer)?;
-    if rows.is_empty() {
-        rows.extend(settings.into_iter().map(|(name, value)| {
-            let source = if fixed.contains(&name) { "fixed" } else { "cluster" }.into();
-            SettingRow { name, value, source, nodes: Vec::new() }
-        }));
-    }
+    let answer = target.ask(&["SETTINGS", "NODES"])?;
+    let SettingsReport { fixed, sources: mut rows, no_reply } = read(&answer)?;
     if names.is_some() {
         // Scripts take the last word of these lines as the value.
         let is_own = |row: &&mut SettingRow| !row.name.contains('.') && !fixed.contains(&row.name);

@@ -1,11 +1,10 @@
 //! The JSON documents in which nodes describe their cluster, as values. Knows no wire and no
 //! terminal.
 
-use crate::cli::client::{CallError, ClientError, Reply, Target};
+use crate::cli::client::{CallError, ClientError, Reply, Target, USE_OWN_BINARY};
 use crate::config::{host_of, is_local_listener, is_replicated_listener};
-use crate::vitals::{
-    ClusterFacts, Finding, Groups, Member, NodeUsage, StandbyFacts, SwapReport, SyncFacts, headline,
-};
+use crate::vitals::{Finding, Groups, NodeUsage, StandbyFacts, SwapReport, SyncFacts, headline};
+use cluster::features::OLDEST_PEER_RELEASE;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -16,7 +15,7 @@ use std::ops::RangeInclusive;
 pub(in crate::cli) struct Status {
     /// The cluster's ID; `None` before the cluster is formed.
     pub(in crate::cli) cluster: Option<String>,
-    /// Tells apart clusters with one certificate authority; `None` from earlier versions.
+    /// Tells apart clusters with one certificate authority; `None` before it is formed.
     history: Option<String>,
     pub(in crate::cli) version: u64,
     pub(in crate::cli) asked: Option<u64>,
@@ -27,28 +26,22 @@ pub(in crate::cli) struct Status {
     pub(in crate::cli) nodes: Vec<Node>,
     pub(in crate::cli) gone: Vec<u64>,
     /// Nodes that have a token but have not joined yet.
-    #[serde(default)]
     pub(in crate::cli) expected: Vec<u64>,
     pub(in crate::cli) groups: Groups,
     pub(in crate::cli) moves: Vec<Move>,
-    /// The groups of pinned databases. Earlier versions report neither this nor the next two.
-    #[serde(default)]
+    /// The groups of pinned databases.
     pub(in crate::cli) pinned_groups: Groups,
-    #[serde(default)]
     pub(in crate::cli) databases: Vec<PinnedDatabase>,
-    #[serde(default)]
     pub(in crate::cli) database_moves: Vec<Move>,
-    #[serde(default)]
     pub(in crate::cli) sync_databases: Vec<u8>,
     pub(in crate::cli) sync: Option<SyncFacts>,
     /// `None` unless the cluster is part of a pair.
     pub(in crate::cli) standby: Option<StandbyFacts>,
-    /// `None` from earlier versions.
-    pub(in crate::cli) database_0: Option<Size>,
+    pub(in crate::cli) database_0: Size,
     /// The keys of all databases, if that is known.
     pub(in crate::cli) keys: Option<u64>,
-    /// What operators should know; `None` from earlier versions.
-    findings: Option<Vec<Finding>>,
+    /// What operators should know.
+    findings: Vec<Finding>,
 }
 
 /// A node of the cluster.
@@ -58,7 +51,6 @@ pub(in crate::cli) struct Node {
     pub(in crate::cli) up: bool,
     pub(in crate::cli) phase: String,
     pub(in crate::cli) zone: String,
-    #[serde(default)]
     pub(in crate::cli) weight: u8,
     pub(in crate::cli) incarnation: u64,
     pub(in crate::cli) voter: bool,
@@ -68,17 +60,14 @@ pub(in crate::cli) struct Node {
     pub(in crate::cli) primaries: u32,
     pub(in crate::cli) copies: u32,
     pub(in crate::cli) learners: u32,
-    /// Ranges of slots (inclusive) whose primary is this node; `None` from earlier versions.
-    pub(in crate::cli) slots: Option<Vec<[u16; 2]>>,
+    /// Ranges of slots (inclusive) whose primary is this node.
+    slots: Vec<[u16; 2]>,
     /// The pinned databases that it stores, and those of which it is the primary.
-    #[serde(default)]
     pub(in crate::cli) databases: Vec<u8>,
-    #[serde(default)]
     pub(in crate::cli) primary_of_databases: Vec<u8>,
-    /// How far its replicas are behind; `None` if the node is down or of an earlier version.
+    /// How far its replicas are behind; `None` if the node is down.
     pub(in crate::cli) lag: Option<Lag>,
-    /// How far the node's clock is ahead of most others; `None` if unknown or from earlier
-    /// versions.
+    /// How far the node's clock is ahead of most others; `None` if unknown.
     pub(in crate::cli) clock_ahead_ms: Option<i64>,
     #[serde(flatten)]
     pub(in crate::cli) usage: NodeUsage,
@@ -116,13 +105,9 @@ pub(in crate::cli) struct Lag {
 pub(in crate::cli) struct Client {
     pub(in crate::cli) address: String,
     pub(in crate::cli) forward: bool,
-    /// Earlier versions have no TLS.
-    #[serde(default)]
     tls: bool,
     /// Whether it accepts connections from proxies only.
-    #[serde(default)]
     proxy: bool,
-    #[serde(default)]
     listener: String,
 }
 
@@ -141,7 +126,6 @@ pub(in crate::cli) struct Plan {
     pub(in crate::cli) handovers: u32,
     pub(in crate::cli) at_a_time: u32,
     pub(in crate::cli) nodes: Vec<Share>,
-    #[serde(default)]
     pub(in crate::cli) swaps: Vec<SwapReport>,
 }
 
@@ -167,27 +151,13 @@ pub(in crate::cli) struct Settings {
     pub(in crate::cli) fixed: Vec<String>,
 }
 
-/// Reply to CRABCACHE SETTINGS NODES. Release 0.1.0 reports only `settings` and `fixed`.
+/// Reply to CRABCACHE SETTINGS NODES.
 #[derive(Default, Deserialize)]
 pub(super) struct SettingsReport {
-    pub(super) settings: BTreeMap<String, String>,
     pub(super) fixed: Vec<String>,
-    #[serde(default)]
     pub(super) sources: Vec<SettingRow>,
     /// The members whose own values are missing.
-    #[serde(default)]
     pub(super) no_reply: Vec<u64>,
-}
-
-impl SettingsReport {
-    /// Requests the report, and returns its JSON text.
-    pub(super) fn request(target: &Target) -> Result<String, CallError> {
-        match target.ask(&["SETTINGS", "NODES"]) {
-            // A release without shared settings expects pairs of name and value.
-            Err(CallError::Refused(why)) if why.contains("pairs") => target.ask(&["SETTINGS"]),
-            reply => reply,
-        }
-    }
 }
 
 /// A setting in the reply to CRABCACHE SETTINGS NODES.
@@ -211,8 +181,7 @@ pub(super) struct NodeValue {
 /// Reply to a requested change.
 #[derive(Clone, Debug, Deserialize)]
 pub(in crate::cli) struct Wished {
-    /// Number of groups for which the change failed; 0 from earlier versions.
-    #[serde(default)]
+    /// Number of groups for which the change failed.
     pub(in crate::cli) failed: u64,
     pub(in crate::cli) message: String,
 }
@@ -222,7 +191,7 @@ impl Status {
     /// certificate authority differ only in their addresses.
     pub(in crate::cli) fn is_same_cluster(&self, other: &Status) -> bool {
         self.cluster == other.cluster
-            && self.history.as_ref().zip(other.history.as_ref()).is_none_or(|(a, b)| a == b)
+            && self.history == other.history
             && self.nodes.iter().any(|own| other.nodes.iter().any(|it| it.control == own.control))
     }
 
@@ -247,39 +216,14 @@ impl Status {
         }
     }
 
-    /// Findings for operators, the most urgent first. Earlier versions do not report them, so they
-    /// are then derived from the rest of the status.
+    /// Findings for operators, the most urgent first.
     pub(in crate::cli) fn findings(&self) -> Vec<Finding> {
-        let told = self.findings.clone();
-        headline(told.unwrap_or_else(|| self.facts().findings()))
+        headline(self.findings.clone())
     }
 
     /// Describes the node whose load or memory use stays far above the mean, if there is one.
     pub(in crate::cli) fn imbalance(&self) -> Option<String> {
         self.findings().iter().find(|finding| finding.code == "imbalanced").map(Finding::line)
-    }
-
-    fn facts(&self) -> ClusterFacts {
-        let member = |node: &Node| Member {
-            node: node.id,
-            up: node.up,
-            behind_ms: node.lag.map_or(0, |lag| lag.ms),
-            clock_ahead_ms: node.clock_ahead_ms.unwrap_or_default(),
-        };
-        ClusterFacts {
-            is_formed: self.cluster.is_some(),
-            asked: self.asked,
-            leased: self.lease,
-            lost_majority: None,
-            has_leader: self.leader.is_some(),
-            trouble: self.trouble.clone(),
-            factor: self.replication_factor,
-            members: self.nodes.iter().map(member).collect(),
-            groups: self.groups,
-            pinned_groups: self.pinned_groups,
-            sync: self.sync,
-            ..ClusterFacts::default()
-        }
     }
 
     /// The node with this ID.
@@ -339,10 +283,10 @@ impl Node {
         found.map(|client| client.address.as_str())
     }
 
-    /// How many of these slots have another primary, if the node reports its slots.
+    /// How many of these slots have another primary.
     pub(in crate::cli) fn lacks(&self, slots: RangeInclusive<u16>) -> usize {
-        let Some(runs) = &self.slots else { return 0 };
-        let is_own = |slot: &u16| runs.iter().any(|[first, last]| (first..=last).contains(&slot));
+        let is_own =
+            |slot: &u16| self.slots.iter().any(|[first, last]| (first..=last).contains(&slot));
         slots.filter(|slot| !is_own(slot)).count()
     }
 
@@ -354,6 +298,13 @@ impl Node {
 
 /// Parses a JSON document.
 pub(in crate::cli) fn read<T: DeserializeOwned>(text: &str) -> Result<T, CallError> {
-    serde_json::from_str(text)
-        .map_err(|error| CallError::UnexpectedReply(format!("{error} in {text}")))
+    serde_json::from_str(text).map_err(|error| {
+        CallError::UnexpectedReply(match error.to_string() {
+            error if error.starts_with("missing field") => format!(
+                "{error}. If the server is older than CrabCache {OLDEST_PEER_RELEASE}, \
+                 {USE_OWN_BINARY}"
+            ),
+            error => format!("{error} in {text}"),
+        })
+    })
 }

@@ -71,7 +71,7 @@ impl Model {
         target: &Target,
         number: Option<u64>,
     ) -> Result<Vec<(&'static Key, String)>, CallError> {
-        let report = match SettingsReport::request(target) {
+        let report = match target.ask(&["SETTINGS", "NODES"]) {
             Ok(reply) => read(&reply)?,
             Err(CallError::Refused(why)) => {
                 self.notes.push(format!(

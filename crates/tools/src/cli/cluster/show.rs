@@ -409,45 +409,85 @@ pub(in crate::cli) fn table(head: &[(&str, Side)], rows: &[Vec<String>], text: &
 
 #[cfg(test)]
 mod tests {
-    use super::{Status, text};
+    use super::{Status, read, text};
+    use crate::vitals::{ClusterFacts, Groups, Member};
+    use serde_json::{Value, json};
 
-    fn status(json: &str) -> Status {
-        serde_json::from_str(json).expect("a status")
+    /// Replaces some fields of an object.
+    fn with(mut object: Value, fields: &Value) -> Value {
+        for (name, value) in fields.as_object().expect("an object") {
+            object[name] = value.clone();
+        }
+        object
     }
 
-    const GROUPS: &str = r#""groups":{"total":1024,"without_primary":0,"under_replicated":3,
-        "one_copy":3,"moving":2,"lost":0}"#;
+    fn groups() -> Groups {
+        Groups { total: 1024, ..Groups::default() }
+    }
+
+    fn node(id: u64, fields: &Value) -> Value {
+        let client = json!({
+            "address": format!("127.0.0.1:700{id}"), "forward": false, "tls": false,
+            "proxy": false, "listener": ""
+        });
+        let node = json!({
+            "id": id, "up": true, "phase": "active", "zone": "", "weight": 1, "incarnation": 1,
+            "voter": true, "leader": id == 1, "control": "h:7101", "clients": [client],
+            "primaries": 342, "copies": 683, "learners": 0, "slots": [], "databases": [],
+            "primary_of_databases": []
+        });
+        with(node, fields)
+    }
+
+    /// The text for a healthy cluster's status in which these fields differ.
+    fn shown(fields: &Value) -> String {
+        let status = json!({
+            "cluster": "0123456789abcdef", "version": 7, "asked": 1, "leader": 1, "lease": true,
+            "replication_factor": 2, "nodes": [], "gone": [], "expected": [], "groups": groups(),
+            "pinned_groups": Groups::default(), "moves": [], "database_moves": [], "keys": 8,
+            "database_0": { "keys": 3, "bytes": 0 }, "databases": [], "sync_databases": [],
+            "findings": []
+        });
+        text(&read(&with(status, fields).to_string()).expect("a status"))
+    }
 
     #[test]
     fn what_an_operator_sees() {
-        let node = |id: u64, up: bool, phase: &str, leader: bool| {
-            format!(
-                r#"{{"id":{id},"up":{up},"phase":"{phase}","zone":"","incarnation":1,"voter":true,
-                "leader":{leader},"control":"h:7101","primaries":342,"copies":683,"learners":{},
-                "lag":{},"clock_ahead_ms":{},
-                "clients":[{{"address":"127.0.0.1:700{id}","forward":false}}]}}"#,
-                if up { 0 } else { 2 },
-                match id {
-                    1 => r#"{"records":0,"ms":0}"#,
-                    2 => r#"{"records":12,"ms":7}"#,
-                    _ => "null",
-                },
-                if id == 2 { "-61234" } else { "12" },
-            )
+        let groups = Groups { under_replicated: 3, one_copy: 3, moving: 2, ..groups() };
+        let member = |node| {
+            let clock_ahead_ms = if node == 2 { -61_234 } else { 12 };
+            Member { node, up: node != 3, behind_ms: 0, clock_ahead_ms }
         };
-        let nodes = [
-            node(1, true, "active", true),
-            node(2, true, "draining", false),
-            node(3, false, "active", false),
-        ];
-        let json = format!(
-            r#"{{"cluster":"0123456789abcdef","version":7,"asked":1,"leader":1,"lease":true,
-            "trouble":null,"replication_factor":2,"gone":[],"nodes":[{}],{GROUPS},
-            "databases":[{{"database":1,"keys":5,"bytes":0,"primary":1,"replicas":[2,3],
-            "separate":false}}],
-            "moves":[{{"holders":[2,1],"target":[1,3]}},{{"holders":[1,3],"target":[3,1]}}]}}"#,
-            nodes.join(",")
-        );
+        let facts = ClusterFacts {
+            is_formed: true,
+            asked: Some(1),
+            leased: true,
+            has_leader: true,
+            factor: 2,
+            members: [1, 2, 3].map(member).into(),
+            groups,
+            ..ClusterFacts::default()
+        };
+        let draining = json!({
+            "phase": "draining", "lag": { "records": 12, "ms": 7 }, "clock_ahead_ms": -61_234
+        });
+        let status = json!({
+            "groups": groups,
+            "findings": facts.findings(),
+            "nodes": [
+                node(1, &json!({ "lag": { "records": 0, "ms": 0 }, "clock_ahead_ms": 12 })),
+                node(2, &draining),
+                node(3, &json!({ "up": false, "learners": 2, "clock_ahead_ms": 12 })),
+            ],
+            "databases": [{
+                "database": 1, "keys": 5, "bytes": 0, "primary": 1, "replicas": [2, 3],
+                "separate": false
+            }],
+            "moves": [
+                { "holders": [2, 1], "target": [1, 3] },
+                { "holders": [1, 3], "target": [3, 1] },
+            ],
+        });
         let wanted = "\
 cluster 01234567  3 nodes, replication factor 2, topology 7
 UNHEALTHY: down: node 3
@@ -462,54 +502,40 @@ clock skew: node 2 is 61 s behind; keys expire by their primary's clock
      3  DOWN      127.0.0.1:7003  -     voter     342  33%       683 +2                 -
 
   database  keys     size  primary  replicas
+         0     3  0.0 MiB  by slot  by slot
          1     5  0.0 MiB        1  2, 3 (DOWN)
+     total     8  0.0 MiB
 
 migrations
       1 group from node 2 to node 3; waiting for node 3
       1 group returning to node 3 as primary; waiting for node 3
 ";
-        assert_eq!(text(&status(&json)), wanted);
+        assert_eq!(shown(&status), wanted);
     }
 
     #[test]
     fn one_node_alone_keeps_nothing_twice() {
-        let json = r#"{"cluster":"0123456789abcdef","version":7,"asked":1,"leader":1,"lease":true,
-            "trouble":null,"replication_factor":2,"gone":[],"nodes":[],"moves":[],"groups":{
-            "total":1024,"without_primary":0,"under_replicated":0,"one_copy":1024,"moving":0,
-            "lost":0}}"#;
-        assert!(text(&status(json)).contains("but keys have no replicas"));
+        let status = json!({ "groups": Groups { one_copy: 1024, ..groups() } });
+        assert!(shown(&status).contains("but keys have no replicas"));
     }
 
     #[test]
     fn copies_for_which_there_are_too_few_nodes_are_not_claimed() {
-        let node = |id| {
-            format!(
-                r#"{{"id":{id},"up":true,"phase":"active","zone":"","incarnation":1,"voter":true,
-                "leader":false,"control":"h:1","primaries":512,"copies":1024,"learners":0,
-                "lag":null,"clients":[]}}"#
-            )
-        };
-        let groups = GROUPS.replace(r#""under_replicated":3"#, r#""under_replicated":0"#);
-        let groups = groups.replace(r#""moving":2"#, r#""moving":0"#);
-        let groups = groups.replace(r#""one_copy":3"#, r#""one_copy":0"#);
-        let json = format!(
-            r#"{{"cluster":"0123456789abcdef","version":7,"asked":1,"leader":1,"lease":true,
-            "trouble":null,"replication_factor":3,"gone":[],"nodes":[{},{}],"moves":[],{groups}}}"#,
-            node(1),
-            node(2)
-        );
+        let nodes = [1, 2].map(|id| node(id, &json!({})));
+        let text = shown(&json!({ "replication_factor": 3, "nodes": nodes }));
         let told = "is on all 2 nodes, which are too few for replication factor 3";
-        assert!(text(&status(&json)).contains(told), "{}", text(&status(&json)));
+        assert!(text.contains(told), "{text}");
     }
 
     #[test]
     fn before_there_is_a_cluster_the_reason_is_shown() {
-        let json = format!(
-            r#"{{"cluster":null,"version":0,"asked":null,"leader":null,"lease":false,
-            "trouble":"waiting for seed b:1 to respond","replication_factor":2,"gone":[],
-            "nodes":[],{GROUPS},"moves":[]}}"#
-        );
-        let told = "no cluster yet: waiting for seed b:1 to respond\n";
-        assert_eq!(text(&status(&json)), told);
+        let status = json!({ "cluster": null, "trouble": "waiting for seed b:1 to respond" });
+        assert_eq!(shown(&status), "no cluster yet: waiting for seed b:1 to respond\n");
+    }
+
+    #[test]
+    fn incomplete_status_is_refused_with_advice() {
+        let error = read::<Status>(r#"{"version":7}"#).expect_err("no status").to_string();
+        assert!(error.contains("binary of the server's release"), "{error}");
     }
 }

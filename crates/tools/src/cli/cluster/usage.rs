@@ -4,7 +4,7 @@ use super::document::{Node, PinnedDatabase, Size, Status};
 use super::show::{Side, table};
 use std::fmt::Write;
 
-/// Appends a table of what the nodes report about themselves. Earlier versions send none of it.
+/// Appends a table of what the nodes report about themselves, unless none has reported.
 pub(super) fn nodes(status: &Status, text: &mut String) {
     if status.nodes.iter().all(|node| node.usage.version.is_none()) {
         return;
@@ -55,12 +55,11 @@ pub(super) fn databases(status: &Status, text: &mut String) {
         let size = Size { keys: one.keys, bytes: one.bytes };
         row(one.database.to_string(), size, [primary.as_str(), replicas, note])
     };
-    let mut rows: Vec<_> = status.databases.iter().map(pinned).collect();
-    if let Some(spread) = status.database_0 {
-        let bytes = status.databases.iter().map(|one| one.bytes).chain([spread.bytes]).sum();
-        rows.insert(0, row("0".into(), spread, ["by slot", "by slot", ""]));
-        rows.push(row("total".into(), Size { keys: status.keys, bytes }, [""; 3]));
-    }
+    let spread = status.database_0;
+    let bytes = status.databases.iter().map(|one| one.bytes).chain([spread.bytes]).sum();
+    let mut rows = vec![row("0".into(), spread, ["by slot", "by slot", ""])];
+    rows.extend(status.databases.iter().map(pinned));
+    rows.push(row("total".into(), Size { keys: status.keys, bytes }, [""; 3]));
     let head = [
         ("database", Side::Right),
         ("keys", Side::Right),
@@ -69,10 +68,8 @@ pub(super) fn databases(status: &Status, text: &mut String) {
         ("replicas", Side::Left),
         ("", Side::Left),
     ];
-    if !rows.is_empty() {
-        text.push('\n');
-        table(&head, &rows, text);
-    }
+    text.push('\n');
+    table(&head, &rows, text);
 }
 
 fn cell<T>(value: Option<T>, format: impl FnOnce(T) -> String) -> String {

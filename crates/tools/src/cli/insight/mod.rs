@@ -16,7 +16,7 @@ use std::process::ExitCode;
 
 const DISABLED: &str = "insight.enabled is false; turn it on with CONFIG SET insight.enabled true";
 const UNSUPPORTED: &str =
-    "no CRABCACHE INSIGHT at this address: it is a Sentinel port, an older node or not CrabCache";
+    "no CRABCACHE INSIGHT at this address: it is a Sentinel port, or not CrabCache";
 
 /// Options of `insight`.
 #[derive(Args, Clone, Debug)]

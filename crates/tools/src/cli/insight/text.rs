@@ -152,7 +152,7 @@ fn notes(document: &Document) -> Vec<String> {
         let reason = match reason {
             MissingReason::Down => "is down",
             MissingReason::Disabled => "has insight.enabled = false",
-            MissingReason::NoReply => "did not reply in time, or runs an older version",
+            MissingReason::NoReply => "did not reply in time",
         };
         notes.push(format!("Node {node} is not included: it {reason}."));
     }

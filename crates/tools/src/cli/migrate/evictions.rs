@@ -2,7 +2,6 @@
 
 use super::report::Report;
 use super::server::{Server, Side};
-use crate::cli::client::Endpoint;
 use std::collections::BTreeMap;
 
 /// The counter of each node, where it is known.
@@ -43,13 +42,6 @@ impl Evictions {
             return Evictions(server.primaries().iter_mut().map(count).collect());
         }
         let nodes = server.info(&[b"evictions"]).unwrap_or_default().0;
-        if nodes.is_empty() && server.side == Side::Source {
-            // An older version reports only its own count, and only in database 0.
-            let mut node =
-                Server::new(server.side, Endpoint { database: None, ..server.endpoint.clone() });
-            let own = node.info(&[b"stats"]).unwrap_or_default().number("evicted_keys");
-            return Evictions([(String::new(), own.map(Counter::new))].into());
-        }
         let parse = |(node, count): (String, String)| (node, count.parse().ok().map(Counter::new));
         Evictions(nodes.into_iter().map(parse).collect())
     }

@@ -102,7 +102,7 @@ impl Plan {
 
 /// Whether the status of a CrabCache cluster shows that its database 0 has no keys.
 fn is_spread_database_empty(server: &mut Server) -> Result<bool, MigrateError> {
-    Ok(server.cluster_status()?.and_then(|status| status.database_0?.keys) == Some(0))
+    Ok(server.cluster_status()?.and_then(|status| status.database_0.keys) == Some(0))
 }
 
 /// Copies the function libraries, unless the user asked for only some keys.

@@ -7,8 +7,6 @@ use crate::cli::client::Reply;
 use crate::command::Metadata;
 use crate::command::memcached::{Details, IMPORT_CLAIMED, IMPORT_PREFIX, IMPORT_STALE};
 
-const TOO_OLD: &str = "the source is too old to report memcached flags; use backup and import";
-
 /// The metadata of these strings, given as names and values, or why it is unknown.
 pub(super) fn read(
     source: &mut Server,
@@ -24,8 +22,9 @@ pub(super) fn read(
     let is_unused = is_refused && !may_serve_memcached(source)?;
     let parse = |(reply, (_, value)): (Reply, &(&[u8], &[u8]))| match reply {
         Reply::Error(_) if is_unused => Ok(Metadata::NONE),
-        Reply::Error(text) if text.starts_with("ERR") => Err(Outcome::Failed(TOO_OLD.into())),
-        Reply::Error(text) => Err(Outcome::Failed(format!("its flags cannot be read: {text}"))),
+        Reply::Error(text) => {
+            Err(Outcome::Failed(format!("its memcached flags cannot be read: {text}")))
+        }
         reply => decode(reply, value).ok_or(Outcome::Gone),
     };
     Ok(replies.into_iter().zip(strings).map(parse).collect())

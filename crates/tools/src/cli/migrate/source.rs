@@ -6,7 +6,7 @@ use super::inventory::Route;
 use super::report::Report;
 use super::server::{Info, Server, Side};
 use crate::cli::backup::download::settled_standby;
-use crate::cli::client::{ClientError, Endpoint, Reply};
+use crate::cli::client::{ClientError, Endpoint, Reply, check_release};
 use crate::cli::cluster::document::Status;
 use crate::cli::completeness::{Evidence, Policy, check_source};
 use crate::limits::operators::MIGRATE_SCAN_KEYS;
@@ -276,7 +276,7 @@ pub(super) fn scan_page(reply: Reply) -> Result<(Vec<u8>, Vec<Vec<u8>>), ClientE
 }
 
 /// The server's INFO. A read-only user may not run that, but HELLO also reports mode and role.
-/// Fails for a Sentinel, which has no keys.
+/// Fails for a Sentinel, which has no keys, and for a CrabCache that is too old.
 pub(super) fn describe(server: &mut Server) -> Result<Info, MigrateError> {
     let mut info = server.info(&[])?;
     if info.0.is_empty() {
@@ -286,6 +286,7 @@ pub(super) fn describe(server: &mut Server) -> Result<Info, MigrateError> {
             ("role", "role"),
             ("server", "server_name"),
             ("version", "redis_version"),
+            ("crabcache_version", "crabcache_version"),
         ] {
             let value = hello.field(name).and_then(|value| value.into_text().ok());
             info.0.extend(value.map(|value| (field.to_owned(), value)));
@@ -295,6 +296,9 @@ pub(super) fn describe(server: &mut Server) -> Result<Info, MigrateError> {
         let advice =
             if server.is_crabcache { "a client port, such as 7001" } else { "the primary" };
         return Err(MigrateError::Usage(format!("{server} is a Sentinel: name {advice}")));
+    }
+    if let Some(Err(error)) = info.text("crabcache_version").map(check_release) {
+        return Err(MigrateError::Fatal(format!("cannot use {server}: {error}")));
     }
     Ok(info)
 }

@@ -61,8 +61,6 @@ enum Obstacle {
     Down(u64),
     #[error("cannot query node {0}: {1}")]
     Unreachable(u64, String),
-    #[error("node {0} runs a version that cannot rotate its CA: upgrade it first")]
-    TooOld(u64),
     #[error("node {} has not loaded the ca.crt and node.crt that are in {}", .0, .1.display())]
     OtherFiles(u64, PathBuf),
 }
@@ -208,7 +206,7 @@ fn check(
         error => unreachable(error.to_string()),
     })?;
     match info.lines().find_map(|line| line.strip_prefix("cluster_certificates:")) {
-        None => Err(Obstacle::TooOld(node.id)),
+        None => Err(unreachable("its INFO has no field cluster_certificates".into())),
         Some(loaded) if loaded.trim() == expected => Ok(()),
         Some(_) => Err(Obstacle::OtherFiles(node.id, dir.clone())),
     }
