@@ -4,11 +4,11 @@
 mod common;
 
 use common::{Cell, Options, Preparer, Report, Table, engine};
-use crabcache::cli::bench::{Distribution, KeyChooser, KeyText, Random};
-use crabcache::clock;
-use crabcache::command::{KeyOp, SetCondition, SetExpiry, SetOp, Value};
-use crabcache::engine::{Engine, Key, ShardGuard};
-use crabcache::resp::{Encoder, Output, Version};
+use crabcache_common::clock;
+use crabcache_engine::engine::{Engine, Key, ShardGuard};
+use crabcache_protocol::command::{KeyOp, SetCondition, SetExpiry, SetOp, Value};
+use crabcache_protocol::resp::{Encoder, Output, Version};
+use crabcache_tools::cli::bench::{Distribution, KeyChooser, KeyText, Random};
 use std::sync::{Arc, Barrier};
 
 #[global_allocator]

@@ -4,9 +4,9 @@
 mod common;
 
 use common::{Cell, Options, Report, Table};
-use crabcache::cli::bench::{Access, Trace};
-use crabcache::command::{Time, Value};
-use crabcache::engine::{Engine, EngineOptions, Policy};
+use crabcache_engine::engine::{Engine, EngineOptions, Policy};
+use crabcache_protocol::command::{Time, Value};
+use crabcache_tools::cli::bench::{Access, Trace};
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;

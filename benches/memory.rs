@@ -6,11 +6,12 @@ mod common;
 use common::{
     Cell, EPOCH, Options, Preparer, Report, Table, UpkeepPace, engine, resident_bytes, upkeep_step,
 };
-use crabcache::cli::bench::{KeyText, Random};
-use crabcache::clock;
-use crabcache::command::{Time, Value};
-use crabcache::engine::Engine;
-use crabcache::limits::{REBALANCE_MS, SHARED_VALUE_BYTES_MIN};
+use crabcache::limits::REBALANCE_MS;
+use crabcache_common::clock;
+use crabcache_engine::engine::Engine;
+use crabcache_protocol::command::{Time, Value};
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
+use crabcache_tools::cli::bench::{KeyText, Random};
 use serde::{Deserialize, Serialize};
 use std::process::{Command, Stdio};
 use std::sync::Arc;

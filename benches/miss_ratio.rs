@@ -5,10 +5,10 @@ mod common;
 
 use cluster::slot::Group;
 use common::{Cell, EPOCH, Options, Report, Table};
-use crabcache::cli::bench::Trace;
-use crabcache::command::{Time, Value};
-use crabcache::engine::{Change, Engine, EngineOptions, Key, Listener, Policy, Store};
-use crabcache::insight::{self, Collector, Insight, SCALES, Tally};
+use crabcache_common::insight::{self, Collector, Insight, SCALES, Tally};
+use crabcache_engine::engine::{Change, Engine, EngineOptions, Key, Listener, Policy, Store};
+use crabcache_protocol::command::{Time, Value};
+use crabcache_tools::cli::bench::Trace;
 use std::collections::HashSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,4 @@
 //! The limits of a running node.
-//! The limits of the crates below this one are re-exported.
 
 pub mod acl;
 pub mod api;
@@ -31,15 +30,14 @@ pub mod streams;
 pub mod trace;
 pub mod waiters;
 
+use crabcache_protocol::limits::BULK_BYTES_MAX_UNAUTHENTICATED;
+
 pub(crate) use buffers::BUFFERS_READ_BYTES_MIN;
 pub use buffers::{
     BUFFERS_ANSWER_BYTES_MIN, BUFFERS_ANSWER_PART, BUFFERS_BYTES_MIN, BUFFERS_BYTES_UNBOUNDED,
     BUFFERS_COMMAND_BYTES_MIN, BUFFERS_COMMAND_PART, BUFFERS_COMMAND_TIMES, BUFFERS_PART,
     BUFFERS_QUEUE_PART, ROOM_POLL_MS, ROOM_WAIT_MS_MAX,
 };
-pub use crabcache_control::limits::*;
-pub use crabcache_replication::limits::*;
-pub use crabcache_tools::limits::*;
 pub use forward::*;
 pub use listeners::{
     DEMOTED_CLOSE_MS, ROLE_CHECK_MS, SENTINEL_CONFIRM_MS_MAX, SENTINEL_LOOK_MS,

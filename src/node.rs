@@ -44,24 +44,27 @@ mod vote;
 
 pub(crate) use crate::script::{check_for_redis, check_for_valkey, library_check};
 
-use crate::acl::Acl;
-use crate::clock;
-use crate::clock::ticks;
-use crate::config::shared::StoredCopy;
-use crate::config::{Config, Port};
-use crate::engine::{Engine, StatsReader};
 use crate::http::{self, HttpAccess, HttpServer, HttpState};
 use crate::limits;
-use crate::nonblocking::NonBlocking;
-use crate::security::{self, requires_password};
 use crate::server::{Dashboard, Identity, Server, stored_users};
-use crate::wal::files::{Files, SystemFiles};
-use crate::wal::snapshotter::Snapshotter;
 use crate::worker::{
     self, DemandMeter, Elastic, Handshakes, ListeningSocket, Shared, WorkerOptions,
 };
 use ::cluster::node::Protocols;
 use cluster::{Cluster, Given, Membership};
+use crabcache_common::acl::Acl;
+use crabcache_common::clock;
+use crabcache_common::clock::ticks;
+use crabcache_common::config::shared::StoredCopy;
+use crabcache_common::config::{Config, Port};
+use crabcache_common::limits::RATE_SAMPLE_MS;
+use crabcache_common::limits::board::PULSE_MS;
+use crabcache_common::security::{self, requires_password};
+use crabcache_engine::engine::{Engine, StatsReader};
+use crabcache_engine::limits::SHARD_SEGMENT_BYTES_MAX;
+use crabcache_engine::nonblocking::NonBlocking;
+use crabcache_wal::wal::files::{Files, SystemFiles};
+use crabcache_wal::wal::snapshotter::Snapshotter;
 use elastic::{meter, weigh};
 pub use error::NodeError;
 use final_snapshot::UnloggedRun;
@@ -82,8 +85,7 @@ use storage::{Loaded, Restored, Running, Storage};
 use tokio::runtime;
 use tokio::sync::{oneshot, watch};
 
-#[doc(inline)]
-pub use crate::folder::CONTROL_FOLDER;
+use crabcache_common::folder::CONTROL_FOLDER;
 
 /// See [`limits::SIGNAL_REPEAT_MS`].
 const SIGNAL_REPEAT: Duration = Duration::from_millis(limits::SIGNAL_REPEAT_MS);
@@ -329,7 +331,7 @@ fn check_memory(config: &Config, engine: &Engine) -> Result<(), NodeError> {
     if let Some(reason) = config.databases.oversized_quota(&config.memory) {
         tracing::warn!("{reason}, so that quota has no effect on this node");
     }
-    if config.memory.max_bytes().is_some_and(|bytes| bytes > limits::SHARD_SEGMENT_BYTES_MAX) {
+    if config.memory.max_bytes().is_some_and(|bytes| bytes > SHARD_SEGMENT_BYTES_MAX) {
         tracing::warn!(
             "each of the databases 1 to 16, which include that of the standalone port, holds at \
              most 64 GiB of keys and values below 16 KiB, although memory.max_memory is higher"
@@ -370,7 +372,7 @@ async fn load(
 
 /// The users with which the node starts.
 fn users(config: &Config, clustered: bool) -> Result<Acl, NodeError> {
-    let crate::config::Server { reset_default_user, acl_log_len, .. } = config.server;
+    let crabcache_common::config::Server { reset_default_user, acl_log_len, .. } = config.server;
     let definitions = stored_users(config).map_err(NodeError::Users)?;
     let acl = Acl::new(definitions, requires_password(config, clustered), reset_default_user);
     acl.log.set_len_max(acl_log_len);
@@ -409,7 +411,7 @@ async fn note_numbers(server: Arc<Server>) {
     tokio::spawn(poll_other_nodes(server.clone()));
     tokio::spawn(server.clone().balance());
     tokio::spawn(announce_refusals(server.clone()));
-    let pulse_ms = clock::timeout_ms("PULSE_MS", limits::board::PULSE_MS);
+    let pulse_ms = clock::timeout_ms("PULSE_MS", PULSE_MS);
     let mut ticks = tokio::time::interval(Duration::from_millis(pulse_ms));
     loop {
         ticks.tick().await;
@@ -498,7 +500,7 @@ async fn watch_over(
             () = async { parting.as_mut().expect("looked at").await }, if parting.is_some() => {
                 tracing::info!("stopping");
             }
-            () = ticks::next(limits::RATE_SAMPLE_MS) => {
+            () = ticks::next(RATE_SAMPLE_MS) => {
                 shared.observe();
                 shared.log.iter().for_each(|log| log.check_disk());
                 shared.metrics.sample(clock::monotonic_nanos());
@@ -526,7 +528,7 @@ fn announce(
     loads: bool,
 ) {
     let memory = match config.memory.max_bytes() {
-        Some(bytes) => crate::config::format_size(bytes),
+        Some(bytes) => crabcache_common::config::format_size(bytes),
         None => "no limit".into(),
     };
     tracing::info!(

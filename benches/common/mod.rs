@@ -6,9 +6,9 @@ mod report;
 
 pub(crate) use report::{Cell, Report, Table};
 
-use crabcache::command::Time;
-use crabcache::engine::{Engine, EngineOptions, Policy};
 use crabcache::limits;
+use crabcache_engine::engine::{Engine, EngineOptions, Policy};
+use crabcache_protocol::command::Time;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -193,6 +193,9 @@ pub(crate) fn thread_faults() -> u64 {
 }
 
 /// The sum of a counter over all shards.
-pub(crate) fn sum(engine: &Engine, of: impl Fn(&crabcache::engine::StoreStats) -> u64) -> u64 {
+pub(crate) fn sum(
+    engine: &Engine,
+    of: impl Fn(&crabcache_engine::engine::StoreStats) -> u64,
+) -> u64 {
     (0..engine.shard_count()).map(|shard| of(&engine.lock(shard).store().stats())).sum()
 }

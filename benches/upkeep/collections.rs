@@ -4,10 +4,10 @@ use crate::common::{EPOCH, Options, Report, Table, engine, upkeep_step};
 use crate::steps::{COLUMNS, row};
 use crate::world::Steps;
 use bytes::Bytes;
-use crabcache::command::parse::{Action, parse};
-use crabcache::command::{Arg, Args};
-use crabcache::engine::{Access, Duty, Engine, WalkChunk, WalkStep};
-use crabcache::resp::{Encoder, Output, Version};
+use crabcache_engine::engine::{Access, Duty, Engine, WalkChunk, WalkStep};
+use crabcache_protocol::command::parse::{Action, parse};
+use crabcache_protocol::command::{Arg, Args};
+use crabcache_protocol::resp::{Encoder, Output, Version};
 
 const ELEMENTS: u64 = 10_000_000;
 const ELEMENTS_PER_COMMAND: u64 = 50;

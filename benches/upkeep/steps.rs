@@ -3,9 +3,9 @@
 
 use crate::common::{Cell, Options, Report, Table};
 use crate::world::{ITEM_BYTES, LONG_NANOS, Steps, World};
-use crabcache::command::reply::ReplyBuilder;
-use crabcache::command::{Command, SpaceOp};
-use crabcache::engine::Policy;
+use crabcache_engine::engine::Policy;
+use crabcache_protocol::command::reply::ReplyBuilder;
+use crabcache_protocol::command::{Command, SpaceOp};
 
 const KEYS: u64 = 10_000_000;
 /// Writes in a simulated millisecond, and looks at the timer of upkeep.

@@ -4,9 +4,9 @@
 use crate::common::{Cell, Options, Report, Table, sum};
 use crate::world::{ITEM_BYTES, World};
 use cluster::slot::{GROUPS, Group};
-use crabcache::cli::bench::Random;
-use crabcache::command::Time;
-use crabcache::engine::Policy;
+use crabcache_engine::engine::Policy;
+use crabcache_protocol::command::Time;
+use crabcache_tools::cli::bench::Random;
 
 /// Looks at the timer of upkeep in a simulated millisecond.
 const POLLS_PER_MS: u64 = 16;

@@ -4,9 +4,9 @@
 use crate::common::{
     EPOCH, Preparer, UpkeepPace, engine, sum, thread_cpu_nanos, thread_faults, upkeep_step,
 };
-use crabcache::cli::bench::{KeyText, Random};
-use crabcache::command::{Time, Value};
-use crabcache::engine::{Engine, Policy};
+use crabcache_engine::engine::{Engine, Policy};
+use crabcache_protocol::command::{Time, Value};
+use crabcache_tools::cli::bench::{KeyText, Random};
 use histogram::Histogram;
 use std::sync::Arc;
 

@@ -1,20 +1,16 @@
 //! The logic that the nodes of a cluster share: slots, records, topology and leadership. Pure: uses
 //! no sockets, clocks, threads or randomness.
 
-#[doc(hidden)]
 pub mod bits;
-#[doc(hidden)]
 pub mod call;
 pub mod control;
 pub mod database;
 pub mod discard;
 pub mod features;
-#[doc(hidden)]
 pub mod freshness;
 pub mod group_set;
 pub mod liveness;
 pub mod message;
-#[doc(hidden)]
 pub mod mutant;
 pub mod node;
 pub mod published;
@@ -23,7 +19,6 @@ pub mod replication;
 pub mod ring;
 pub mod slot;
 pub mod slot_map;
-#[doc(hidden)]
 pub mod standby;
 #[cfg(test)]
 mod sync_simulation;

@@ -2,7 +2,7 @@
 
 #![no_main]
 
-use crabcache::acl::{Definitions, Edit};
+use crabcache_common::acl::{Definitions, Edit};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {

@@ -4,7 +4,7 @@
 #![no_main]
 
 use crabcache::api::decode::{batch_commands, pipeline_commands};
-use crabcache::resp::{split_command, value_end};
+use crabcache_protocol::resp::{split_command, value_end};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|body: &[u8]| {

@@ -3,7 +3,7 @@
 
 #![no_main]
 
-use crabcache::config::{Config, redis};
+use crabcache_common::config::{Config, redis};
 use libfuzzer_sys::fuzz_target;
 
 // Lines: a name (a number chooses one that exists), `=`, a value.

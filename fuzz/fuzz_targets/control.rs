@@ -5,4 +5,4 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|input: &[u8]| assert!(crabcache::control::probe::holds(input)));
+fuzz_target!(|input: &[u8]| assert!(crabcache_control::control::probe::holds(input)));

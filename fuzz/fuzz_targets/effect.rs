@@ -2,7 +2,7 @@
 
 #![no_main]
 
-use crabcache::command::effect::Effect;
+use crabcache_protocol::command::effect::Effect;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {

@@ -3,7 +3,7 @@
 
 #![no_main]
 
-use crabcache::engine::glob_match;
+use crabcache_engine::engine::glob_match;
 use libfuzzer_sys::fuzz_target;
 
 /// Longest pattern and text given to the slow definition.

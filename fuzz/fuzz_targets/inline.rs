@@ -6,7 +6,7 @@
 #[path = "../../crates/protocol/tests/resp/resp_stream.rs"]
 mod resp_stream;
 
-use crabcache::resp::{DecodeLimits, ProtocolError};
+use crabcache_protocol::resp::{DecodeLimits, ProtocolError};
 use libfuzzer_sys::fuzz_target;
 use resp_stream::Stream;
 

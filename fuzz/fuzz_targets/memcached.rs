@@ -3,13 +3,13 @@
 
 #![no_main]
 
-use crabcache::command::parse::{Action, parse};
-use crabcache::command::reply::ReplyWriter;
-use crabcache::command::{Args, Time};
-use crabcache::engine::{Engine, EngineOptions};
-use crabcache::limits::memcached::LINE_BYTES_MAX;
-use crabcache::memcached::{Queue, Replies, Translator};
-use crabcache::resp::{DecodeLimits, Decoder, Encoder, Output, Step, Version};
+use crabcache_engine::engine::{Engine, EngineOptions};
+use crabcache_protocol::command::parse::{Action, parse};
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::{Args, Time};
+use crabcache_protocol::limits::memcached::LINE_BYTES_MAX;
+use crabcache_protocol::memcached::{Queue, Replies, Translator};
+use crabcache_protocol::resp::{DecodeLimits, Decoder, Encoder, Output, Step, Version};
 use libfuzzer_sys::fuzz_target;
 
 const NOW: Time = Time(1_700_000_000_000);

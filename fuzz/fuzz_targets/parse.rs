@@ -4,8 +4,8 @@
 #![no_main]
 
 use bytes::Bytes;
-use crabcache::command::parse::parse;
-use crabcache::command::{Arg, Args, Time};
+use crabcache_protocol::command::parse::parse;
+use crabcache_protocol::command::{Arg, Args, Time};
 use libfuzzer_sys::fuzz_target;
 
 const NOW: Time = Time(1_700_000_000_000);

@@ -6,7 +6,7 @@
 #[path = "../../crates/protocol/tests/resp/resp_stream.rs"]
 mod resp_stream;
 
-use crabcache::resp::DecodeLimits;
+use crabcache_protocol::resp::DecodeLimits;
 use libfuzzer_sys::fuzz_target;
 use resp_stream::Stream;
 

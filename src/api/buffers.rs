@@ -1,12 +1,12 @@
 //! Bounds the memory of the bodies and replies of all connections together. When it runs out, the
 //! connections that have held theirs longest are closed, so slow clients cannot lock others out.
 
-use crate::clock;
 use crate::http::OpenConnection;
 use crate::limits::api::{
     BUFFER_GRACE_MS, BUFFER_PROTECTED_MS, BUFFER_RETRY_MS, BUFFER_WAIT_MS_MAX,
 };
 use bytes::Bytes;
+use crabcache_common::clock;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

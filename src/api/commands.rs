@@ -6,12 +6,12 @@ use super::render::{Array, CommandResult};
 use super::reply::{Commands, Replies, Reply};
 use super::request::Request;
 use super::response::Response;
-use crate::command::session::{
-    BackupOp, ClientOp, ClusterOp, ConnectionOp, MessageOp, SessionOp, StandbyOp,
-};
-use crate::command::spec::{self, Flag, Spec};
 use crate::limits::api::{ARGUMENT_BYTES, BLOCK_MS_MAX, JSON_BYTES_MAX};
 use axum::http::StatusCode;
+use crabcache_protocol::command::session::{
+    BackupOp, ClientOp, ClusterOp, ConnectionOp, MessageOp, SessionOp, StandbyOp,
+};
+use crabcache_protocol::command::spec::{self, Flag, Spec};
 use serde::de::{self, Deserialize, DeserializeOwned, Deserializer, SeqAccess, Visitor};
 use std::fmt;
 

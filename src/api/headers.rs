@@ -2,10 +2,10 @@
 
 use super::decode;
 use super::problem::Problem;
-use crate::clock;
 use crate::guard::AddressRules;
 use crate::limits::api::{PREFLIGHT_SECONDS, REQUEST_ID_BYTES_MAX};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use crabcache_common::clock;
 use std::net::IpAddr;
 
 pub(super) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");

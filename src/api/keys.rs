@@ -7,9 +7,9 @@ use super::problem::Problem;
 use super::reply::Commands;
 use super::request::Request;
 use super::response::{self, JSON, Response};
-use crate::limits::VALUE_BYTES_MAX_RELAXED;
 use crate::limits::api::{READ_BYTES_MIN, SMALL_JSON_BYTES_MAX};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use crabcache_protocol::limits::VALUE_BYTES_MAX_RELAXED;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 

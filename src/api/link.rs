@@ -5,13 +5,13 @@ use super::Api;
 use super::buffers::Reservation;
 use super::problem::Problem;
 use super::reply::{Commands, Replies, Scanner};
-use crate::command::error_codes::ends_connection;
 use crate::limits::api::{
     BUFFER_BYTES_FREE, LINK_MS_MAX, LINK_RETRY_MS, READ_BYTES_MAX, READ_BYTES_MIN, REPLY_MS_MAX,
 };
 use crate::worker::RemoteClient;
 use axum::http::StatusCode;
 use bytes::BytesMut;
+use crabcache_protocol::command::error_codes::ends_connection;
 use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

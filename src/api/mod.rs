@@ -31,10 +31,10 @@ mod threads;
 pub use listen::serve;
 pub use openapi::document as openapi;
 
-use crate::config;
-use crate::security::ClientTls;
 use crate::worker::Shared;
 use buffers::BufferPool;
+use crabcache_common::config;
+use crabcache_common::security::ClientTls;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 

@@ -5,10 +5,10 @@ use super::decode::{self, Tags};
 use super::json::Ttl;
 use super::problem::Problem;
 use super::reply::{Commands, Replies, Reply};
-use crate::acl::User;
-use crate::command::spec::{self, CommandId};
 use axum::http::StatusCode;
 use bytes::Bytes;
+use crabcache_common::acl::User;
+use crabcache_protocol::command::spec::{self, CommandId};
 
 const PTTL: CommandId = spec::id_of("pttl");
 const TRANSACTION: [CommandId; 2] = [spec::id_of("multi"), spec::id_of("exec")];

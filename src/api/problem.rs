@@ -1,9 +1,9 @@
 //! Errors as RFC 9457 problem details, and the HTTP status of each error reply.
 
 use super::response::{self, Response};
-use crate::command::error_codes::{ErrorClass, retry_after_ms};
 use crate::limits::api::DETAIL_BYTES_MAX;
 use axum::http::{HeaderValue, StatusCode, header};
+use crabcache_protocol::command::error_codes::{ErrorClass, retry_after_ms};
 use serde_json::{Value, json};
 
 /// Why a request or an operation has failed.

@@ -1,8 +1,8 @@
 //! Commands for a worker, and views of its RESP2 replies.
 
 use super::problem::Problem;
-use crate::resp::{value_end, write_command};
 use bytes::Bytes;
+use crabcache_protocol::resp::{value_end, write_command};
 use memchr::memchr;
 
 /// Encoded commands that are sent together.

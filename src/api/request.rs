@@ -8,17 +8,18 @@ use super::render::{Pieces, Source};
 use super::reply::{Commands, Replies};
 use super::response::{self, JSON, Response};
 use super::{Api, decode, headers};
-use crate::acl::{User, UserId};
 use crate::http::headers::has_local_host;
+use crate::limits::SCRIPT_REPLY_BYTES_MAX;
 use crate::limits::api::{
     BODY_MS_MAX, GZIP_BYTES_MAX, GZIP_BYTES_MIN, JSON_PIECE_BYTES_MAX, JSON_REPLY_BYTES_MAX,
 };
-use crate::limits::{SCRIPT_REPLY_BYTES_MAX, with_forecast_margin};
 use crate::worker::RemoteClient;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
 use bytes::Bytes;
 use cluster::database::Database;
+use crabcache_common::acl::{User, UserId};
+use crabcache_engine::limits::with_forecast_margin;
 use flate2::{Compression, write::GzEncoder};
 use futures_util::stream;
 use hyper::body::{Body, Incoming};

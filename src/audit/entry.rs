@@ -1,7 +1,7 @@
 //! An event as it is reported, and the entry that is made from it.
 
-use crate::clock::rfc3339;
 use crate::limits::audit::{COMMAND_BYTES_MAX, WORD_BYTES_MAX};
+use crabcache_common::clock::rfc3339;
 use serde::{Serialize, Serializer};
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -190,7 +190,7 @@ fn write_time<S: Serializer>(at_ms: &u64, out: S) -> Result<S::Ok, S::Error> {
 #[cfg(test)]
 mod tests {
     use super::{COMMAND_BYTES_MAX, command_text, rfc3339};
-    use crate::clock::rfc3339_micros;
+    use crabcache_common::clock::rfc3339_micros;
 
     #[test]
     fn times_are_in_utc() {

@@ -10,9 +10,9 @@ mod sink;
 
 pub use entry::{Entry, Event, Kind, OK, Stamp, Via, command_text};
 
-use crate::clock;
-use crate::config::{self, AuditLevel};
 use crate::limits::audit::{QUEUED_MAX, REPORT_MS};
+use crabcache_common::clock;
+use crabcache_common::config::{self, AuditLevel};
 use journal::Journal;
 use parking_lot::{Condvar, Mutex};
 use sink::Sink;

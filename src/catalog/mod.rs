@@ -7,11 +7,11 @@ mod edit;
 pub(crate) use definitions::Definitions;
 pub(crate) use edit::Edit;
 
-use crate::engine::Engine;
 use crate::limits::catalog::INDEX_EDITS_MAX;
 use arc_swap::ArcSwap;
 use cluster::control::Indexes;
 use cluster::database::Database;
+use crabcache_engine::engine::Engine;
 use search::Definition;
 use std::sync::Arc;
 use tokio::sync::{Mutex, mpsc, oneshot};

@@ -1,9 +1,9 @@
 //! `crabcache config`: converts, checks and describes configurations without running a node.
 
 use super::flags::CommonFlags;
-use crate::config::Config;
-use crate::config::redis::{self, Directive, Severity};
-use crate::security::{self, Certificates, Identity};
+use crabcache_common::config::Config;
+use crabcache_common::config::redis::{self, Directive, Severity};
+use crabcache_common::security::{self, Certificates, Identity};
 use crabcache_tools::cli::{Settings, fail, say, with_config, wrong_use};
 use std::io::Write;
 use std::net::{IpAddr, SocketAddr};

@@ -1,6 +1,6 @@
 //! Logs the defaults that surprise users of the container image, with the settings to change.
 
-use crate::config::Config;
+use crabcache_common::config::Config;
 
 /// The variable that the image sets.
 const IN_CONTAINER: &str = "CRABCACHE_IN_CONTAINER";

@@ -1,8 +1,8 @@
 //! Redis's directives as flags, such as `--port 6379`. There are hundreds, and some take several
 //! words, so they are taken out of the command line before clap sees it.
 
-use crate::config::redis::Directive;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use crabcache_common::config::redis::Directive;
 use std::ffi::OsString;
 use std::path::Path;
 

@@ -1,8 +1,8 @@
 //! Writes log lines and panics to standard error, as text or JSON, and ends the process after a
 //! panic.
 
-use crate::clock;
-use crate::config::{Format, Level, Log};
+use crabcache_common::clock;
+use crabcache_common::config::{Format, Level, Log};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Debug;
 use std::io::IsTerminal;
@@ -94,7 +94,7 @@ fn filter(level: Level) -> Targets {
 #[cfg(test)]
 mod tests {
     use super::{Layer, SubscriberExt, filter, fmt, registry};
-    use crate::config::Level;
+    use crabcache_common::config::Level;
 
     #[test]
     fn raft_tells_of_who_cannot_be_reached_only_where_that_is_wanted() {

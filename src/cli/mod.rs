@@ -7,14 +7,12 @@ mod logging;
 mod manual;
 mod pod;
 
-pub use crabcache_tools::cli::bench;
-
-use crate::config::Config;
-use crate::config::redis::Severity;
 use crate::node;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, Parser, Subcommand};
 use config::{ConfigCommand, NodeOptions};
+use crabcache_common::config::Config;
+use crabcache_common::config::redis::Severity;
 use crabcache_tools::cli::{Product, Tool, redis_cli_advice, with_config, wrong_use};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -2,9 +2,11 @@
 //! for other nodes that forward commands of theirs. Pure.
 
 use super::{Caller, Origin, PausedCommands};
-use crate::command::reply::errors;
-use crate::command::session::{AclOp, ClientOp, ConnectionOp, MessageOp, NodeOp, SessionOp};
-use crate::command::spec::{Flag, Spec};
+use crabcache_protocol::command::reply::errors;
+use crabcache_protocol::command::session::{
+    AclOp, ClientOp, ConnectionOp, MessageOp, NodeOp, SessionOp,
+};
+use crabcache_protocol::command::spec::{Flag, Spec};
 use std::borrow::Cow;
 
 /// The error for a write to an address that acts as a replica.
@@ -182,8 +184,8 @@ fn is_paused(paused: PausedCommands, spec: &Spec) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{Admission, Caller, ExecutedAt, NodeState, Origin, PausedCommands, admission};
-    use crate::command::spec::lookup_full;
-    use crate::resp::Version;
+    use crabcache_protocol::command::spec::lookup_full;
+    use crabcache_protocol::resp::Version;
 
     type Asker = (Caller, ExecutedAt);
 

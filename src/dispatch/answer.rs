@@ -1,12 +1,12 @@
 //! Encodes the replies of a batch and notices errors among them.
 
-use crate::command::error_codes::ErrorClass;
-use crate::command::reply::{Buffering, ReplyWriter};
 use crate::limits::commands::{REPEATED_BYTES_FORWARDED, REPEATED_BYTES_MIN};
 use crate::messages::Message;
-use crate::metrics::{Failure, WorkerMetrics};
-use crate::resp::{Encoder, Mark, Output, Version};
 use bytes::Bytes;
+use crabcache_common::metrics::{Failure, WorkerMetrics};
+use crabcache_protocol::command::error_codes::ErrorClass;
+use crabcache_protocol::command::reply::{Buffering, ReplyWriter};
+use crabcache_protocol::resp::{Encoder, Mark, Output, Version};
 
 /// Whether an error means that the cluster cannot serve some keys now. A single Redis has no such
 /// errors.

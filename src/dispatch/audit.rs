@@ -2,10 +2,10 @@
 
 use super::{Answer, ClientSession, Dispatch, NodeContext, Origin};
 use crate::audit::{Event, Kind, OK, Stamp, Via};
-use crate::clock;
-use crate::command::reply::ReplyWriter;
-use crate::command::spec::{self, CommandId, Spec};
-use crate::resp::outcomes;
+use crabcache_common::clock;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::spec::{self, CommandId, Spec};
+use crabcache_protocol::resp::outcomes;
 
 const FLUSHALL: CommandId = spec::id_of("flushall");
 const FLUSHDB: CommandId = spec::id_of("flushdb");

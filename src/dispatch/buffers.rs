@@ -4,8 +4,6 @@
 //! connection.
 
 use super::{HeldBytes, NodeContext};
-use crate::command::Arg;
-use crate::config::Config;
 use crate::limits::queries::RESULTS_BYTES_MIN;
 use crate::limits::{
     BUFFERS_ANSWER_BYTES_MIN, BUFFERS_ANSWER_PART, BUFFERS_BYTES_MIN, BUFFERS_BYTES_UNBOUNDED,
@@ -13,6 +11,8 @@ use crate::limits::{
     BUFFERS_QUEUE_PART, BUFFERS_READ_BYTES_MIN, READ_BYTES, TRACKING_PART,
 };
 use crate::messages::TrackingLimits;
+use crabcache_common::config::Config;
+use crabcache_protocol::command::Arg;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 

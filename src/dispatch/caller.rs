@@ -1,16 +1,16 @@
 //! The sender of a command, as far as it affects how the command runs.
 
 use super::Answer;
-use crate::acl::{Context, Denial, UserId};
-use crate::command::reply::ReplyWriter;
-use crate::command::session::SessionOp;
-use crate::command::spec::Spec;
-use crate::command::{Args, Time};
-use crate::engine::Access;
 use crate::messages::Tracked;
-use crate::resp::Version;
 use cluster::database::{Database, Numbering};
 use cluster::slot::Group;
+use crabcache_common::acl::{Context, Denial, UserId};
+use crabcache_engine::engine::Access;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::SessionOp;
+use crabcache_protocol::command::spec::Spec;
+use crabcache_protocol::command::{Args, Time};
+use crabcache_protocol::resp::Version;
 use std::net::SocketAddr;
 
 /// The error for a forwarded command that only the client's own node can execute.

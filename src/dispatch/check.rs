@@ -3,16 +3,16 @@
 
 use super::admission::{Admission, ExecutedAt, NodeState, REPLICA_ADDRESS, STANDBY, admission};
 use super::{Dispatch, EXEC, Elsewhere, NodeContext, NodeFlags};
-use crate::acl::Denial;
-use crate::clock;
-use crate::command::parse::{self, Action, Request};
-use crate::command::reply::errors;
-use crate::command::session::{SessionOp, TransactionOp};
-use crate::command::spec::{self, CommandId, Flag, Spec};
-use crate::command::{Args, Command, KeyOp};
-use crate::config::Validation;
-use crate::engine::{Growth, Key};
 use crate::script::ScriptRun;
+use crabcache_common::acl::Denial;
+use crabcache_common::clock;
+use crabcache_common::config::Validation;
+use crabcache_engine::engine::{Growth, Key};
+use crabcache_protocol::command::parse::{self, Action, Request};
+use crabcache_protocol::command::reply::errors;
+use crabcache_protocol::command::session::{SessionOp, TransactionOp};
+use crabcache_protocol::command::spec::{self, CommandId, Flag, Spec};
+use crabcache_protocol::command::{Args, Command, KeyOp};
 use std::borrow::Cow;
 
 pub(super) const NOT_IN_SCRIPT: &str = "ERR This Redis command is not allowed from script";

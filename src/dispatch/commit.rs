@@ -3,14 +3,14 @@
 
 use super::search::IndexRemoval;
 use super::{ClientSession, ClusterView, Dispatch, Held, NodeContext, ReplyState};
-use crate::clock;
 use crate::limits::{COMMIT_WAIT_MS_MAX, FORWARD_CALL_MS_MAX};
-use crate::wal::log::Log;
 use cluster::control::Position;
 use cluster::group_set::GroupSet;
 use cluster::record::Seq;
 use cluster::slot::Group;
 use cluster::time::Millis;
+use crabcache_common::clock;
+use crabcache_wal::wal::log::Log;
 use std::time::Duration;
 
 /// What must hold before the replies of one or more batches are sent.

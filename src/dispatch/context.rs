@@ -5,18 +5,18 @@ use super::{
     Buffers, GroupLoads, Left, NodeFlags, NodeStatus, Origin, Queries, ReplicaLedger, Views,
     Waiters, WatchTickets, WriteDelay,
 };
-use crate::acl::Acl;
 use crate::audit::Audit;
 use crate::catalog::Catalog;
-use crate::clock;
-use crate::command::spec::Spec;
-use crate::engine::Engine;
 use crate::messages::{Channels, Events, Kind, Tracking};
-use crate::metrics::Metrics;
 use crate::script::Scripting;
 use crate::trace::Tracer;
-use crate::wal::commits::Commits;
-use crate::wal::log::{Log, LogState};
+use crabcache_common::acl::Acl;
+use crabcache_common::clock;
+use crabcache_common::metrics::Metrics;
+use crabcache_engine::engine::Engine;
+use crabcache_protocol::command::spec::Spec;
+use crabcache_wal::wal::commits::Commits;
+use crabcache_wal::wal::log::{Log, LogState};
 use std::borrow::Cow;
 use std::sync::Arc;
 

@@ -2,11 +2,11 @@
 //! FLUSHALL.
 
 use super::{ClusterView, Dispatch, Plan};
-use crate::command::reply::errors::NO_DATABASE;
-use crate::command::spec::{self, CommandId, Spec};
-use crate::command::{Args, Command, KeysOp, SpaceOp};
 use cluster::database::{Database, Numbering};
 use cluster::group_set::GroupSet;
+use crabcache_protocol::command::reply::errors::NO_DATABASE;
+use crabcache_protocol::command::spec::{self, CommandId, Spec};
+use crabcache_protocol::command::{Args, Command, KeysOp, SpaceOp};
 
 /// The error for a pinned database while the cluster has a node that does not know them.
 pub const NOT_UPGRADED: &str =

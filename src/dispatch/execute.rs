@@ -4,18 +4,18 @@ use super::{
     Answer, ClientSession, Dispatch, Elsewhere, NOT_IN_CLUSTER, Plan, has_woken_clients, is_flush,
 };
 use crate::audit::{OK, Via};
-use crate::clock;
-use crate::command::parse::{self, Action, Request};
-use crate::command::reply::ReplyWriter;
-use crate::command::session::SessionOp;
-use crate::command::spec::Spec;
-use crate::command::types::{SeveralOp, SeveralStreams, WaitOp};
-use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp};
-use crate::engine::{
-    Duty, Key, Outside, Prefetcher, Rest, ShardGuard, Transaction, Unserved, When,
-};
 use crate::messages::{Cause, InForce};
 use cluster::group_set::GroupSet;
+use crabcache_common::clock;
+use crabcache_engine::engine::{
+    Duty, Key, Outside, Prefetcher, Rest, ShardGuard, Transaction, Unserved, When,
+};
+use crabcache_protocol::command::parse::{self, Action, Request};
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::SessionOp;
+use crabcache_protocol::command::spec::Spec;
+use crabcache_protocol::command::types::{SeveralOp, SeveralStreams, WaitOp};
+use crabcache_protocol::command::{Args, Command, KeyOp, KeysOp, SpaceOp};
 
 /// A command on more keys than this is timed on its own.
 const SLOW_KEYS_MIN: usize = 64;

@@ -3,13 +3,13 @@
 //! the error for a costly one would reveal whether a hidden name matches its start.
 
 use super::{Answer, Dispatch};
-use crate::acl::User;
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::{Command, ScanOp, SpaceOp};
-use crate::engine::Glob;
 use crate::limits::acl::{RANDOM_KEY_DRAWS_MAX, RANDOM_KEY_STEPS_MAX, SCAN_STEP_KEYS};
-use crate::resp::{Output, Version, number, split_command, value_end};
 use cluster::database::Database;
+use crabcache_common::acl::User;
+use crabcache_engine::engine::Glob;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::{Command, ScanOp, SpaceOp};
+use crabcache_protocol::resp::{Output, Version, number, split_command, value_end};
 
 /// A command that returns names of keys, and the user for whom they are filtered.
 pub(super) struct Listing<'a, 'c> {

@@ -1,12 +1,12 @@
 //! Estimates the CPU time of each group from a sample of the batches, forwarded ones included.
 
 use super::Dispatch;
-use crate::clock;
 use crate::limits::scale::{
     LOAD_BATCH_NANOS, LOAD_COSTLY_BATCH_NANOS, LOAD_COSTLY_FACTOR, LOAD_SAMPLE_EVERY,
     LOAD_SAMPLE_GAP_NANOS,
 };
 use cluster::slot::Group;
+use crabcache_common::clock;
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -2,12 +2,12 @@
 //! shard is retried later, so that its thread can serve other clients and SCRIPT KILL.
 
 use super::{Dispatch, NodeContext, Plan, Queue};
-use crate::command::session::{ClusterOp, ConfigOp, SessionOp, TransactionOp};
-use crate::command::{Command, KeysOp, SpaceOp};
-use crate::engine::ShardGuard;
 use crate::limits::SCRIPT_LOCK_US;
-use crate::nonblocking;
 use cluster::slot::Group;
+use crabcache_engine::engine::ShardGuard;
+use crabcache_engine::nonblocking;
+use crabcache_protocol::command::session::{ClusterOp, ConfigOp, SessionOp, TransactionOp};
+use crabcache_protocol::command::{Command, KeysOp, SpaceOp};
 use std::ops::Range;
 use std::time::Duration;
 

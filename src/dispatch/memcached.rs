@@ -2,11 +2,11 @@
 
 use super::check::Refusal;
 use super::{Dispatch, Origin};
-use crate::acl::User;
-use crate::command::memcached::{IMPORT_PREFIX, MemcachedOp};
-use crate::command::spec::Spec;
-use crate::command::{Args, parse};
 use cluster::database::Database;
+use crabcache_common::acl::User;
+use crabcache_protocol::command::memcached::{IMPORT_PREFIX, MemcachedOp};
+use crabcache_protocol::command::spec::Spec;
+use crabcache_protocol::command::{Args, parse};
 
 impl Dispatch<'_> {
     /// The refusal of such a command, unless it may run. The client's node has decided about a

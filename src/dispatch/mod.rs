@@ -90,15 +90,15 @@ pub(crate) use waiters::{Client as Waiter, Recheck, Ticket, Unblocked, WaitKeys,
 pub(crate) use wakeup::{Wakeup, WakeupBudget, has_woken_clients};
 pub use watch_tickets::WatchTickets;
 
-use crate::acl::User;
-use crate::clock;
-use crate::command::Time;
-use crate::engine::Engine;
-use crate::metrics::WorkerMetrics;
 use crate::script::Runner;
-use crate::wal::log::Log;
 use cluster::database::DatabaseSet;
 use cluster::group_set::GroupSet;
+use crabcache_common::acl::User;
+use crabcache_common::clock;
+use crabcache_common::metrics::WorkerMetrics;
+use crabcache_engine::engine::Engine;
+use crabcache_protocol::command::Time;
+use crabcache_wal::wal::log::Log;
 use std::cell::Cell;
 
 /// What only a worker thread has. Other threads execute no scripts.

@@ -1,11 +1,11 @@
 //! Shows commands to clients that have sent MONITOR.
 
 use super::Dispatch;
-use crate::acl::User;
-use crate::command::Args;
-use crate::command::secrets::redacted;
-use crate::command::spec::{Flag, Spec};
 use crate::messages::{Audience, Kind, Message};
+use crabcache_common::acl::User;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::secrets::redacted;
+use crabcache_protocol::command::spec::{Flag, Spec};
 use std::fmt::Display;
 
 impl Dispatch<'_> {

@@ -1,7 +1,7 @@
 //! State that all connections must observe, in flags that each batch reads once: changeable
 //! settings, pauses, and the end of the node. Knows no command.
 
-use crate::config::{Config, Routing, Validation};
+use crabcache_common::config::{Config, Routing, Validation};
 use parking_lot::Mutex;
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -447,7 +447,7 @@ impl NodeStatus {
 #[cfg(test)]
 mod tests {
     use super::{NodeStatus, PausedCommands, Settings};
-    use crate::config::Config;
+    use crabcache_common::config::Config;
 
     #[test]
     fn every_change_shows_in_the_word() {

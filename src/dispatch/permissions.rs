@@ -3,12 +3,12 @@
 use super::check::Refusal;
 use super::memcached::restrict;
 use super::{Answer, ClientSession, Dispatch, Origin, Plan, Queue};
-use crate::acl::{Context, Request, User};
-use crate::command::parse::{self, Action};
-use crate::command::session::TransactionOp::{Exec, Multi};
-use crate::command::session::{ConnectionOp, SessionOp};
-use crate::command::spec::{self, CommandId, Spec};
-use crate::command::{Args, KeyOp};
+use crabcache_common::acl::{Context, Request, User};
+use crabcache_protocol::command::parse::{self, Action};
+use crabcache_protocol::command::session::TransactionOp::{Exec, Multi};
+use crabcache_protocol::command::session::{ConnectionOp, SessionOp};
+use crabcache_protocol::command::spec::{self, CommandId, Spec};
+use crabcache_protocol::command::{Args, KeyOp};
 
 const EVAL: CommandId = spec::id_of("eval");
 const EVAL_RO: CommandId = spec::id_of("eval_ro");

@@ -1,12 +1,12 @@
 //! The queue of a transaction.
 
-use crate::command::parse::{self, Action, Request};
-use crate::command::session::{ClientOp, ConnectionOp, MessageOp, SessionOp};
-use crate::command::spec::{self, CommandId, Flag, Spec};
-use crate::command::{Arg, Args, Time, Value};
 use crate::limits::{TRANSACTION_COMMANDS_MAX, TRANSACTION_QUEUE_BYTES_MAX};
 use cluster::database::Database;
 use cluster::slot::Slot;
+use crabcache_protocol::command::parse::{self, Action, Request};
+use crabcache_protocol::command::session::{ClientOp, ConnectionOp, MessageOp, SessionOp};
+use crabcache_protocol::command::spec::{self, CommandId, Flag, Spec};
+use crabcache_protocol::command::{Arg, Args, Time, Value};
 
 const FLUSHALL: CommandId = spec::id_of("flushall");
 

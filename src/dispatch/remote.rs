@@ -15,20 +15,20 @@ use super::{
     HeldBytes, NodeContext, Origin, Plan, Queue, ReplyCondition, Retry, Rules, Tally, Wakeup,
     WorkerParts, exec_aborted, has_woken_clients, spare_buffers,
 };
-use crate::clock;
-use crate::command::parse::parse;
-use crate::command::reply::ReplyWriter;
-use crate::command::{Arg, Args, Command, KeysOp, SpaceOp, Time};
-use crate::engine::{Engine, Prefetcher};
-use crate::limits::{
-    BATCH_COMMANDS_MAX, FORWARD_REPLY_BYTES_MAX, FORWARD_SCAN_COUNT_MAX, FORWARD_SPARE_BYTES_MAX,
-    SHARED_VALUE_BYTES_MIN, VALUE_BYTES_MAX_RELAXED,
-};
-use crate::resp::{DecodeLimits, Decoder, Output, Step, Version};
+use crate::limits::{FORWARD_REPLY_BYTES_MAX, FORWARD_SCAN_COUNT_MAX, FORWARD_SPARE_BYTES_MAX};
 use bytes::Bytes;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::message::Undone;
+use crabcache_common::clock;
+use crabcache_engine::engine::{Engine, Prefetcher};
+use crabcache_protocol::command::parse::parse;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::{Arg, Args, Command, KeysOp, SpaceOp, Time};
+use crabcache_protocol::limits::{
+    BATCH_COMMANDS_MAX, SHARED_VALUE_BYTES_MIN, VALUE_BYTES_MAX_RELAXED,
+};
+use crabcache_protocol::resp::{DecodeLimits, Decoder, Output, Step, Version};
 use std::cell::Cell;
 
 /// Commands on one group each, one command on all keys of some groups, or a transaction.
@@ -381,10 +381,10 @@ fn stored_as_it_is(engine: &Engine, bytes: &[u8], before: u64, now: Time) -> Opt
 #[cfg(test)]
 mod tests {
     use super::Words;
-    use crate::command::{Time, Value};
-    use crate::engine::{Engine, EngineOptions};
-    use crate::limits::SHARED_VALUE_BYTES_MIN;
-    use crate::resp::write_command;
+    use crabcache_engine::engine::{Engine, EngineOptions};
+    use crabcache_protocol::command::{Time, Value};
+    use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
+    use crabcache_protocol::resp::write_command;
 
     #[test]
     fn long_values_are_ready_before_a_shard_is_locked() {

@@ -4,13 +4,13 @@
 
 use super::waiters::Client;
 use super::{NodeContext, Ticket, WaitKeys, Wants};
-use crate::clock;
-use crate::engine::Engine;
 use crate::limits::FORWARD_TURN_NANOS_MAX;
 use crate::limits::waiters::{
     BATCH_MAX, KEY_OVERHEAD_BYTES, REGISTERED_BYTES_MAX, REGISTRATIONS_MAX, TURN_MS_MAX,
 };
 use cluster::slot::Group;
+use crabcache_common::clock;
+use crabcache_engine::engine::Engine;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -5,16 +5,16 @@
 //! them once it has confirmed a later round; see [`cluster::freshness`].
 
 use super::{Caller, NodeContext};
-use crate::command::parse::{Action, parse};
-use crate::command::session::SessionOp;
-use crate::command::{Args, Command, KeysOp, SpaceOp, Time};
-use crate::limits::VALUE_BYTES_MAX_RELAXED;
 use crate::messages::Tracking;
-use crate::resp::{DecodeLimits, Decoder, Forwarding, Step};
 use cluster::database::Database;
 use cluster::freshness::{Freshness, Sent};
 use cluster::group_set::GroupSet;
 use cluster::slot::{GROUPS_WITH_PINNED, Group, SLOTS, Slot};
+use crabcache_protocol::command::parse::{Action, parse};
+use crabcache_protocol::command::session::SessionOp;
+use crabcache_protocol::command::{Args, Command, KeysOp, SpaceOp, Time};
+use crabcache_protocol::limits::VALUE_BYTES_MAX_RELAXED;
+use crabcache_protocol::resp::{DecodeLimits, Decoder, Forwarding, Step};
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};

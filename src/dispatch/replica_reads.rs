@@ -1,14 +1,14 @@
 //! Decides whether a connection may read a group from this node's replica, and counts such reads.
 
 use super::{ClusterView, Dispatch, Elsewhere, Plan};
-use crate::command::memcached::Options;
-use crate::command::spec::{self, CommandId, Flag, Spec};
-use crate::command::{Args, KeyOp};
-use crate::engine::ShardGuard;
 use crate::limits::replica_reads::UNCONFIRMED_FORWARD_MS_MAX;
-use crate::resp::Scope;
 use cluster::freshness::Freshness;
 use cluster::slot::{Group, Slot};
+use crabcache_engine::engine::ShardGuard;
+use crabcache_protocol::command::memcached::Options;
+use crabcache_protocol::command::spec::{self, CommandId, Flag, Spec};
+use crabcache_protocol::command::{Args, KeyOp};
+use crabcache_protocol::resp::Scope;
 
 const SORT_RO: CommandId = spec::id_of("sort_ro");
 

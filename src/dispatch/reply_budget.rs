@@ -5,15 +5,15 @@
 //! Only if replies that could not be foreseen outgrow the node are further long ones dropped.
 
 use super::{Answer, Dispatch, Origin};
-use crate::command::reply::errors::REPLY_DROPPED;
-use crate::command::reply::{Buffering, ReplyWriter};
-use crate::engine::{Engine, ReplyLimit};
 use crate::limits::commands::{
     TRANSACTION_FORWARDED_REPLIES_BYTES_MAX, TRANSACTION_REPLIES_BYTES_MIN,
     TRANSACTION_SHORT_REPLY_BYTES_MAX,
 };
-use crate::limits::with_forecast_margin;
-use crate::resp::Mark;
+use crabcache_engine::engine::{Engine, ReplyLimit};
+use crabcache_engine::limits::with_forecast_margin;
+use crabcache_protocol::command::reply::errors::REPLY_DROPPED;
+use crabcache_protocol::command::reply::{Buffering, ReplyWriter};
+use crabcache_protocol::resp::Mark;
 
 /// The memory for the replies of one transaction.
 #[derive(Clone, Copy)]

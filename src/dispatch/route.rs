@@ -4,14 +4,14 @@
 use super::replica_reads::{ReplicaRead, SlotUse};
 use super::slot_maps::Assignment;
 use super::{ClusterView, Dispatch, ExecutedAt, NOT_UPGRADED, Origin, Plan, Queue};
-use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NO_REPLICAS, NOT_SERVED};
-use crate::command::session::SessionOp;
-use crate::command::spec::{Flag, Spec};
-use crate::command::types::json::SeveralJson;
-use crate::command::types::{SeveralOp, Take};
-use crate::command::{Args, Command, KeysOp, SpaceOp};
-use crate::resp::Scope;
 use cluster::slot::{Group, Slot};
+use crabcache_protocol::command::reply::errors::{HANDED_OVER, NO_LEASE, NO_REPLICAS, NOT_SERVED};
+use crabcache_protocol::command::session::SessionOp;
+use crabcache_protocol::command::spec::{Flag, Spec};
+use crabcache_protocol::command::types::json::SeveralJson;
+use crabcache_protocol::command::types::{SeveralOp, Take};
+use crabcache_protocol::command::{Args, Command, KeysOp, SpaceOp};
+use crabcache_protocol::resp::Scope;
 
 const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 const CROSS_SLOT_FORWARDING: &str = "CROSSSLOT Keys in request don't hash to the same slot; use \

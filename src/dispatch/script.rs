@@ -4,17 +4,17 @@ use super::check::NOT_IN_SCRIPT;
 use super::stats::command_index;
 use super::transaction::Running;
 use super::{Answer, ClientSession, Dispatch, Plan, Retry, SessionCommand, is_flush};
-use crate::acl::Context;
 use crate::audit::{OK, Via};
-use crate::clock;
-use crate::command::Args;
-use crate::command::session::{NodeOp, RunOp, SessionOp};
-use crate::command::spec::Spec;
-use crate::engine::Outside;
-use crate::metrics::WorkerMetrics;
-use crate::resp::{Output, Version, replay};
 use crate::script::{Call, CallReply, Commands, ScriptRun};
 use cluster::group_set::GroupSet;
+use crabcache_common::acl::Context;
+use crabcache_common::clock;
+use crabcache_common::metrics::WorkerMetrics;
+use crabcache_engine::engine::Outside;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::session::{NodeOp, RunOp, SessionOp};
+use crabcache_protocol::command::spec::Spec;
+use crabcache_protocol::resp::{Output, Version, replay};
 
 const NOT_LOCAL: &str = "ERR Script attempted to access a non local key in a cluster node";
 

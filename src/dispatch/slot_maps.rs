@@ -2,13 +2,13 @@
 //! topology replies and redirections of a listener are derived from that one map.
 
 use super::{Caller, ClusterView, Entrance, Reached};
-use crate::clock;
-use crate::config::{Service, is_replicated_listener, is_tls_listener};
 use crate::limits::{REASSIGNED_FORWARD_MS, REASSIGNED_PRIMARY_READS_TIMES};
 use cluster::group_set::GroupSet;
 use cluster::node::{ClientAddress, NodeId};
 use cluster::slot::Group;
 use cluster::slot_map::{Endpoint, Host, Layout, SlotMap};
+use crabcache_common::clock;
+use crabcache_common::config::{Service, is_replicated_listener, is_tls_listener};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 

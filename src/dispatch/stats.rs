@@ -3,11 +3,11 @@
 
 use super::load::Sample;
 use super::{Answer, Dispatch, Origin};
-use crate::clock;
-use crate::command::reply::ReplyWriter;
-use crate::command::session::SessionOp;
-use crate::command::spec::Spec;
-use crate::metrics::{CommandIndex, WorkerMetrics};
+use crabcache_common::clock;
+use crabcache_common::metrics::{CommandIndex, WorkerMetrics};
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::SessionOp;
+use crabcache_protocol::command::spec::Spec;
 
 /// The counts of a batch. A worker reuses its memory for all batches.
 #[derive(Default)]

@@ -6,20 +6,20 @@ use super::{
     Answer, ClientSession, Dispatch, Plan, Queue, Retry, SessionCommand, is_flush, outcome_of,
 };
 use crate::audit::Via;
-use crate::clock;
-use crate::command::error_codes::FLUSH_INTERRUPTED;
-use crate::command::parse::{Action, Request, parse};
-use crate::command::reply::ReplyWriter;
-use crate::command::reply::errors::{HANDED_OVER, LONG_TRANSACTION};
-use crate::command::session::SessionOp;
-use crate::command::spec::{self, CommandId, Flag, Spec};
-use crate::command::{Args, Command, KeysOp, SpaceOp};
-use crate::engine::{
-    Access, Growth, Requirements, Transaction, Watch, When, duplicated_len, padded_len,
-};
 use crate::messages::Cause;
 use crate::script::Call;
 use cluster::group_set::GroupSet;
+use crabcache_common::clock;
+use crabcache_engine::engine::{
+    Access, Growth, Requirements, Transaction, Watch, When, duplicated_len, padded_len,
+};
+use crabcache_protocol::command::error_codes::FLUSH_INTERRUPTED;
+use crabcache_protocol::command::parse::{Action, Request, parse};
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::reply::errors::{HANDED_OVER, LONG_TRANSACTION};
+use crabcache_protocol::command::session::SessionOp;
+use crabcache_protocol::command::spec::{self, CommandId, Flag, Spec};
+use crabcache_protocol::command::{Args, Command, KeysOp, SpaceOp};
 use smallvec::SmallVec;
 use std::borrow::Cow;
 

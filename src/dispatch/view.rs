@@ -3,13 +3,7 @@
 
 use super::primary_waits::PrimaryWaits;
 use super::slot_maps::ListenerMaps;
-use crate::clock;
-use crate::config::{
-    is_local_listener, is_memcached_listener, is_proxy_listener, is_replicated_listener,
-    is_tls_listener, listener_name,
-};
 use crate::limits::ANNOUNCED_NODES_MAX;
-use crate::resp::Version;
 use arc_swap::{ArcSwapOption, Guard};
 use bytes::Bytes;
 use cluster::control::ControlState;
@@ -20,6 +14,12 @@ use cluster::published::Published;
 use cluster::slot::Group;
 use cluster::standby::Role;
 use cluster::topology::Topology;
+use crabcache_common::clock;
+use crabcache_common::config::{
+    is_local_listener, is_memcached_listener, is_proxy_listener, is_replicated_listener,
+    is_tls_listener, listener_name,
+};
+use crabcache_protocol::resp::Version;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -195,7 +195,7 @@ impl Views {
     /// With a lease the limit is the main thread's next tick, which costs no wake-up of its own.
     pub(crate) async fn changed_or_due(&self, unleased_ms: u64) {
         let due = match self.leased() {
-            Some(_) => clock::ticks::next(crate::limits::RATE_SAMPLE_MS),
+            Some(_) => clock::ticks::next(crabcache_common::limits::RATE_SAMPLE_MS),
             None => tokio::time::sleep(std::time::Duration::from_millis(unleased_ms)),
         };
         let _ = tokio::time::timeout_at(due.deadline(), self.changed()).await;

@@ -7,11 +7,11 @@ mod ticket;
 pub(crate) use ticket::{Client, Recheck, Ticket, Unblocked, WaitKeys, Wants};
 
 use super::{Buffers, wakeup};
-use crate::clock;
-use crate::engine::{Change, ClientMemory, ClientTable, Engine, Listener};
 use crate::limits::waiters::QUEUE_BYTES;
 use cluster::database::Database;
 use cluster::slot::Group;
+use crabcache_common::clock;
+use crabcache_engine::engine::{Change, ClientMemory, ClientTable, Engine, Listener};
 use parking_lot::Mutex;
 use queue::{Counts, Queue};
 use std::collections::btree_map::{BTreeMap, Entry};

@@ -5,8 +5,8 @@
 //! continues when no token is left. The engine reports changes without naming the command, so the
 //! token of the running command is kept per thread.
 
-use crate::clock;
 use crate::limits::{WAKERS_MAX, WAKEUP_MS_MAX};
+use crabcache_common::clock;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};

@@ -3,11 +3,11 @@
 //! A ticket is good for one EXEC. An unknown ticket, after a restart or because the keys were on
 //! another node, counts as a watch of keys that have changed.
 
-use crate::clock;
-use crate::command::Args;
-use crate::engine::Watch;
 use crate::limits::{FORWARD_WATCH_MS_MAX, FORWARD_WATCHED_KEYS_MAX};
 use cluster::group_set::GroupSet;
+use crabcache_common::clock;
+use crabcache_engine::engine::Watch;
+use crabcache_protocol::command::Args;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -142,8 +142,8 @@ impl Kept {
 #[cfg(test)]
 mod tests {
     use super::WatchTickets;
-    use crate::command::Time;
-    use crate::engine::{Access, Duty, Engine, EngineOptions, When};
+    use crabcache_engine::engine::{Access, Duty, Engine, EngineOptions, When};
+    use crabcache_protocol::command::Time;
 
     #[test]
     fn large_watches_do_not_displace_a_small_one() {

@@ -11,9 +11,6 @@ use super::space::Listing;
 use super::split::Split;
 use super::waiters::WaitClient;
 use super::{LEASE_LOST, NO_ANSWER, NotDone, Outcome, Request, error};
-use crate::clock;
-use crate::command::error_codes::QUEUE_FULL;
-use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
 use crate::dispatch::{
     Awaited, Caller, ClusterView, Registration, RemoteReplies, RemoteRequest, RemoteWait,
     ReplyCondition, WakeupBudget, is_query_part, needs_worker, primary_wait_ms,
@@ -22,13 +19,16 @@ use crate::limits::{
     FORWARD_CALL_BYTES_MAX, FORWARD_GRACE_MS, FORWARD_LATE_MS_MAX, FORWARD_REPLY_BYTES_MAX,
     FORWARD_STEP_MS_MAX,
 };
-use crate::peer::Endpoint;
-use crate::resp::{Forwarding, Routed, Scope, value_end};
 use bytes::Bytes;
 use cluster::group_set::GroupSet;
 use cluster::message::Undone;
 use cluster::node::NodeId;
 use cluster::slot::Group;
+use crabcache_common::clock;
+use crabcache_control::peer::Endpoint;
+use crabcache_protocol::command::error_codes::QUEUE_FULL;
+use crabcache_protocol::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
+use crabcache_protocol::resp::{Forwarding, Routed, Scope, value_end};
 use parking_lot::Mutex;
 use std::borrow::Cow;
 use std::collections::BTreeMap;

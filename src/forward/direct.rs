@@ -11,8 +11,8 @@ use crate::dispatch::{
 use crate::limits::{
     FORWARD_BATCH_REPLY_BYTES_MAX, FORWARD_FRAME_BYTES_MAX, FORWARD_REPLY_BYTES_MAX,
 };
-use crate::resp::{Forwarding, Routed, Scope};
 use cluster::node::NodeId;
+use crabcache_protocol::resp::{Forwarding, Routed, Scope};
 use std::task::Waker;
 
 impl Exchange {

@@ -9,14 +9,14 @@ use super::client::{Course, Exchange, NONSENSE, RetryDeadline, Unit, values};
 use super::queue::Ticket;
 use super::split::{Part, PartState, Split, word};
 use super::{LEASE_LOST, NotDone, Outcome, PARTLY_DONE, Request, error};
-use crate::command::spec::Spec;
 use crate::dispatch::{RemoteReplies, WakeupBudget};
 use crate::limits::{
     FORWARD_REPLY_BYTES_MAX, FORWARD_VALUES_BYTES, FORWARD_VALUES_KEYS_MAX,
     FORWARD_VALUES_KEYS_MIN, FORWARD_VALUES_KEYS_TOGETHER,
 };
-use crate::resp::{Forwarding, Scope, number};
 use bytes::Bytes;
+use crabcache_protocol::command::spec::Spec;
+use crabcache_protocol::resp::{Forwarding, Scope, number};
 use futures_util::future::join_all;
 use std::collections::{HashMap, VecDeque};
 
@@ -236,9 +236,9 @@ impl Exchange {
 #[cfg(test)]
 mod tests {
     use super::{FORWARD_VALUES_KEYS_MIN, Request, Values};
-    use crate::command::spec;
     use crate::dispatch::{Caller, Origin};
-    use crate::resp::{Forwarding, Scope, Version, write_command};
+    use crabcache_protocol::command::spec;
+    use crabcache_protocol::resp::{Forwarding, Scope, Version, write_command};
 
     #[test]
     fn keys_go_in_order_and_as_many_as_their_values_allow() {

@@ -15,7 +15,6 @@ mod space;
 mod split;
 mod waiters;
 
-#[doc(hidden)]
 pub use channels::REQUESTS as REQUEST_CHANNEL;
 pub use client::{Course, Exchange};
 pub use keys::BrokenOff;
@@ -24,9 +23,9 @@ pub use server::{Executed, ForwardServer};
 pub use split::Split;
 
 use crate::dispatch::{Caller, NodeContext, Origin, Reports};
-use crate::resp::{Forwarding, Version};
 use bytes::Bytes;
 use cluster::node::NodeId;
+use crabcache_protocol::resp::{Forwarding, Version};
 use futures_util::future::BoxFuture;
 use std::ops::{Deref, DerefMut};
 

@@ -5,16 +5,16 @@ use super::channels::SentRequest;
 use super::reports::receive_reports;
 use super::server::take;
 use super::{Feeds, NotDone, Outcome};
-use crate::command::error_codes::{LOG_FULL, PAUSED};
-use crate::command::reply::errors::{HANDED_OVER, NO_REPLICAS};
 use crate::limits::{
     FORWARD_CALL_BYTES_MAX, FORWARD_CALL_MS_MAX, FORWARD_CALLS_MAX, FORWARD_QUEUE_BYTES_MAX,
 };
-use crate::peer::Endpoint;
 use bytes::{Buf, Bytes};
 use cluster::call::CallKind;
 use cluster::message::{Forwarded, Message, Undone};
 use cluster::node::NodeId;
+use crabcache_control::peer::Endpoint;
+use crabcache_protocol::command::error_codes::{LOG_FULL, PAUSED};
+use crabcache_protocol::command::reply::errors::{HANDED_OVER, NO_REPLICAS};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;

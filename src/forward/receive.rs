@@ -5,10 +5,10 @@ use super::client::Unit;
 use super::queue::Ticket;
 use super::reports::take_slow;
 use super::{BrokenOff, Course, Exchange, Outcome};
-use crate::clock;
-use crate::command::error_codes::PAUSED;
 use bytes::Bytes;
 use cluster::node::NodeId;
+use crabcache_common::clock;
+use crabcache_protocol::command::error_codes::PAUSED;
 
 impl Exchange {
     /// Executes commands of one client, those on one group in order, until the next replies are

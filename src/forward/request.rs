@@ -3,10 +3,10 @@
 use super::reports::{put_header, put_reply_limit, put_trace};
 use super::server::put;
 use super::{ForwardServer, NotDone};
-use crate::acl::{Deleted, User};
 use crate::dispatch::{Caller, RemoteRequest, Reports};
-use crate::resp::Version;
 use cluster::message::{Forward, ForwardedCaller, Message};
+use crabcache_common::acl::{Deleted, User};
+use crabcache_protocol::resp::Version;
 use std::sync::Arc;
 
 const USER_DELETED: &str = "NOPERM The user was deleted";

@@ -10,25 +10,27 @@
 use super::reports::{Feeds, put_slow, take_header, take_reply_limit, take_trace};
 use super::waiters::WaitServer;
 use super::{ClusterAccess, channels};
-use crate::acl::UserId;
 use crate::dispatch::{
     Caller, HeldBytes, NoSession, NodeContext, Origin, Pace, RemoteReplies, RemoteRequest,
     ReplyCondition, WakeupBudget, is_query_part, needs_worker, spare_buffers,
 };
-use crate::engine::Prefetcher;
 use crate::limits::{
-    BATCH_COMMANDS_MAX, FEED_ATTACHED_BYTES_MAX, FEED_ATTACHED_READS_BYTES_MAX,
-    FORWARD_REPLY_BYTES_MAX, FORWARD_SHORT_SCRIPT_NANOS, FORWARD_SPACES_MAX,
-    FORWARD_TURN_NANOS_MAX, LOG_FULL_FORWARD_MS_MAX, PEER_DATA_MESSAGE_BYTES_MAX,
-    STOPPED_FORWARD_MS_MAX,
+    FEED_ATTACHED_BYTES_MAX, FEED_ATTACHED_READS_BYTES_MAX, FORWARD_REPLY_BYTES_MAX,
+    FORWARD_SHORT_SCRIPT_NANOS, FORWARD_SPACES_MAX, FORWARD_TURN_NANOS_MAX,
+    LOG_FULL_FORWARD_MS_MAX, STOPPED_FORWARD_MS_MAX,
 };
-use crate::resp::{Version, likely_key, outcomes, value_end};
 use crate::trace::SpanKind;
-use crate::{clock, peer};
 use bytes::{Buf, Bytes};
 use cluster::database::{Database, Numbering};
 use cluster::message::{Forward, Forwarded, Message, Undone};
 use cluster::node::NodeId;
+use crabcache_common::acl::UserId;
+use crabcache_common::clock;
+use crabcache_control::limits::PEER_DATA_MESSAGE_BYTES_MAX;
+use crabcache_control::peer;
+use crabcache_engine::engine::Prefetcher;
+use crabcache_protocol::limits::BATCH_COMMANDS_MAX;
+use crabcache_protocol::resp::{Version, likely_key, outcomes, value_end};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -5,18 +5,18 @@
 use super::client::{Exchange, NONSENSE, RetryDeadline, Unit, harmless};
 use super::split::sum;
 use super::{PARTLY_DONE, Request, error};
-use crate::clock;
-use crate::command::reply::ReplyWriter;
-use crate::command::reply::errors::{MANY_NAMES, NOT_SERVED};
-use crate::command::spec::Spec;
 use crate::dispatch::{Caller, ClusterView, Origin, encoded};
-use crate::engine::Found;
 use crate::limits::{FORWARD_SCAN_COUNT_MAX, FORWARD_SCAN_RUNS_MAX, FORWARD_VALUES_BYTES};
-use crate::resp::{Encoder, Output, number, split_command, write_command};
 use bytes::Bytes;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::slot::{GROUPS, Group};
+use crabcache_common::clock;
+use crabcache_engine::engine::Found;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::reply::errors::{MANY_NAMES, NOT_SERVED};
+use crabcache_protocol::command::spec::Spec;
+use crabcache_protocol::resp::{Encoder, Output, number, split_command, write_command};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 

@@ -4,15 +4,15 @@
 use super::channels::SentRequest;
 use super::client::NONSENSE;
 use super::error;
-use crate::command::spec::Spec;
 use crate::dispatch::{ClusterView, RemoteReplies};
 use crate::limits::{FORWARD_CALL_BYTES_MAX, FORWARD_VALUES_KEYS_TOGETHER};
-use crate::resp::{Forwarding, Routed, Scope, number, value_end};
 use bytes::Bytes;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::slot::Group;
+use crabcache_protocol::command::spec::Spec;
+use crabcache_protocol::resp::{Forwarding, Routed, Scope, number, value_end};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -220,8 +220,8 @@ pub(super) fn sum<'a>(replies: impl IntoIterator<Item = &'a Bytes>) -> Option<By
 #[cfg(test)]
 mod tests {
     use super::{Bytes, Database, Forwarding, PartState, Scope, Split};
-    use crate::command::spec;
-    use crate::resp::Version;
+    use crabcache_protocol::command::spec;
+    use crabcache_protocol::resp::Version;
 
     /// The reply to a command on three keys, given those for the groups of `bar` and of `foo`.
     fn combined(name: &str, replies: [&'static str; 2]) -> Bytes {

@@ -1,7 +1,7 @@
 //! Decides which addresses may connect, and counts the open connections of each.
 
-use crate::config;
 use arc_swap::ArcSwap;
+use crabcache_common::config;
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -182,7 +182,7 @@ impl Drop for AddressPermit {
 #[cfg(test)]
 mod tests {
     use super::{AddressRefusal, Addresses, NetworkSet};
-    use crate::config;
+    use crabcache_common::config;
     use ipnet::IpNet;
     use proptest::prelude::{any, proptest};
     use std::net::{IpAddr, Ipv4Addr};

@@ -12,7 +12,7 @@ pub use bucket::{Bucket, Buckets, Subject};
 pub(crate) use log_limiter::LogLimiter;
 pub use throttle::{Shortage, Throttle, Verdict};
 
-use crate::{clock, config};
+use crabcache_common::{clock, config};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

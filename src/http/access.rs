@@ -3,7 +3,7 @@
 use crate::guard::Guard;
 use crate::limits::SWEEP_MS;
 use crate::limits::connections::HANDSHAKE_MS_MAX;
-use crate::security::ClientTls;
+use crabcache_common::security::ClientTls;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

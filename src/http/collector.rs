@@ -5,8 +5,10 @@
 use super::HttpState;
 use super::compat;
 use super::families::Families;
-use crate::metrics::{CommandTotals, Detail, LogHealth, METRICS, Reading, RequestCounts};
-use crate::vitals::CODES;
+use crabcache_common::metrics::{
+    CommandTotals, Detail, LogHealth, METRICS, Reading, RequestCounts,
+};
+use crabcache_common::vitals::CODES;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{MetricFamily, MetricType};
 use std::collections::HashMap;

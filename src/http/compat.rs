@@ -2,7 +2,7 @@
 
 use super::collector::each_command;
 use super::families::Families;
-use crate::metrics::{FollowerFacts, KeyspaceFacts, METRICS, NodeFacts, Reading};
+use crabcache_common::metrics::{FollowerFacts, KeyspaceFacts, METRICS, NodeFacts, Reading};
 
 /// Adds them, except for those that are rows of [`METRICS`].
 pub(super) fn families(out: &mut Families, reading: &Reading) {

@@ -1,10 +1,10 @@
 //! Metrics with a label for each database, by its real number.
 
 use super::families::Families;
-use crate::engine::StoreStats;
-use crate::insight::{Counts, SCALES, Totals};
-use crate::metrics::{Failure, Outcomes, Reading};
 use cluster::database::Database;
+use crabcache_common::insight::{Counts, SCALES, Totals};
+use crabcache_common::metrics::{Failure, Outcomes, Reading};
+use crabcache_engine::engine::StoreStats;
 use prometheus::proto::MetricType;
 
 type Number<T> = fn(&T) -> u64;

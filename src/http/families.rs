@@ -1,6 +1,6 @@
 //! Builds Prometheus metric families from plain numbers. Does not know what they measure.
 
-use crate::metrics::Distribution;
+use crabcache_common::metrics::Distribution;
 use prometheus::proto::{
     Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType,
 };

@@ -2,14 +2,14 @@
 //! numbers differ from each other.
 
 use super::collector::families;
-use crate::engine::StoreStats;
-use crate::insight::{Counts, Totals};
-use crate::metrics::{
+use cluster::database::Database;
+use crabcache_common::insight::{Counts, Totals};
+use crabcache_common::metrics::{
     AccessFacts, CommandIndex, Commands, Failure, FollowerFacts, Groups, LoadFacts, LogFacts,
     LogHealth, Metrics, NodeFacts, Process, Rates, Reading, RecoveryFacts, SaveFacts, SeenCluster,
     StandbyFacts, StandbyGroups, SyncFacts, WriteAges,
 };
-use cluster::database::Database;
+use crabcache_engine::engine::StoreStats;
 use prometheus::TextEncoder;
 use std::collections::BTreeSet;
 

@@ -2,8 +2,8 @@
 //! while it accepts clients.
 
 use crate::limits::WORKER_STALL_MS_MAX;
-use crate::metrics::{LogHealth, Metrics, NodeFacts};
 use cluster::database::{Database, DatabaseSet};
+use crabcache_common::metrics::{LogHealth, Metrics, NodeFacts};
 use serde::Serialize;
 
 /// The health of the node.

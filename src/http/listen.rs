@@ -8,9 +8,9 @@ use crate::limits::{
     ACCEPT_RETRY_MS, HTTP_CONNECTION_MS_MAX, HTTP_CONNECTIONS_MAX, HTTP_HEAD_BYTES_MAX,
     HTTP_HEAD_MS_MAX, HTTP_STOP_MS_MAX,
 };
-use crate::nonblocking::NonBlocking;
 use crate::spare::{Accepted, Spare};
 use axum::Router;
+use crabcache_engine::nonblocking::NonBlocking;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};

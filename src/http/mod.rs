@@ -19,15 +19,15 @@ pub(crate) use connections::{OpenConnection, OpenConnections};
 pub(crate) use listen::spawn_thread;
 pub use listen::{HttpServer, serve, serve_at_most};
 
-use crate::engine::StatsReader;
-use crate::metrics::{Metrics, NodeFacts};
-use crate::vitals::Board;
 use axum::Router;
 use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use collector::NodeCollector;
+use crabcache_common::metrics::{Metrics, NodeFacts};
+use crabcache_common::vitals::Board;
+use crabcache_engine::engine::StatsReader;
 use health::Health;
 use prometheus::{Registry, TextEncoder};
 use std::sync::Arc;

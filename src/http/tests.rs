@@ -1,11 +1,13 @@
 //! The HTTP listener seen from a client: pages, status codes, the form of the metrics.
 
 use super::{HttpServer, HttpState, serve};
-use crate::engine::{Engine, EngineOptions, StatsReader};
 use crate::limits::{HTTP_CONNECTIONS_MAX, HTTP_HEAD_BYTES_MAX};
-use crate::metrics::{CommandIndex, Commands, FollowerFacts, Metrics, NodeFacts, StandbyFacts};
-use crate::vitals::{Board, Later, Question, Refusal, Reply, Request, Visitor};
 use cluster::database::DatabaseSet;
+use crabcache_common::metrics::{
+    CommandIndex, Commands, FollowerFacts, Metrics, NodeFacts, StandbyFacts,
+};
+use crabcache_common::vitals::{Board, Later, Question, Refusal, Reply, Request, Visitor};
+use crabcache_engine::engine::{Engine, EngineOptions, StatsReader};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};

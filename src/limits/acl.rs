@@ -1,8 +1,6 @@
 //! Limits of users and their rules. All users together are limited by
 //! [`USERS_BYTES_MAX`](cluster::control::USERS_BYTES_MAX).
 
-pub use crabcache_common::limits::acl::*;
-
 /// Most bits that ACL GENPASS returns.
 pub const GENPASS_BITS_MAX: i64 = 4096;
 /// Attempts to change the users while other nodes change them too.

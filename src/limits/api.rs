@@ -1,7 +1,5 @@
 //! Limits of the REST API.
 
-pub use crabcache_common::limits::api::*;
-
 /// The API's connections get at most one in so many of the open files.
 pub const FILES_PER_CONNECTION: u64 = 3;
 /// Open files of the API's listener and runtime.

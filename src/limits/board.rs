@@ -1,7 +1,5 @@
 //! Bounds of the dashboard and of the numbers behind it.
 
-pub use crabcache_common::limits::board::*;
-
 /// Longest wait for other nodes' numbers.
 pub const NEIGHBOURS_MS_MAX: u64 = 400;
 /// Interval at which a node compares its eviction policy with those of the others.

@@ -1,6 +1,6 @@
 //! Bounds of what answers and commands of clients take while they wait, all connections together.
 
-use super::BULK_BYTES_MAX_UNAUTHENTICATED;
+use crabcache_protocol::limits::BULK_BYTES_MAX_UNAUTHENTICATED;
 
 /// They may take this part of `memory.max_memory`, beside it, …
 pub const BUFFERS_PART: u64 = 8;

@@ -1,7 +1,6 @@
 //! Bounds of commands whose reply or work can be much larger than the data that they read.
 
-use super::VALUE_BYTES_MAX_RELAXED;
-pub use crabcache_engine::limits::commands::*;
+use crabcache_protocol::limits::VALUE_BYTES_MAX_RELAXED;
 
 /// Bytes of repeated values that a reply may contain, however little buffer space is left.
 pub const REPEATED_BYTES_MIN: usize = 1024 * 1024;

@@ -2,7 +2,6 @@
 //! TLS.
 
 use super::READ_BYTES;
-pub use crabcache_common::limits::connections::*;
 
 /// Longest PROXY header of version 2, with its extensions.
 pub const PROXY_HEADER_BYTES_MAX: usize = 4096;

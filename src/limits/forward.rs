@@ -1,6 +1,7 @@
 //! Bounds of forwarding, of waiting for other nodes, and of the topology that clients see.
 
-use super::{PEER_CALLS_MAX, PEER_DATA_MESSAGE_BYTES_MAX, VALUE_BYTES_MAX_RELAXED};
+use crabcache_control::limits::{PEER_CALLS_MAX, PEER_DATA_MESSAGE_BYTES_MAX};
+use crabcache_protocol::limits::VALUE_BYTES_MAX_RELAXED;
 
 /// Most nodes in a topology reply.
 pub const ANNOUNCED_NODES_MAX: usize = 1024;

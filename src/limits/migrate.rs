@@ -1,6 +1,7 @@
 //! Bounds of the MIGRATE command.
 
-use super::{FORWARD_WATCH_MS_MAX, VALUE_BYTES_MAX_RELAXED};
+use super::FORWARD_WATCH_MS_MAX;
+use crabcache_protocol::limits::VALUE_BYTES_MAX_RELAXED;
 
 /// Connections to targets that a node has at once. Further commands wait up to their timeout.
 pub const MIGRATE_CONNECTIONS_MAX: usize = 16;

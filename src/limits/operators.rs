@@ -1,6 +1,6 @@
 //! Bounds of operators' commands: `server::admin_cluster`, `cli::cluster`, `cli::demo`.
 
-pub use crabcache_tools::limits::operators::*;
+use crabcache_tools::limits::operators::ADMIN_CALL_MS_MAX;
 
 /// Most groups that a reply about a cluster lists individually.
 pub const ADMIN_MOVES_TOLD_MAX: usize = 64;
@@ -17,7 +17,7 @@ pub const ADMIN_NEWS_MS_MAX: u64 = 1000;
 /// How often it looks for it.
 pub const ADMIN_NEWS_LOOK_MS: u64 = 10;
 
-const _: () = assert!(super::CONTROL_PROPOSAL_MS_MAX < ADMIN_CALL_MS_MAX);
+const _: () = assert!(crabcache_control::limits::CONTROL_PROPOSAL_MS_MAX < ADMIN_CALL_MS_MAX);
 
 /// How long a change of the settings waits until synchronous databases serve on all nodes.
 pub const ADMIN_SYNC_MS_MAX: u64 = 5000;

@@ -1,6 +1,7 @@
 //! Bounds of search queries.
 
-use super::{FORWARD_CALL_MS_MAX, PEER_DATA_MESSAGE_BYTES_MAX};
+use super::FORWARD_CALL_MS_MAX;
+use crabcache_control::limits::PEER_DATA_MESSAGE_BYTES_MAX;
 
 /// The timeout of a query without a TIMEOUT.
 pub const QUERY_MS_DEFAULT: u64 = 5000;

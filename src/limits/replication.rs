@@ -1,6 +1,6 @@
 //! Bounds of replication and of a node's role in a cluster.
 
-use super::PEER_QUEUE_BYTES_MAX;
+use crabcache_control::limits::PEER_QUEUE_BYTES_MAX;
 
 /// Most events from the data plane's endpoint that wait for the replication thread.
 pub const REPLICATION_EVENTS_MAX: usize = 4096;
@@ -81,7 +81,7 @@ pub const HANDOVER_DECIDED_MS_MAX: u64 = 60;
 
 const _: () = assert!(
     1024 / cluster::replication::RESTORE_OVERDRAFT_PART
-        < 1024 / super::RECOVERY_SPARE_PART + 1024 / super::OVERDRAFT_PART
+        < 1024 / super::RECOVERY_SPARE_PART + 1024 / crabcache_engine::limits::OVERDRAFT_PART
 );
 
 /// How long a reply waits for its records to commit. Then its outcome is unknown.

@@ -9,7 +9,7 @@ pub(crate) const OVERHEAD_CHANGE_PART: u64 = 1024;
 /// If overhead counts, background threads return their unused memory this long after such a change.
 pub(crate) const OVERHEAD_SETTLED_MS: u64 = 1000;
 
-const _: () = assert!(INCOMING_STEP_BYTES > super::SHARED_VALUE_BYTES_MIN);
+const _: () = assert!(INCOMING_STEP_BYTES > crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN);
 
 /// How long a worker must be nearly idle before it returns memory to the system.
 pub const UPKEEP_REST_MS: u64 = 1000;

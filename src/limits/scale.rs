@@ -1,7 +1,5 @@
 //! Limits of load balancing and of large clusters.
 
-pub use crabcache_control::limits::scale::*;
-
 /// At least one batch in this many is measured for the load of groups.
 pub const LOAD_SAMPLE_EVERY: u64 = 64;
 /// A batch that starts this long after its thread's previous one is always measured.

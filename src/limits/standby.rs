@@ -56,7 +56,10 @@ pub const COPY_CPU_PART: u64 = 4;
 /// … averaged over this time.
 pub const COPY_WINDOW_MS: u64 = 40;
 
-const _: () = assert!(super::POPS_GRACE_MS < super::operators::SWITCHOVER_MS_MIN);
+const _: () = assert!(
+    crabcache_replication::limits::POPS_GRACE_MS
+        < crabcache_tools::limits::operators::SWITCHOVER_MS_MIN
+);
 /// A switchover begins only if the standby lags by less than this.
 pub const SWITCHOVER_LAG_MS_MAX: u64 = 1000;
 /// How often a command checks whether the other nodes have taken its last step.

@@ -2,8 +2,8 @@
 //! only where somebody may ask for it.
 
 use super::tracking::send_broadcasts;
-use crate::command::spec::Spec;
-use crate::command::{ExpiryChange, KeyOp, SetExpiry};
+use crabcache_protocol::command::spec::Spec;
+use crabcache_protocol::command::{ExpiryChange, KeyOp, SetExpiry};
 use std::cell::Cell;
 
 /// The command that is executing.

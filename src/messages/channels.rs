@@ -3,12 +3,13 @@
 
 use super::patterns::Patterns;
 use super::{CountLog, Inbox, Message};
-use crate::acl::User;
-use crate::command::Value;
-use crate::engine::{ClientMemory, ClientTable, glob_match};
-use crate::limits::{CLIENT_TABLE_BYTES_MIN, SUBSCRIPTION_BYTES};
+use crate::limits::SUBSCRIPTION_BYTES;
 use bytes::Bytes;
 use cluster::database::Database;
+use crabcache_common::acl::User;
+use crabcache_engine::engine::{ClientMemory, ClientTable, glob_match};
+use crabcache_engine::limits::CLIENT_TABLE_BYTES_MIN;
+use crabcache_protocol::command::Value;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -352,9 +353,9 @@ fn cost(name: &[u8]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::{Channels, Full, Kind, Subscriber};
-    use crate::command::Value;
     use crate::messages::{Inbox, Message};
-    use crate::resp::Version;
+    use crabcache_protocol::command::Value;
+    use crabcache_protocol::resp::Version;
     use parking_lot::Mutex;
     use std::sync::Arc;
 

@@ -4,11 +4,11 @@
 
 use super::cause::Cause;
 use super::{Audience, Channels, Kind};
-use crate::acl::User;
-use crate::command::Value;
-use crate::engine::{Change, Engine, Listener};
 use cluster::database::Database;
 use cluster::slot::Group;
+use crabcache_common::acl::User;
+use crabcache_engine::engine::{Change, Engine, Listener};
+use crabcache_protocol::command::Value;
 use parking_lot::{Mutex, RwLock};
 use std::fmt;
 use std::sync::Arc;
@@ -290,8 +290,8 @@ fn written_in_order(command: &str) -> Option<Event> {
 #[cfg(test)]
 mod tests {
     use super::{Events, Kind, bits, bits_of, events};
-    use crate::engine::Change;
     use crate::messages::Cause;
+    use crabcache_engine::engine::Change;
 
     #[track_caller]
     fn check(command: &'static str, sets_deadline: bool, change: Change, names: &[&str]) {

@@ -1,9 +1,10 @@
 //! Encodes messages: pushes in RESP3, and arrays in RESP2, which differ in their first byte.
 
-use crate::command::Value;
-use crate::limits::{MESSAGE_COPIED_BYTES_MAX, SHARED_VALUE_BYTES_MIN};
-use crate::resp::{Output, Version};
+use crate::limits::MESSAGE_COPIED_BYTES_MAX;
 use bytes::Bytes;
+use crabcache_protocol::command::Value;
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
+use crabcache_protocol::resp::{Output, Version};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -218,9 +219,9 @@ fn line(out: &mut Vec<u8>, kind: u8, number: usize) {
 #[cfg(test)]
 mod tests {
     use super::Message;
-    use crate::command::Value;
-    use crate::resp::{Output, Version};
     use bytes::Bytes;
+    use crabcache_protocol::command::Value;
+    use crabcache_protocol::resp::{Output, Version};
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
 

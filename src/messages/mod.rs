@@ -24,8 +24,8 @@ pub use tracking::{
     TrackingOptions, Who,
 };
 
-use crate::acl::User;
 use cluster::database::{Database, Numbering};
+use crabcache_common::acl::User;
 use std::fmt::Debug;
 use std::sync::Arc;
 

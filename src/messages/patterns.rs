@@ -1,9 +1,9 @@
 //! Finds the patterns that match a channel without trying all of them. A pattern is listed under
 //! its literal prefix, so `user:42:*` is tried only for channels that begin with `user:42:`.
 
-use crate::engine::{glob_match, literal_prefix};
 use crate::limits::PATTERN_PREFIX_BYTES_MAX;
 use bytes::Bytes;
+use crabcache_engine::engine::{glob_match, literal_prefix};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 

@@ -18,12 +18,12 @@ pub use sweep::Sweep;
 pub use tracker::{REMOTE_CLIENT, Remote, Target, Tracker, TrackingOptions, Who};
 
 use super::cause::Cause;
-use crate::engine::{Change, Charge, ClientMemory, ClientTable, Engine, Listener};
 use crate::limits::{TRACKED_PREFIX_BYTES, TRACKED_PREFIXES_PART};
 use broadcast::Prefixes;
 use bytes::Bytes;
 use cluster::database::Database;
 use cluster::slot::Group;
+use crabcache_engine::engine::{Change, Charge, ClientMemory, ClientTable, Engine, Listener};
 use keys::{Added, KeyTable, TrackedKey};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;

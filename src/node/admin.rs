@@ -1,12 +1,12 @@
 //! Passes operators' requests to the control plane. Knows none of their commands.
 
-use crate::control::{Control, Published};
 use crate::worker::{ClusterAdmin, Ordered, Recovery};
 use cluster::control::ControlCommand;
 use cluster::control::majority::Census;
 use cluster::group_set::GroupSet;
 use cluster::liveness::{Impairments, Reachability};
 use cluster::node::NodeId;
+use crabcache_control::control::{Control, Published};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -2,11 +2,11 @@
 
 use super::NodeError;
 use crate::api::{self, ApiOptions};
-use crate::config::{Config, Port};
 use crate::dispatch::Entrance;
 use crate::http::HttpServer;
 use crate::worker::{self, Shared};
 use cluster::database::Numbering;
+use crabcache_common::config::{Config, Port};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 

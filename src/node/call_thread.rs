@@ -3,7 +3,7 @@
 //! wait, because their connections would break.
 
 use crate::forward::ForwardServer;
-use crate::peer::{self, Answer};
+use crabcache_control::peer::{self, Answer};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Reloads the node's certificates at intervals and on SIGHUP.
 
 use crate::limits::connections::CERTIFICATE_RELOAD_MS;
-use crate::security::Certificates;
+use crabcache_common::security::Certificates;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

@@ -19,24 +19,13 @@ use super::returned::Returned;
 use super::storage::Storage;
 use super::streams;
 use super::{CONTROL_FOLDER, NodeError};
-use crate::clock;
-use crate::config::{self, Config, WalPolicy};
-use crate::control::{Control, ControlOptions, Store, quic};
 use crate::dispatch::Lease;
-use crate::engine::Role;
 use crate::forward::ForwardServer;
 use crate::limits;
-use crate::peer::{self, Plane};
-use crate::replication::{
-    Calls, Followers, LocalReplicas, Replicator, ReplicatorOptions, SaveCopy, StandbyBacklog,
-    Traffic, World,
-};
-use crate::security::{Certificates, Identity, JoinToken};
+use crate::replication::{Calls, LocalReplicas, Replicator, ReplicatorOptions, SaveCopy};
 use crate::server::Server;
 use crate::standby::Standby;
 use crate::trace::ClusterSpans;
-use crate::wal::log::LogState;
-use crate::wal::snapshotter::{Purpose, Snapshotter};
 use crate::worker::Shared;
 use bytes::Bytes;
 use cluster::call::CallKind;
@@ -45,6 +34,17 @@ use cluster::group_set::GroupSet;
 use cluster::liveness::Withdrawal;
 use cluster::node::{Addresses, ClientAddress, NodeId, Protocols};
 use cluster::slot::Group;
+use crabcache_common::clock;
+use crabcache_common::config::{self, Config, WalPolicy};
+use crabcache_common::security::{Certificates, Identity, JoinToken};
+use crabcache_control::control::{Control, ControlOptions, Store, quic};
+use crabcache_control::peer::{self, Plane};
+use crabcache_engine::engine::Role;
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
+use crabcache_replication::limits::{BACKLOG_BYTES_MIN, BACKLOG_PART};
+use crabcache_replication::replication::{Followers, StandbyBacklog, Traffic, World};
+use crabcache_wal::wal::log::LogState;
+use crabcache_wal::wal::snapshotter::{Purpose, Snapshotter};
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -362,7 +362,7 @@ fn calls(
             Box::pin(async { Some(Bytes::new()) })
         }
         // Making space for a large message may evict items.
-        Some(CallKind::Messages) if body.len() > limits::SHARED_VALUE_BYTES_MIN => {
+        Some(CallKind::Messages) if body.len() > SHARED_VALUE_BYTES_MIN => {
             let post = post.clone();
             call_thread.run(Box::pin(async move { post.receive(from, body).await }))
         }
@@ -400,8 +400,8 @@ fn data_endpoint(config: &Config, workers: usize) -> peer::EndpointOptions {
 }
 
 fn backlog_bytes(config: &Config) -> u64 {
-    let part = config.memory.max_bytes().unwrap_or(0) / limits::BACKLOG_PART;
-    part.max(limits::BACKLOG_BYTES_MIN)
+    let part = config.memory.max_bytes().unwrap_or(0) / BACKLOG_PART;
+    part.max(BACKLOG_BYTES_MIN)
 }
 
 fn start_control(

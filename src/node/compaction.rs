@@ -3,12 +3,12 @@
 //! their gaps. See decision 0067.
 
 use super::resident::Resident;
-use crate::clock;
-use crate::engine::Compaction;
-use crate::free_memory;
 use crate::limits::{COMPACTION_CHECK_MS, COMPACTION_CHECKS, COMPACTION_SLICE_NANOS};
-use crate::vitals::{Fragmentation, Gaps, HeapSample};
 use crate::worker::{Shared, allocator};
+use crabcache_common::clock;
+use crabcache_common::free_memory;
+use crabcache_common::vitals::{Fragmentation, Gaps, HeapSample};
+use crabcache_engine::engine::Compaction;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -11,17 +11,13 @@ use super::group_memory::{ceiling, told};
 use super::handovers;
 use super::shares::{self, Shares};
 use super::vote::{self, Vote};
-use crate::clock;
-use crate::control::Control;
-use crate::engine::{Engine, StatsReader};
 use crate::limits::scale::LAG_SLOWDOWN;
 use crate::limits::{
     ANNOUNCED_NODES_MAX, FAREWELL_MS_MAX, HANDOVER_DECIDED_MS_MAX, HANDOVER_LOOK_MS,
     HANDOVER_MS_MAX, LAG_HEARD_MS_MAX, LAG_REPEATS, LAG_TELL_MS, LEASE_LOOK_MS, LEAVE_CUT_OFF_MS,
     VOTE_MS_MAX, WAIT_ASK_MS_MAX, WAIT_REASK_MS, WAIT_STEP_MS,
 };
-use crate::peer::{Answer, Endpoint};
-use crate::replication::{Followers, Leave, Replicator};
+use crate::replication::{Leave, Replicator};
 use crate::worker::{Copies, Shared};
 use bytes::{Buf, Bytes};
 use cluster::call::CallKind;
@@ -33,6 +29,11 @@ use cluster::record::Seq;
 use cluster::replication::{Lag, Shortage};
 use cluster::slot::Group;
 use cluster::time::Millis;
+use crabcache_common::clock;
+use crabcache_control::control::Control;
+use crabcache_control::peer::{Answer, Endpoint};
+use crabcache_engine::engine::{Engine, StatsReader};
+use crabcache_replication::replication::Followers;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;

@@ -1,10 +1,10 @@
 //! Adjusts the number of active workers to the load.
 
-use crate::clock;
-use crate::config::Config;
 use crate::limits::LOAD_REST_ROUNDS;
 use crate::server::Server;
 use crate::worker::{DemandMeter, Elastic, Shared};
+use crabcache_common::clock;
+use crabcache_common::config::Config;
 
 /// What tells how busy the workers are, if their number is to follow that. Also tells the
 /// server which thread is the first worker.

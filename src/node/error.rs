@@ -1,6 +1,6 @@
 //! Errors that end a node, explained to people. Knows no part of a node.
 
-use crate::config::Config;
+use crabcache_common::config::Config;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;

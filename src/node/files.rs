@@ -2,13 +2,13 @@
 //! start. Knows no listener.
 
 use super::NodeError;
-use crate::config::Config;
 use crate::limits::api::{
     FILES_OF_API, FILES_PER_CONNECTION, FILES_PER_THREAD, LINKS_MAX, threads_max,
 };
 use crate::limits::connections::FILES_OF_HANDSHAKES;
-use crate::metrics::Process;
 use crate::server::{FileBudget, FileUse, raise_open_files};
+use crabcache_common::config::Config;
+use crabcache_common::metrics::Process;
 
 /// Allows as many open files as the clients of the configuration need, or lowers their number to
 /// what is possible.

@@ -1,11 +1,11 @@
 //! Marks a node without a log as intact once its final snapshot has every synchronous write.
 
-use crate::config::{Config, WalPolicy};
-use crate::wal::snapshotter::Snapshotter;
-use crate::wal::{intact, segment};
 use crate::worker::Shared;
 use cluster::record::Seq;
 use cluster::slot::Group;
+use crabcache_common::config::{Config, WalPolicy};
+use crabcache_wal::wal::snapshotter::Snapshotter;
+use crabcache_wal::wal::{intact, segment};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;

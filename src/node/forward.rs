@@ -4,10 +4,10 @@ use crate::dispatch::{
     Caller, DirectReplies, NodeContext, Origin, Registration, RemoteWait, RequestTag,
 };
 use crate::forward::{ClusterAccess, Course, Exchange, Executed, ForwardServer, Split};
-use crate::peer::Endpoint;
-use crate::resp::Forwarding;
 use crate::worker::{DirectForwarder, Forwarder, Later, Shared, SplitRequest};
 use cluster::node::NodeId;
+use crabcache_control::peer::Endpoint;
+use crabcache_protocol::resp::Forwarding;
 use futures_util::future::BoxFuture;
 use futures_util::stream;
 use std::sync::Arc;

@@ -3,19 +3,19 @@
 
 use super::NodeError;
 use super::spread::Spread;
-use crate::clock;
-use crate::config;
-use crate::control::{Control, ControlError};
-use crate::folder;
 use crate::limits::{
     FUNCTION_ATTEMPTS_MAX, FUNCTION_EDITS_MAX, FUNCTION_RETRY_MS, FUNCTION_SPREAD_MS_MAX,
 };
-use crate::peer::{Answer, Endpoint};
 use crate::script::Edit;
 use crate::worker::{Librarian, LibraryChange, Shared};
 use bytes::Bytes;
 use cluster::call::CallKind;
 use cluster::control::{ControlCommand, ControlState, FunctionsChange, Outcome, Rejection};
+use crabcache_common::clock;
+use crabcache_common::config;
+use crabcache_common::folder;
+use crabcache_control::control::{Control, ControlError};
+use crabcache_control::peer::{Answer, Endpoint};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};

@@ -7,9 +7,7 @@
 //! ```
 
 use super::call_thread::CallThread;
-use crate::clock;
 use crate::limits::{HANDOVER_LOOK_MS, HANDOVER_MS_MAX};
-use crate::peer::{Answer, Endpoint};
 use crate::worker::Shared;
 use bytes::{Buf, Bytes};
 use cluster::call::CallKind;
@@ -17,6 +15,8 @@ use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::slot::Group;
 use cluster::topology::Topology;
+use crabcache_common::clock;
+use crabcache_control::peer::{Answer, Endpoint};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

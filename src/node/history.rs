@@ -4,18 +4,18 @@
 mod listing;
 
 use super::{CONTROL_FOLDER, functions};
-use crate::config::Config;
-use crate::control::LocalData;
-use crate::engine::Engine;
-use crate::folder;
 use crate::server::previous_users;
-use crate::wal::history::Record;
-use crate::wal::recovery::Outcome;
-use crate::wal::segment::{FileKind, Header};
 use crate::worker::Shared;
 use cluster::control::{ControlState, HeldGroup, Holdings, Origin, SeedData, fingerprint};
 use cluster::record::Seq;
 use cluster::slot::Group;
+use crabcache_common::config::Config;
+use crabcache_common::folder;
+use crabcache_control::control::LocalData;
+use crabcache_engine::engine::Engine;
+use crabcache_wal::wal::history::Record;
+use crabcache_wal::wal::recovery::Outcome;
+use crabcache_wal::wal::segment::{FileKind, Header};
 use listing::Listing;
 use std::fs::{self, File};
 use std::io;

@@ -1,12 +1,12 @@
 //! Asks primaries to evict the huge keys whose replicas fill this node. The engine chooses them.
 
-use crate::clock;
 use crate::limits::LAG_TELL_MS;
-use crate::peer::{Answer, Endpoint};
 use crate::worker::Shared;
 use bytes::Bytes;
 use cluster::call::CallKind;
 use cluster::database::Database;
+use crabcache_common::clock;
+use crabcache_control::peer::{Answer, Endpoint};
 use std::sync::Arc;
 use std::time::Duration;
 

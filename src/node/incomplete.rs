@@ -4,10 +4,10 @@
 //! writes requests one more resync at the next start. Knows only this file and the engine's flag
 //! for incomplete groups.
 
-use crate::engine::Engine;
-use crate::folder;
 use cluster::record::{Epoch, Seq};
 use cluster::slot::Group;
+use crabcache_common::folder;
+use crabcache_engine::engine::Engine;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
@@ -83,9 +83,9 @@ fn write(folder: &Path, entries: &[Entry]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::{FILE, keep, read, write};
-    use crate::engine::{Engine, EngineOptions};
     use cluster::record::{Epoch, GroupTime, Seq};
     use cluster::slot::Group;
+    use crabcache_engine::engine::{Engine, EngineOptions};
 
     #[test]
     fn what_was_written_last_is_read() {
@@ -132,7 +132,7 @@ mod tests {
         // This node leads the other.
         let engine = start([5, 6]);
         assert_eq!(incomplete(&engine), [true, false]);
-        engine.become_primary(group(1), Epoch(3), crate::command::Time(1));
+        engine.become_primary(group(1), Epoch(3), crabcache_protocol::command::Time(1));
         assert!(!engine.is_incomplete(group(1)));
         // With an unreadable file, every group counts as incomplete.
         std::fs::write(folder.path().join(FILE), "x").expect("written");

@@ -1,9 +1,9 @@
 //! Estimates from the last snapshot how long the node will take to save at shutdown, since the
 //! process that stops it may not wait that long. Changes nothing.
 
-use crate::config::{Config, WalPolicy};
 use crate::limits::{DRAIN_MS_MAX, STOP_KILL_MS};
-use crate::wal::segment::{FileKind, HEADER_BYTES, Header};
+use crabcache_common::config::{Config, WalPolicy};
+use crabcache_wal::wal::segment::{FileKind, HEADER_BYTES, Header};
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -46,8 +46,8 @@ fn is_paced(bytes: u64, ms: u64, rate: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{is_paced, took_ms};
-    use crate::wal::segment::{FileKind, HEADER_BYTES, Header};
     use cluster::record::Salt;
+    use crabcache_wal::wal::segment::{FileKind, HEADER_BYTES, Header};
     use std::fs::{self, File};
     use std::time::{Duration, UNIX_EPOCH};
 

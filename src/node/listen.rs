@@ -3,11 +3,11 @@
 
 use super::NodeError;
 use super::unix_socket::{self, SocketFile};
-use crate::config::{Config, Listener, Service};
 use crate::dispatch::Entrance;
-use crate::security::{self, Certificates};
 use crate::worker::{self, ListeningSocket, Transport};
 use cluster::node::ClientAddress;
+use crabcache_common::config::{Config, Listener, Service};
+use crabcache_common::security::{self, Certificates};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;

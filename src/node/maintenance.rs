@@ -4,14 +4,14 @@
 
 use super::compaction::CompactionThread;
 use super::resident::Resident;
-use crate::clock;
-use crate::free_memory;
-use crate::insight::Collector;
 use crate::limits::{OVERHEAD_CHANGE_PART, OVERHEAD_SAMPLE_MS, OVERHEAD_SETTLED_MS, REBALANCE_MS};
 use crate::messages::Sweep;
 use crate::server::Server;
-use crate::vitals::{MemorySample, Overhead};
 use crate::worker::Shared;
+use crabcache_common::clock;
+use crabcache_common::free_memory;
+use crabcache_common::insight::Collector;
+use crabcache_common::vitals::{MemorySample, Overhead};
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};

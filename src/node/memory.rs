@@ -1,7 +1,7 @@
 //! A thread that makes memory resident before workers need it. It serves no client, so it may wait
 //! for the machine.
 
-use crate::engine::Engine;
+use crabcache_engine::engine::Engine;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -19,26 +19,27 @@ use super::relay::{self, Relays};
 use super::shard_filters::{GivenFilters, ReceivedFilter};
 use super::streams;
 use super::subscriber_counts::{self, SubscriberCounts};
-use crate::clock;
-use crate::command::Value;
 use crate::dispatch::NodeContext;
-use crate::engine::Engine;
 use crate::limits::{
     MESSAGES_CALL_BYTES_MAX, MESSAGES_CALL_MS_MAX, MESSAGES_QUEUE_BYTES_MAX, MESSAGES_RETRY_MS,
-    SHARED_VALUE_BYTES_MIN, SUBSCRIBERS_CALL_MS_MAX,
+    SUBSCRIBERS_CALL_MS_MAX,
 };
 use crate::messages::streams::Streams;
 use crate::messages::{
     Kind, Relay, Remote, Report, Subscribers, Survey, Target, Tracked, TrackingOptions, Who, put,
     take,
 };
-use crate::peer::{Answer, Endpoint, PeerError};
 use crate::worker::{Mail, Messenger, Shared};
 use bytes::{Buf, Bytes};
 use cluster::call::CallKind;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
+use crabcache_common::clock;
+use crabcache_control::peer::{Answer, Endpoint, PeerError};
+use crabcache_engine::engine::Engine;
+use crabcache_protocol::command::Value;
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 use futures_util::future::{FutureExt, OptionFuture, join_all};
 use parking_lot::Mutex;
 use std::collections::btree_map::Entry;

@@ -3,10 +3,10 @@
 //! the synchronous databases.
 
 use super::NodeError;
-use crate::config::Config;
-use crate::config::shared::{self, StoredCopy};
 use crate::server::Server;
 use cluster::database::DatabaseSet;
+use crabcache_common::config::Config;
+use crabcache_common::config::shared::{self, StoredCopy};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;

@@ -1,12 +1,12 @@
 //! Carries queries between nodes over the data plane, and runs the queues of received queries.
 
 use crate::limits::board::NEIGHBOURS_CALL_MS_MAX;
-use crate::peer::{Answer, Endpoint};
 use crate::server::QueryQueue;
-use crate::vitals::{Later, Neighbours};
 use bytes::Bytes;
 use cluster::call::CallKind;
 use cluster::node::NodeId;
+use crabcache_common::vitals::{Later, Neighbours};
+use crabcache_control::peer::{Answer, Endpoint};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;

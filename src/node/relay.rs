@@ -9,13 +9,13 @@
 //! ```
 
 use super::messages::Post;
-use crate::clock;
 use crate::limits::{RELAY_CALL_MS_MAX, RELAY_KEPT_MS, RELAY_PREFIX_BYTES_MAX, RELAY_RENEW_MS};
 use crate::messages::{Events, Relayed, Target, Tracked, TrackingOptions, Who, put, take};
-use crate::peer::Answer;
 use bytes::Bytes;
 use cluster::call::CallKind;
 use cluster::node::NodeId;
+use crabcache_common::clock;
+use crabcache_control::peer::Answer;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};

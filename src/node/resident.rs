@@ -1,8 +1,8 @@
 //! Measures the memory that a node has taken since it was idle.
 
-use crate::engine::Engine;
 use crate::limits::CLUSTER_IDLE_BYTES;
-use crate::metrics::Process;
+use crabcache_common::metrics::Process;
+use crabcache_engine::engine::Engine;
 
 /// The memory of the idle process, as a baseline.
 #[derive(Clone, Copy, Debug)]

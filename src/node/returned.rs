@@ -1,11 +1,11 @@
 //! Tracks whether a started node has complete replicas of all its groups. Until then the next node
 //! must not be restarted: it may have the only replica. Knows no clock and no health page.
 
-use crate::control::Published;
 use crate::limits::{ALONE_MS, SETTLE_MS_MAX};
 use cluster::control::{ControlState, GroupConfig};
 use cluster::node::NodeId;
 use cluster::slot::Group;
+use crabcache_control::control::Published;
 
 /// The node's progress since it started. It never regresses: later moves of groups and the loss of
 /// another node do not make a node unready.
@@ -103,11 +103,11 @@ fn votes(published: &Published, node: NodeId) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{Returned, is_served};
-    use crate::control::Published;
     use crate::limits::{ALONE_MS, SETTLE_MS_MAX};
     use cluster::control::{Change, ControlCommand, ControlState, GroupChange, Settings};
     use cluster::database::DatabaseSet;
     use cluster::node::{ClusterId, NodeId, Registration};
+    use crabcache_control::control::Published;
     use std::collections::BTreeSet;
     use std::sync::Arc;
 

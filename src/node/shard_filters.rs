@@ -10,17 +10,17 @@
 //! ```
 
 use super::messages::Post;
-use crate::clock;
 use crate::limits::RELAY_CALL_MS_MAX;
 use crate::limits::scale::SHARD_FILTER_MS;
 use crate::messages::Kind;
-use crate::vitals::Later;
 use bytes::{Buf, Bytes};
 use cluster::call::CallKind;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::node::{Member, NodeId};
 use cluster::slot::Group;
+use crabcache_common::clock;
+use crabcache_common::vitals::Later;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

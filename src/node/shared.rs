@@ -2,26 +2,26 @@
 
 use super::listen::Ports;
 use super::streams;
-use crate::acl::Acl;
-use crate::command::spec;
-use crate::config::{Config, WalPolicy};
 use crate::dispatch::{
     Buffers, GroupLoads, NodeContext, NodeStatus, Settings, Views, WatchTickets, WriteDelay,
 };
-use crate::engine::{self, Engine, EngineOptions};
 use crate::guard::Guard;
-use crate::insight::Insight;
 use crate::limits;
 use crate::messages::{Channels, Events, Receivers, Tracking};
-use crate::metrics::{CommandIndex, Commands, Metrics};
 use crate::script::Scripting;
 use crate::trace::Tracer;
-use crate::wal::log::Log;
 use crate::worker::{
     Clients, Handshakes, HotKeys, Inboxes, Latency, Load, Mailboxes, Others, Shared, Slowlog,
     Steering,
 };
 use cluster::node::NodeId;
+use crabcache_common::acl::Acl;
+use crabcache_common::config::{Config, WalPolicy};
+use crabcache_common::insight::Insight;
+use crabcache_common::metrics::{CommandIndex, Commands, Metrics};
+use crabcache_engine::engine::{self, Engine, EngineOptions};
+use crabcache_protocol::command::spec;
+use crabcache_wal::wal::log::Log;
 use std::sync::Arc;
 
 /// Creates the state shared by all workers.
@@ -39,7 +39,7 @@ pub(super) fn share(
         family: |index| row(index).map_or("", |spec| spec.family.name()),
     };
     let engine = Arc::new(new_engine(config, workers, hash_seed));
-    if let Some(bytes) = crate::config::machine::memory_bytes() {
+    if let Some(bytes) = crabcache_common::config::machine::memory_bytes() {
         engine.set_machine_bytes(bytes);
     }
     if !config.data.dir.as_os_str().is_empty() || config.cluster.enabled {

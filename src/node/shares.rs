@@ -2,11 +2,11 @@
 //! large each could grow on them, and the primary uses the smallest report.
 
 use crate::dispatch::ClusterView;
-use crate::engine::Engine;
-use crate::limits::SHARE_STEP_PART;
 use bytes::{Buf, Bytes};
 use cluster::database::{Database, PINNED_DATABASES};
 use cluster::node::NodeId;
+use crabcache_engine::engine::Engine;
+use crabcache_engine::limits::SHARE_STEP_PART;
 use std::collections::BTreeMap;
 
 /// How many bytes each pinned database could take on one node.

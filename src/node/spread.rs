@@ -4,10 +4,10 @@
 //! call   version u64, with an empty reply once the node has that version or a later one
 //! ```
 
-use crate::peer::{Answer, Endpoint};
 use crate::worker::Shared;
 use bytes::{Buf, Bytes};
 use cluster::call::CallKind;
+use crabcache_control::peer::{Answer, Endpoint};
 use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::sync::watch;

@@ -1,16 +1,16 @@
 //! Connects the event streams of this node to its cluster: carries their calls, and asks the other
 //! nodes whether they have dropped published messages.
 
-use crate::clock::{self, ticks};
 use crate::dispatch::ClusterView;
 use crate::limits::streams::{CALL_MS_MAX, LOSS_CHECK_MS, TICK_MS};
 use crate::messages::streams::{Cluster, Reply, Request, Streams, System};
-use crate::peer::{Answer, Endpoint};
 use crate::worker::Shared;
 use bytes::Bytes;
 use cluster::call::CallKind;
 use cluster::database::Database;
 use cluster::node::NodeId;
+use crabcache_common::clock::{self, ticks};
+use crabcache_control::peer::{Answer, Endpoint};
 use futures_util::future::{BoxFuture, join_all};
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -9,19 +9,19 @@
 //! ```
 
 use super::messages::Post;
-use crate::clock;
 use crate::dispatch::ClusterView;
 use crate::limits::{
     COUNTS_FULL_RETRY_MS, COUNTS_REPORT_MS, COUNTS_WAIT_MS_MAX, MESSAGES_CALL_BYTES_MAX,
     MESSAGES_CALL_MS_MAX, MESSAGES_RETRY_MS,
 };
 use crate::messages::{CountLog, Cursor, Kind, RemoteCounts, Report};
-use crate::peer::Endpoint;
-use crate::vitals::Later;
 use crate::worker::Shared;
 use bytes::Bytes;
 use cluster::call::CallKind;
 use cluster::node::{Member, NodeId};
+use crabcache_common::clock;
+use crabcache_common::vitals::Later;
+use crabcache_control::peer::Endpoint;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::RwLock;

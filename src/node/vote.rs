@@ -1,9 +1,9 @@
 //! Chooses the voters when a node that keeps its vote only in memory shuts down. Without a majority
 //! of the voters, the Raft group could never decide anything again. Pure.
 
-use crate::control::Published;
 use cluster::control::{Health, has_spare_voter, voters_after_stops};
 use cluster::node::{Node, NodeId, is_majority};
+use crabcache_control::control::Published;
 use std::collections::BTreeSet;
 
 /// How a node that is shutting down handles its vote.
@@ -70,9 +70,9 @@ pub(super) fn next(published: &Published, ending: &BTreeSet<NodeId>) -> Vote {
 #[cfg(test)]
 mod tests {
     use super::{Vote, next};
-    use crate::control::Published;
     use cluster::control::{ControlCommand, ControlState, Settings};
     use cluster::node::{ClusterId, NodeId, Registration};
+    use crabcache_control::control::Published;
     use std::collections::BTreeSet;
     use std::sync::Arc;
 

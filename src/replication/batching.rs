@@ -5,13 +5,14 @@
 //! are [`BATCH_BYTES`].
 
 use super::shared::{Shared, now};
-use crate::clock;
-use crate::engine::Collect;
+use crate::limits::REPLICATION_RETRY_MS;
 use crate::limits::flows::{BATCH_BYTES, BATCH_DELAY, COLLECT_RETRY, INLINE_BYTES_MAX};
-use crate::limits::lanes::{STANDBY_BELL_MS, STANDBY_MS};
-use crate::limits::{REPLICATION_RETRY_MS, WAL_TICK_MS};
-use crate::peer::Lanes;
+use crabcache_common::clock;
+use crabcache_control::limits::lanes::{STANDBY_BELL_MS, STANDBY_MS};
+use crabcache_control::peer::Lanes;
+use crabcache_engine::engine::Collect;
 use crabcache_replication::replication::{Host, settle};
+use crabcache_wal::limits::WAL_TICK_MS;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};

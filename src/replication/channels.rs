@@ -7,13 +7,13 @@
 
 use super::inlet::Inlet;
 use super::shared::{Shared, State, now};
-use crate::clock;
 use crate::limits::REPLICATION_REOPEN_MS;
 use crate::limits::flows::MESSAGES_PER_TURN_MAX;
-use crate::peer::{Channel, ChannelHandler, Driver};
 use bytes::Bytes;
 use cluster::message::Message;
 use cluster::node::NodeId;
+use crabcache_common::clock;
+use crabcache_control::peer::{Channel, ChannelHandler, Driver};
 use crabcache_replication::replication::{Host, receive, settle};
 use parking_lot::Mutex;
 use std::sync::Arc;

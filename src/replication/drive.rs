@@ -3,15 +3,18 @@
 use super::shared::{Shared, now};
 use super::streams::{RECORDS, RESYNC, Session, records_of};
 use super::{Event, ReplicatorOptions, SaveCopy, World, resync};
-use crate::config::machine;
 use crate::limits;
-use crate::peer::{Endpoint, Receiver};
 use bytes::Bytes;
 use cluster::control::GroupChange;
 use cluster::message::ResyncEnd;
 use cluster::node::NodeId;
 use cluster::replication::TICK_MS;
 use cluster::slot::Group;
+use crabcache_common::config::machine;
+use crabcache_control::peer::{Endpoint, Receiver};
+use crabcache_replication::limits::{
+    BACKLOG_ACKED_BYTES_MIN, BACKLOG_PART, SMALL_BACKLOG_BYTES_MIN, SMALL_BACKLOG_PART,
+};
 use crabcache_replication::replication::{
     Applier, Driver, DriverOptions, Host, Origin, ResyncId, Task, Verification, apply, receive,
 };
@@ -49,8 +52,8 @@ impl Drive {
         let ReplicatorOptions { restored, damaged, backlog_bytes, .. } = options;
         let ReplicatorOptions { on_roles, on_modes, traffic, .. } = options;
         let ReplicatorOptions { engine, propose, save_copy, on_copied, .. } = options;
-        let part = |max: u64| (max / limits::BACKLOG_PART).max(limits::BACKLOG_ACKED_BYTES_MIN);
-        let small = |max| limits::SMALL_BACKLOG_BYTES_MIN.max(max / limits::SMALL_BACKLOG_PART);
+        let part = |max: u64| (max / BACKLOG_PART).max(BACKLOG_ACKED_BYTES_MIN);
+        let small = |max| SMALL_BACKLOG_BYTES_MIN.max(max / SMALL_BACKLOG_PART);
         let options = DriverOptions {
             restored,
             damaged,

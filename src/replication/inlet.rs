@@ -4,9 +4,9 @@
 use super::drive::RETRY;
 use super::shared::Shared;
 use crate::limits::flows::INLINE_BYTES_MAX;
-use crate::peer::{Channel, ChannelHandler, Driver};
 use bytes::Bytes;
 use cluster::message::{HEAD_BYTES, Message};
+use crabcache_control::peer::{Channel, ChannelHandler, Driver};
 use crabcache_replication::replication::{
     Applier, Host, Invalid, Origin, Progress, acknowledge, acknowledge_when_due, apply,
 };

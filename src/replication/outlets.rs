@@ -7,13 +7,13 @@ use crate::limits::flows::{
     CHANNEL_AHEAD_BYTES, COPIED_BYTES_MAX, INLINE_BYTES_MAX, REASSIGN_MS_MIN,
 };
 use crate::limits::{REPLICATION_AHEAD_BYTES, REPLICATION_REOPEN_MS};
-use crate::peer::{Channel, ChannelHandler, Driver, PeerError, Sender};
 use bytes::Bytes;
 use cluster::message::{Message, STREAM_SALT};
 use cluster::node::NodeId;
 use cluster::record::select::{OpenSelection, Selection};
 use cluster::replication::Flows;
 use cluster::time::Millis;
+use crabcache_control::peer::{Channel, ChannelHandler, Driver, PeerError, Sender};
 use crabcache_replication::replication::{Core, Host};
 use std::cell::RefCell;
 use std::ops::Bound::{Excluded, Unbounded};

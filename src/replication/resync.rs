@@ -2,16 +2,17 @@
 
 use super::drive::{Drive, RETRY};
 use super::streams::RESYNC;
-use crate::clock;
-use crate::engine::{Engine, WalkChunk, WalkId};
 use crate::limits;
-use crate::peer::{PeerError, Receiver, Sender};
-use crate::wal::snapshot::chunk;
 use bytes::Bytes;
 use cluster::message::{Message, ResyncBegin, ResyncChunk};
 use cluster::node::NodeId;
 use cluster::record::Epoch;
+use crabcache_common::clock;
+use crabcache_control::peer::{PeerError, Receiver, Sender};
+use crabcache_engine::engine::{Engine, WalkChunk, WalkId};
+use crabcache_replication::limits::RESYNC_CHUNK_BYTES;
 use crabcache_replication::replication::{IncomingResync, Invalid, Next, ResyncId, Step, Walk};
+use crabcache_wal::wal::snapshot::chunk;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,7 +121,7 @@ async fn send_chunk(
 ) -> Result<(), PeerError> {
     let (_, group, id) = resync;
     let mut values = walked.values.iter().map(|(_, value)| value);
-    for payload in chunk::split(walked, limits::RESYNC_CHUNK_BYTES) {
+    for payload in chunk::split(walked, RESYNC_CHUNK_BYTES) {
         let mut parts =
             vec![message(&Message::ResyncChunk(ResyncChunk { group, id, payload: &[] }))];
         // Every second part is a large value, which is not copied.

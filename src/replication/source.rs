@@ -2,14 +2,14 @@
 //! on disk. Waits neither for the disk nor for a shard that a long command holds.
 
 use super::shared::{Shared, now};
-use crate::engine::{Collect, LogPiece};
 use crate::limits;
-use crate::wal::bell::Listener;
-use crate::wal::log::Log;
 use cluster::record::Seq;
 use cluster::slot::Group;
 use cluster::time::Millis;
+use crabcache_engine::engine::{Collect, LogPiece};
 use crabcache_replication::replication::{Host, collected, settle};
+use crabcache_wal::wal::bell::Listener;
+use crabcache_wal::wal::log::Log;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};

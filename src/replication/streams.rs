@@ -3,11 +3,11 @@
 
 use super::channels::Attached;
 use super::outlets::Outlets;
-use crate::limits::PEER_QUEUE_BYTES_MAX;
-use crate::peer::Sender;
 use bytes::Bytes;
 use cluster::message::{HEAD_BYTES, Message};
 use cluster::time::Millis;
+use crabcache_control::limits::PEER_QUEUE_BYTES_MAX;
+use crabcache_control::peer::Sender;
 use crabcache_replication::replication::Link;
 use std::sync::Arc;
 use std::time::Duration;

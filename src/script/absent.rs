@@ -1,11 +1,11 @@
 //! What takes the place of scripts in a build without them: all their commands are refused.
 
 use super::{Call, Commands, Lateness, ScriptMemory};
-use crate::command::Args;
-use crate::command::reply::ReplyWriter;
-use crate::command::session::{FunctionOp, RunOp, ScriptOp};
-use crate::engine::{Engine, Requirements, Transaction, Unserved};
 use cluster::control::{Functions, FunctionsChange, Source};
+use crabcache_engine::engine::{Engine, Requirements, Transaction, Unserved};
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::{FunctionOp, RunOp, ScriptOp};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,10 +4,10 @@ use super::Scripting;
 use super::edit::is_flush;
 use super::payload::dump;
 use super::running::Unkillable;
-use crate::command::Args;
-use crate::command::reply::ReplyWriter;
-use crate::command::session::{FunctionOp, ScriptOp};
-use crate::engine::glob_match;
+use crabcache_engine::engine::glob_match;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::{FunctionOp, ScriptOp};
 use scripts::{Library, Origin, Sha1};
 
 const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";

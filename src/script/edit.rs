@@ -2,8 +2,8 @@
 
 use super::libraries::{Shelf, add};
 use super::payload::{Policy, restore};
-use crate::command::Args;
-use crate::command::session::FunctionOp;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::session::FunctionOp;
 
 const RESTORE_WORDS: &str = "ERR unknown subcommand or wrong number of arguments for 'restore'. \
                              Try FUNCTION HELP.";

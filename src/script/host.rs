@@ -2,11 +2,10 @@
 
 use super::replies::Collector;
 use super::{Commands, ScriptRun};
-use crate::clock;
-use crate::command::{Arg, Args};
-use crate::limits::{
-    SCRIPT_BYTES_MAX, SCRIPT_COMMAND_BYTES_KEPT_MAX, SCRIPT_LOG_BYTES_MAX, VALUE_BYTES_MAX_RELAXED,
-};
+use crate::limits::{SCRIPT_BYTES_MAX, SCRIPT_COMMAND_BYTES_KEPT_MAX, SCRIPT_LOG_BYTES_MAX};
+use crabcache_common::clock;
+use crabcache_protocol::command::{Arg, Args};
+use crabcache_protocol::limits::VALUE_BYTES_MAX_RELAXED;
 use scripts::{Host, Reply};
 
 const TOO_LONG: &str = "OOM the command is too large to be called from a script";

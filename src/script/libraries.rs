@@ -3,12 +3,12 @@
 use super::callbacks::library_uses_only_keys;
 use super::host::log_line;
 use super::payload::{self, Policy};
-use crate::clock;
-use crate::folder;
 use crate::limits::{
     FUNCTION_FOLLOW_MS_MAX, FUNCTION_LOAD_MS_MAX, LIBRARIES_BYTES_MAX, LIBRARIES_MAX,
     SCRIPT_BYTES_MAX,
 };
+use crabcache_common::clock;
+use crabcache_common::folder;
 use parking_lot::RwLock;
 use scripts::{Bounds, Flags, ForeignServer, Host, Library, Reply, Runtime, Sha1};
 use std::collections::{BTreeMap, VecDeque};

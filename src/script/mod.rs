@@ -47,13 +47,13 @@ pub use runner::Runner;
 #[cfg(feature = "scripts")]
 pub use scripting::Scripting;
 
-use crate::command::Args;
-use crate::command::reply::ReplyWriter;
-use crate::command::session::RunOp;
-use crate::command::spec::{Flag, lookup};
-use crate::engine::{Transaction, When};
 use crate::limits::SCRIPT_BYTES_MAX;
 use cluster::database::Database;
+use crabcache_engine::engine::{Transaction, When};
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::RunOp;
+use crabcache_protocol::command::spec::{Flag, lookup};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// EVAL, FCALL or one of their kin, as a client sent it.

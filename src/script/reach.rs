@@ -1,7 +1,7 @@
 //! Decides from its source whether a script uses no keys other than KEYS. If so, only their shards
 //! are locked; a script that builds key names locks all shards.
 
-use crate::command::spec::{self, KeyFlag, KeySpec};
+use crabcache_protocol::command::spec::{self, KeyFlag, KeySpec};
 use scripts::Token::{self, Assignment, Name, Number, Symbol};
 use scripts::tokens;
 

@@ -2,9 +2,9 @@
 //! script has chosen, and the value of a script into a reply.
 
 use super::CallReply;
-use crate::command::reply::{ReplyWriter, double_text};
 use crate::limits::{SCRIPT_REPLY_BYTES_MAX, SCRIPT_RESERVED_VALUES_MAX};
 use bytes::Bytes;
+use crabcache_protocol::command::reply::{ReplyWriter, double_text};
 use scripts::Reply;
 
 /// Collects the reply to one command.
@@ -219,8 +219,8 @@ pub(super) fn write(reply: &Reply, out: &mut impl ReplyWriter) {
 #[cfg(test)]
 mod tests {
     use super::{Collector, write};
-    use crate::command::reply::{self, ReplyBuilder, ReplyWriter};
     use crate::limits::SCRIPT_REPLY_BYTES_MAX;
+    use crabcache_protocol::command::reply::{self, ReplyBuilder, ReplyWriter};
     use scripts::Reply;
 
     fn collected(resp3: bool, reply: impl FnOnce(&mut Collector)) -> Reply {

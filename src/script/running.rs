@@ -3,12 +3,12 @@
 //! `server.stop_writing_scripts` is set.
 
 use super::Lateness;
-use crate::clock;
-use crate::command::Args;
 use crate::limits::{
     FUNCTION_STATS_WORD_BYTES_MAX, FUNCTION_STATS_WORDS_MAX, SCRIPT_GRACE_MS_MIN, SCRIPT_LONG_MS,
     SCRIPT_RELIEF_MS,
 };
+use crabcache_common::clock;
+use crabcache_protocol::command::Args;
 use parking_lot::Mutex;
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 use super::ScriptMemory;
 use super::libraries::Libraries;
 use super::running::Running;
-use crate::command::session::RunOp;
-use crate::limits::SCRIPT_MS_MAX_DEFAULT;
+use crabcache_common::limits::SCRIPT_MS_MAX_DEFAULT;
+use crabcache_protocol::command::session::RunOp;
 use parking_lot::Mutex;
 use scripts::{Origin, Script, Scripts, Sha1};
 use std::path::Path;

@@ -3,12 +3,12 @@
 use super::libraries::{Shelf, learn};
 use super::payload::{Policy, restore};
 use super::{Edit, Scripting};
-use crate::command::Args;
-use crate::command::session::FunctionOp;
 use crate::limits::{FUNCTION_FOLLOW_MS_MAX, LIBRARIES_MAX};
 use cluster::control::{
     FUNCTIONS_BYTES_MAX, FUNCTIONS_CHANGE_BYTES_MAX, Functions, FunctionsChange, Source,
 };
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::session::FunctionOp;
 use scripts::Library;
 use std::sync::Arc;
 

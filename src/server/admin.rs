@@ -8,16 +8,16 @@ use super::keyspace::{self, NodeKeys};
 use super::primary::{self, PeerCommand, Primary};
 use super::saving::Then;
 use super::stats;
-use crate::clock;
-use crate::command::Args;
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::session::NodeOp;
 use crate::dispatch::{Answer, encoded};
-use crate::metrics::{Reading, thread_cpu_seconds};
-use crate::resp::{Version, number};
 use crate::worker::{Call, Pause, Session};
 use bytes::Bytes;
 use cluster::database::Database;
+use crabcache_common::clock;
+use crabcache_common::metrics::{Reading, thread_cpu_seconds};
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::session::NodeOp;
+use crabcache_protocol::resp::{Version, number};
 use futures_util::future::{OptionFuture, join3};
 
 const CRAB: &str = "

@@ -2,17 +2,17 @@
 //! dashboard's actions.
 
 use super::Server;
-use crate::acl::Context;
 use crate::audit::{Entry, Event, Kind, OK, Via, command_text};
-use crate::command::secrets::{REDACTED, redacted};
-use crate::command::session::{
+use crate::dispatch::{Answer, WOULD_WAIT, audited_name, outcome_of};
+use crate::worker::{Audited, Call, Denied, Pause, Session, delays_exec};
+use crabcache_common::acl::Context;
+use crabcache_common::config::Config;
+use crabcache_protocol::command::secrets::{REDACTED, redacted};
+use crabcache_protocol::command::session::{
     AclOp, BackupOp, ClientOp, ConfigOp, CrabcacheOp, FunctionOp, HotKeysOp, LatencyOp, MemoryOp,
     MessageOp, SaveOp, ScriptOp, SessionOp, SlowlogOp, StandbyOp,
 };
-use crate::command::spec::{self, Flag};
-use crate::config::Config;
-use crate::dispatch::{Answer, WOULD_WAIT, audited_name, outcome_of};
-use crate::worker::{Audited, Call, Denied, Pause, Session, delays_exec};
+use crabcache_protocol::command::spec::{self, Flag};
 use std::net::SocketAddr;
 
 /// Stands for a name that is no user's, since it may be a password in the wrong field.

@@ -2,18 +2,18 @@
 //! backup is possible at a time, and it is dropped if it is not read.
 
 use super::Server;
-use crate::clock;
-use crate::command::Args;
-use crate::command::parse::number;
-use crate::command::reply::ReplyWriter;
-use crate::command::session::BackupOp;
 use crate::dispatch::Answer;
 use crate::limits::BACKUP_IDLE_MS_MAX;
-use crate::wal::backup::{BackupStream, Interruption};
-use crate::wal::indexes;
-use crate::wal::recovery::group_name;
 use cluster::record::Salt;
 use cluster::slot::Group;
+use crabcache_common::clock;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::parse::number;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::BackupOp;
+use crabcache_wal::wal::backup::{BackupStream, Interruption};
+use crabcache_wal::wal::indexes;
+use crabcache_wal::wal::recovery::group_name;
 use parking_lot::Mutex;
 use std::fs::File;
 use std::io;

@@ -5,18 +5,18 @@ use super::Server;
 use super::admin_cluster::status::numbers;
 use super::board::{brief, masked};
 use super::peers::PeerQuery;
-use crate::clock;
 use crate::limits::scale::{
     BALANCE_POLL_MS, LOAD_EVICTED_PERCENT, LOAD_FULL_PERCENT, LOAD_HOT_KEYS_MAX, SWAPS_SHOWN_MAX,
 };
-use crate::metrics::Process;
-use crate::vitals::{Finding, SwapReport, balance_findings};
 use crate::worker::ClusterAdmin;
 use cluster::control::{Balance, Balancer, ControlState, NodeLoad, Outcome};
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::slot::Group;
+use crabcache_common::clock;
+use crabcache_common::metrics::Process;
+use crabcache_common::vitals::{Finding, SwapReport, balance_findings};
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

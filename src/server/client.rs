@@ -5,18 +5,18 @@ use super::client_filter::Filter;
 use super::handshake::{CLIENT_NAMES, name_error};
 use super::remote_clients::{ClientQuery, OtherNodes};
 use super::tracking;
-use crate::acl::DEFAULT_USER;
-use crate::clock;
-use crate::command::Args;
-use crate::command::introspect;
-use crate::command::parse::{self, number};
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::session::ClientOp;
 use crate::dispatch::{Answer, PausedCommands, encoded};
 use crate::limits::clients::CLIENT_FILTER_BYTES_MAX;
 use crate::messages::{Kind, Tracker, Tracking, Who};
 use crate::trace::TraceContext;
 use crate::worker::{Call, Client, Pause, Replies, Session};
+use crabcache_common::acl::DEFAULT_USER;
+use crabcache_common::clock;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::introspect;
+use crabcache_protocol::command::parse::{self, number};
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::session::ClientOp;
 use futures_util::FutureExt;
 use std::fmt::Write;
 
@@ -338,7 +338,9 @@ pub(super) fn line(client: &Client, tracking: &Tracking, now: u64) -> String {
         u8::from(output > 0),
         query + output + size_of::<Client>() as u64,
         if output > 0 { "rw" } else { "r" },
-        client.last_command().map_or("NULL", |id| crate::command::spec::by_id(id).name),
+        client
+            .last_command()
+            .map_or("NULL", |id| crabcache_protocol::command::spec::by_id(id).name),
         client.protocol.get(),
         text(&names.library),
         text(&names.library_version),

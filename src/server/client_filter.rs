@@ -1,13 +1,13 @@
 //! Selects clients for CLIENT LIST and CLIENT KILL, with the filters of Redis and Valkey.
 
 use super::client::flags;
-use crate::acl::{Acl, DEFAULT_USER};
-use crate::command::Args;
-use crate::command::parse::number;
-use crate::command::reply::errors;
 use crate::messages::Tracking;
 use crate::worker::{Client, ClientIds};
 use cluster::node::NodeId;
+use crabcache_common::acl::{Acl, DEFAULT_USER};
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::parse::number;
+use crabcache_protocol::command::reply::errors;
 use serde::{Deserialize, Serialize};
 use std::mem::discriminant;
 

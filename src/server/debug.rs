@@ -2,13 +2,13 @@
 //! many workers serve.
 
 use super::Server;
-use crate::clock;
-use crate::command::Args;
-use crate::command::parse::{self, number};
-use crate::command::reply::{ReplyWriter, errors};
 use crate::dispatch::{Answer, encoded};
 use crate::limits;
 use crate::worker::{Pause, Session, SlowEntry, Source};
+use crabcache_common::clock;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::parse::{self, number};
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use std::sync::Arc;
 use std::time::Duration;
 

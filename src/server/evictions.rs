@@ -3,8 +3,8 @@
 
 use super::Server;
 use super::peers::PeerQuery;
-use crate::command::Args;
 use cluster::node::NodeId;
+use crabcache_protocol::command::Args;
 use futures_util::future::join_all;
 
 /// Whether these are the arguments of `INFO evictions`.

@@ -1,18 +1,18 @@
 //! Facts about this node: version, address, age and effective settings.
 
 use super::Server;
-use crate::clock;
-use crate::config::Config;
 use crate::dispatch::NodeContext;
 use crate::messages::Kind;
-use crate::metrics::{
-    AccessFacts, FollowerFacts, LogFacts, LogHealth, MessageFacts, NodeFacts, RecoveryFacts,
-    ScriptFacts, WriteAges, system_memory_bytes, system_name,
-};
-use crate::wal::log::LogState;
 use cluster::database::{Database, DatabaseSet, Numbering};
 use cluster::node::NodeId;
 use cluster::replication::Lag;
+use crabcache_common::clock;
+use crabcache_common::config::Config;
+use crabcache_common::metrics::{
+    AccessFacts, FollowerFacts, LogFacts, LogHealth, MessageFacts, NodeFacts, RecoveryFacts,
+    ScriptFacts, WriteAges, system_memory_bytes, system_name,
+};
+use crabcache_wal::wal::log::LogState;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};

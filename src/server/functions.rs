@@ -1,10 +1,10 @@
 //! FUNCTION. In a cluster its libraries are those of all nodes, which a [`Librarian`] changes.
 
 use super::Server;
-use crate::command::reply::ReplyWriter;
-use crate::command::session::FunctionOp;
 use crate::dispatch::{Answer, encoded};
 use crate::worker::{Call, Pause, Session};
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::FunctionOp;
 use futures_util::future::OptionFuture;
 
 impl Server {

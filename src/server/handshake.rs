@@ -2,17 +2,17 @@
 
 use super::Server;
 use super::deployment::Role;
-use crate::acl::{Context, DEFAULT_USER, Password, User, UserId, quoted};
 use crate::audit::OK;
-use crate::clock;
-use crate::command::Args;
-use crate::command::parse::number;
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::session::ConnectionOp;
 use crate::dispatch::{Answer, DATABASE_IS_FIXED, NOT_UPGRADED};
 use crate::limits;
-use crate::resp::Version;
 use crate::worker::{Call, LoginError, Pause, Replies, Session};
+use crabcache_common::acl::{Context, DEFAULT_USER, Password, User, UserId, quoted};
+use crabcache_common::clock;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::parse::number;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::session::ConnectionOp;
+use crabcache_protocol::resp::Version;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -2,18 +2,18 @@
 
 use super::Server;
 use super::insight::may_see_key;
-use crate::acl::User;
-use crate::clock;
-use crate::command::Args;
-use crate::command::parse::number;
-use crate::command::reply::ReplyWriter;
-use crate::command::session::HotKeysOp;
 use crate::dispatch::Answer;
 use crate::limits::commands::{HOTKEYS_COUNT_MAX, HOTKEYS_KEY_BYTES_MAX, HOTKEYS_SECONDS_MAX};
-use crate::metrics::Process;
 use crate::worker::Session;
 use crate::worker::recording::{Ranking, Recorder, Recording};
 use cluster::slot::{SLOTS, Slot};
+use crabcache_common::acl::User;
+use crabcache_common::clock;
+use crabcache_common::metrics::Process;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::parse::number;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::HotKeysOp;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::task::AbortHandle;

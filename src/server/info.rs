@@ -10,8 +10,8 @@ pub(super) use merge::merge;
 
 use super::deployment::{Deployment, Progress};
 use super::stats::hit_ratio;
-use crate::command::reply::{Reply, ReplyWriter};
-use crate::metrics::{Detail, KeyspaceFacts, METRICS, Reading};
+use crabcache_common::metrics::{Detail, KeyspaceFacts, METRICS, Reading};
+use crabcache_protocol::command::reply::{Reply, ReplyWriter};
 use persistence::persistence;
 use replication::replication;
 use text::{Hundredths, Text, human};
@@ -407,8 +407,8 @@ fn crabcache(text: &mut Text, reading: &Reading) {
 #[cfg(test)]
 mod tests {
     use super::{Deployment, Progress, Report, human};
-    use crate::metrics::{NodeFacts, Reading};
     use crate::server::stats::tests::example;
+    use crabcache_common::metrics::{NodeFacts, Reading};
     use std::collections::BTreeSet;
 
     /// INFO everything of the example node, with LF for CR LF.

@@ -3,11 +3,11 @@
 
 use super::Server;
 use super::peers::{PeerQuery, Peers};
-use crate::clock;
-use crate::engine::{StatsReader, StoreStats};
-use crate::metrics::KeyspaceFacts;
 use cluster::database::{DATABASES, Database};
 use cluster::published::Published;
+use crabcache_common::clock;
+use crabcache_common::metrics::KeyspaceFacts;
+use crabcache_engine::engine::{StatsReader, StoreStats};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

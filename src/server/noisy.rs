@@ -1,9 +1,9 @@
 //! Supplies the clients' counters for the finding `noisy_client`.
 
 use super::Server;
-use crate::acl::DEFAULT_USER;
-use crate::vitals::{Finding, History, Sender};
 use crate::worker::Client;
+use crabcache_common::acl::DEFAULT_USER;
+use crabcache_common::vitals::{Finding, History, Sender};
 use std::sync::Arc;
 
 impl Server {

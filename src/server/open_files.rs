@@ -1,11 +1,12 @@
 //! How many open files the system allows, and for how many clients that is enough: what the log,
 //! snapshots, HTTP and other nodes need is set aside first. Knows no client and no file.
 
+use crate::limits::HTTP_CONNECTIONS_MAX;
 use crate::limits::files::{
     FILES_OF_CLUSTER, FILES_OF_DATA, FILES_OF_HTTP, FILES_OF_LANE, FILES_OF_NODE, FILES_OF_WORKER,
     FILES_PER_HTTP_CONNECTION, FILES_TO_READ, HTTP_CONNECTIONS_MIN,
 };
-use crate::limits::{CLIENTS_MAX, HTTP_CONNECTIONS_MAX};
+use crabcache_common::limits::CLIENTS_MAX;
 
 /// What a node opens files for, clients apart.
 #[derive(Clone, Copy, Debug, Default)]
@@ -101,7 +102,8 @@ pub fn raise_open_files(wanted: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::{FileBudget, FileUse, raise_open_files};
-    use crate::limits::{CLIENTS_MAX, HTTP_CONNECTIONS_MAX};
+    use crate::limits::HTTP_CONNECTIONS_MAX;
+    use crabcache_common::limits::CLIENTS_MAX;
 
     const ALONE: FileUse =
         FileUse { open: 3, workers: 2, listeners: 1, http: true, data: true, clustered: false };

@@ -1,13 +1,13 @@
 //! Runs the commands on data that another command needs, such as the DUMP of a MIGRATE. They go to
 //! the primaries of their keys in a cluster, and straight to `dispatch` on a single node.
 
-use crate::clock;
-use crate::command::spec::{self, CommandId};
 use crate::dispatch::{Caller, NoSession, Origin, RemoteRequest};
 use crate::limits::commands::{OWN_REQUEST_RETRY_MS, OWN_REQUEST_WAIT_MS_MAX};
-use crate::resp::{Forwarding, Scope, Version};
 use crate::worker::{Later, Shared};
 use bytes::Bytes;
+use crabcache_common::clock;
+use crabcache_protocol::command::spec::{self, CommandId};
+use crabcache_protocol::resp::{Forwarding, Scope, Version};
 use futures_util::StreamExt;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,15 +2,15 @@
 
 use super::Server;
 use super::acl::may_keep;
-use crate::acl::User;
-use crate::command::reply::ReplyWriter;
-use crate::command::session::MessageOp;
-use crate::command::{Args, parse};
 use crate::dispatch::{Answer, encoded};
 use crate::messages::{Events, Kind, Selection, Subscriber, Subscribers, Survey};
 use crate::worker::{Call, Mail, Pause, Session};
 use bytes::Bytes;
 use cluster::database::Database;
+use crabcache_common::acl::User;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::MessageOp;
+use crabcache_protocol::command::{Args, parse};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::{MappedMutexGuard, MutexGuard};

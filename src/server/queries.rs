@@ -5,8 +5,8 @@ use super::Server;
 use super::peers::PeerQuery;
 use crate::limits::board::NEIGHBOURS_MS_MAX;
 use crate::limits::primary::QUERY_PREFIX_BYTES;
-use crate::vitals::Neighbours;
 use bytes::Bytes;
+use crabcache_common::vitals::Neighbours;
 use serde::Serialize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -81,7 +81,7 @@ impl Server {
 #[cfg(test)]
 mod tests {
     use super::{PeerQuery, QUERY_PREFIX_BYTES, QueryQueue, Serialize};
-    use crate::vitals::Question;
+    use crabcache_common::vitals::Question;
 
     fn queue(query: impl Serialize) -> QueryQueue {
         QueryQueue::of(&serde_json::to_vec(&query).unwrap())

@@ -5,11 +5,11 @@
 use super::Server;
 use super::peers::{PeerQuery, Peers};
 use super::remote_clients::{ClientQuery, OtherNodes};
-use crate::acl::{DEFAULT_USER, User};
 use crate::limits::clients::REDIRECT_CHECK_MS;
 use crate::messages::{Inbox, Message};
 use crate::worker::{Client, ClientIds, Session, Shared};
 use cluster::node::{Member, NodeId};
+use crabcache_common::acl::{DEFAULT_USER, User};
 use futures_util::future::{BoxFuture, FutureExt, join_all};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

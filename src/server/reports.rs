@@ -1,17 +1,17 @@
 //! Reports on latency and memory: SLOWLOG, LATENCY, MEMORY.
 
 use super::Server;
-use crate::acl::User;
-use crate::clock;
-use crate::command::parse::{self, number};
-use crate::command::reply::ReplyWriter;
-use crate::command::secrets::REDACTED;
-use crate::command::session::{LatencyOp, MemoryOp, SlowlogOp};
-use crate::command::{Arg, Args, Time};
 use crate::dispatch::Answer;
 use crate::limits::{SLOWLOG_ARG_BYTES_MAX, SLOWLOG_ARGS_MAX};
-use crate::metrics::Reading;
 use crate::worker::{Session, SlowEntry, Source, Spikes};
+use crabcache_common::acl::User;
+use crabcache_common::clock;
+use crabcache_common::metrics::Reading;
+use crabcache_protocol::command::parse::{self, number};
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::secrets::REDACTED;
+use crabcache_protocol::command::session::{LatencyOp, MemoryOp, SlowlogOp};
+use crabcache_protocol::command::{Arg, Args, Time};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 

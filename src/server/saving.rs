@@ -2,17 +2,17 @@
 //! so saving and rewriting are the same operation.
 
 use super::{Ending, Server};
-use crate::command::Args;
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::session::SaveOp;
-use crate::config::WalPolicy;
 use crate::dispatch::{Answer, encoded};
-use crate::metrics::SaveFacts;
-use crate::wal::snapshotter::{Busy, Purpose, Snapshotter};
 use crate::worker::{Client, Pause, Session, Shared};
 use bytes::Bytes;
 use cluster::record::Seq;
 use cluster::slot::Group;
+use crabcache_common::config::WalPolicy;
+use crabcache_common::metrics::SaveFacts;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::session::SaveOp;
+use crabcache_wal::wal::snapshotter::{Busy, Purpose, Snapshotter};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

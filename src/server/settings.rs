@@ -2,13 +2,13 @@
 
 use super::Server;
 use super::deployment::{Deployment, Role, host_and_port};
-use crate::command::Args;
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::session::ConfigOp;
-use crate::config::{self, Config, redis, shared};
 use crate::dispatch::{Answer, Buffers, Settings};
-use crate::limits::MAX_MEMORY_BYTES_MIN;
 use cluster::database::Database;
+use crabcache_common::config::{self, Config, redis, shared};
+use crabcache_common::limits::MAX_MEMORY_BYTES_MIN;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::session::ConfigOp;
 
 /// Redis's name of the policy, which stands for that of the selected database.
 const POLICY: &str = "maxmemory-policy";

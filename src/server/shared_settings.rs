@@ -2,14 +2,14 @@
 
 use super::Server;
 use super::peers::PeerQuery;
-use crate::clock;
-use crate::config::Config;
-use crate::config::shared::{self, StoredCopy, Values};
 use crate::limits::operators::{
     SHARED_SETTINGS_IMPORT_MS_MAX, SHARED_SETTINGS_POLL_MS, SHARED_SETTINGS_RETRY_MS,
 };
 use cluster::control::{ControlCommand, Outcome, Rejection, SharedSettings};
 use cluster::published::Published;
+use crabcache_common::clock;
+use crabcache_common::config::Config;
+use crabcache_common::config::shared::{self, StoredCopy, Values};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

@@ -3,8 +3,8 @@
 
 mod document;
 
-use crate::engine::{StatsReader, StoreStats};
-use crate::metrics::{Detail, Metrics, NodeFacts, Reading, Snapshot};
+use crabcache_common::metrics::{Detail, Metrics, NodeFacts, Reading, Snapshot};
+use crabcache_engine::engine::{StatsReader, StoreStats};
 use document::Document;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ impl Statistics {
     pub fn reset(&self) {
         let (counted, shards) = (self.metrics.snapshot(), self.engine.all_shards());
         let expired_fields = self.engine.expired_fields();
-        *self.metrics.script_calls.lock() = crate::metrics::ScriptCalls::default();
+        *self.metrics.script_calls.lock() = crabcache_common::metrics::ScriptCalls::default();
         *self.baseline.lock() = Some(Baseline { counted, shards, expired_fields });
     }
 
@@ -92,8 +92,10 @@ pub fn json(reading: &Reading) -> String {
 #[cfg(test)]
 pub(super) mod tests {
     use super::{Statistics, hit_ratio, json};
-    use crate::engine::{Engine, EngineOptions, StatsReader, StoreStats};
-    use crate::metrics::{CommandIndex, Commands, Metrics, NodeFacts, Process, Rates, Reading};
+    use crabcache_common::metrics::{
+        CommandIndex, Commands, Metrics, NodeFacts, Process, Rates, Reading,
+    };
+    use crabcache_engine::engine::{Engine, EngineOptions, StatsReader, StoreStats};
     use serde_json::Value;
     use std::sync::Arc;
 

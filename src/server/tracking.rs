@@ -3,13 +3,13 @@
 
 use super::Server;
 use super::redirects::Lookup;
-use crate::command::Args;
-use crate::command::parse::number;
-use crate::command::reply::{ReplyWriter, errors};
 use crate::dispatch::Answer;
 use crate::messages::{Target, Tracked, TrackingOptions, Who};
 use crate::worker::{Pause, Session};
 use bytes::Bytes;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::parse::number;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use futures_util::FutureExt;
 
 const NOT_CACHING: &str = "ERR CLIENT CACHING can be called only when the client is in tracking \

@@ -1,11 +1,11 @@
 //! A connection to a client port of the other cluster: TLS, login, and the replies of STANDBY.
 
-use crate::config::{self, Text, host_of};
 use crate::limits::standby::{CALL_MS_MAX, LINE_BYTES_MAX, REPLY_BYTES_MAX};
-use crate::resp::write_command;
-use crate::security::{PemFile, TrustedCas, crypto_provider, outgoing_config};
 use bytes::{Buf, Bytes, BytesMut};
 use cluster::features::OLDEST_PEER_RELEASE;
+use crabcache_common::config::{self, Text, host_of};
+use crabcache_common::security::{PemFile, TrustedCas, crypto_provider, outgoing_config};
+use crabcache_protocol::resp::write_command;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;

@@ -2,14 +2,11 @@
 //! stream of messages. It produces them only on request, so a stalled standby costs little memory.
 
 use super::{Reader, Standby, Subscribed, explain, now};
-use crate::clock;
 use crate::dispatch::ClusterView;
-use crate::engine::{Engine, GroupState, WalkChunk, WalkId, WalkStep};
 use crate::limits::standby::{
     COPIES_MAX, COPY_CPU_PART, COPY_MARGIN_PART, COPY_PART_BYTES, COPY_WINDOW_MS, FEED_IDLE_MS_MAX,
     FEEDS_MAX, REPLY_BYTES,
 };
-use crate::wal::snapshot::chunk;
 use crate::worker::Client;
 use bytes::Bytes;
 use cluster::control::Position;
@@ -20,6 +17,9 @@ use cluster::slot::Group;
 use cluster::standby::wire::{Message, Request};
 use cluster::standby::{Cursor, Head, Held, Next, Side, Step, Subscription};
 use cluster::time::Millis;
+use crabcache_common::clock;
+use crabcache_engine::engine::{Engine, GroupState, WalkChunk, WalkId, WalkStep};
+use crabcache_wal::wal::snapshot::chunk;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -2,10 +2,7 @@
 //! A link sends STANDBY READ at intervals without waiting for replies, and applies what arrives.
 
 use super::{Connection, LinkError, Reader, Standby, Subscribed, now};
-use crate::clock;
-use crate::command::Time;
 use crate::dispatch::Wakeup;
-use crate::engine::StepError;
 use crate::limits::standby::{
     BACKPRESSURE_POLL_MS, BULK_INTERVAL_MS, BUSY_INTERVAL_MS, FULL_RETRY_MS, IDLE_AFTER_MS,
     IDLE_INTERVAL_MS, MESSAGE_BYTES_MAX, MOVED_RETRY_MS, RECONNECT_MS, REPLY_BYTES, REQUESTS_MAX,
@@ -18,6 +15,9 @@ use cluster::slot::Group;
 use cluster::standby::wire::{Message, Request};
 use cluster::standby::{LINK_VERSION, Pairing, Side, Step};
 use cluster::time::Millis;
+use crabcache_common::clock;
+use crabcache_engine::engine::StepError;
+use crabcache_protocol::command::Time;
 use serde_json::json;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};

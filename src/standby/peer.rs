@@ -1,17 +1,17 @@
 //! What the two clusters tell each other about their roles, and the task that watches the other.
 
 use super::{Connection, LinkError, Standby, now};
-use crate::config::{self, host_and_port};
 use crate::dispatch::ClusterView;
 use crate::limits::standby::{
     ACTIVE_POLL_MS, MOVED_RETRY_MS, REPORTED_STATE_MS_MAX, STANDBY_POLL_MS,
 };
-use crate::metrics::StandbyFacts;
 use cluster::control::HistoryId;
 use cluster::features::{OLDEST_PEER_PROTOCOL, OLDEST_PEER_RELEASE};
 use cluster::slot::Group;
 use cluster::standby::{Change, LINK_VERSION, Pairing, Reaction, Refusal, Role, Side};
 use cluster::time::Millis;
+use crabcache_common::config::{self, host_and_port};
+use crabcache_common::metrics::StandbyFacts;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;

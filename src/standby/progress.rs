@@ -1,11 +1,11 @@
 //! How far each group that a node leads has come: on a standby by what it has applied, and on the
 //! active cluster by what it has sent. Pure.
 
-use crate::metrics::{StandbyFacts, StandbyGroups};
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
 use cluster::standby::{Cursor, Pairing, Role, Upstream};
 use cluster::time::Millis;
+use crabcache_common::metrics::{StandbyFacts, StandbyGroups};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Debug)]

@@ -2,11 +2,11 @@
 //! long, and disconnects its clients when writes no longer belong here.
 
 use super::Standby;
-use crate::command::session::SessionOp;
-use crate::command::spec;
 use crate::limits::standby::RECONNECT_MS;
 use crate::limits::{DEMOTED_CLOSE_MS, ROLE_CHECK_MS};
 use cluster::standby::{Pairing, Role};
+use crabcache_protocol::command::session::SessionOp;
+use crabcache_protocol::command::spec;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;

@@ -2,11 +2,11 @@
 //! its root span from the Raft state, so no context has to be sent.
 
 use super::{Span, SpanKind, TraceContext, Tracer};
-use crate::clock;
 use cluster::control::{ControlState, GroupConfig};
 use cluster::node::NodeId;
 use cluster::published::Published;
 use cluster::slot::Group;
+use crabcache_common::clock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128;

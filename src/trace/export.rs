@@ -3,16 +3,16 @@
 
 use super::otlp::{self, KeyValue, Value};
 use super::{Sink, Tracer};
-use crate::clock;
-use crate::config::{self, machine, without_brackets};
 use crate::limits::trace::{
     EXPORT_DELAY_MS, EXPORT_MS_MAX, EXPORT_SPANS_MAX, QUEUE_SPANS_MAX, RETRIES_MAX, RETRY_MS,
     RETRY_MS_MAX, SHUTDOWN_MS_MAX, WARNING_MS_MIN,
 };
-use crate::security::{TrustedCas, outgoing_config};
 use axum::body::Body;
 use bytes::Bytes;
 use cluster::node::NodeId;
+use crabcache_common::clock;
+use crabcache_common::config::{self, machine, without_brackets};
+use crabcache_common::security::{TrustedCas, outgoing_config};
 use hyper::http::response::Parts;
 use hyper::{HeaderMap, Request, Uri, header};
 use hyper_util::rt::TokioIo;

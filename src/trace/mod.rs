@@ -9,7 +9,7 @@ pub use cluster_spans::ClusterSpans;
 pub use context::TraceContext;
 pub use export::Exporter;
 
-use crate::clock;
+use crabcache_common::clock;
 use otlp::{KeyValue, Value};
 use parking_lot::Mutex;
 use std::collections::HashMap;

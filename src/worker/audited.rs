@@ -3,8 +3,8 @@
 
 use super::{Later, Session, Shared};
 use crate::audit::{Event, Kind, OK, Via};
-use crate::command::spec::Spec;
 use crate::dispatch::{Dispatch, audited_name, is_flush, outcome_of};
+use crabcache_protocol::command::spec::Spec;
 use futures_util::StreamExt;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 //! node's number. They stay below 2^31 for a node's first two million connections, and below 2^53,
 //! the limit of JavaScript and Lua, for more than 10^12.
 
-use crate::clock;
 use cluster::node::NodeId;
+use crabcache_common::clock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The distance between two IDs of a node in a cluster.

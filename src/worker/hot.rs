@@ -3,14 +3,14 @@
 
 pub(crate) mod recording;
 
-use crate::command::Args;
 use crate::dispatch::{Elsewhere, Plan};
 use crate::limits::board::{
     HOT_EVERY, HOT_GLANCE_NANOS, HOT_HALF_NANOS, HOT_KEY_BYTES_MAX, HOT_KEYS_MAX, HOT_NANOS,
     HOT_PART_MAX, HOT_SAMPLES_MIN,
 };
-use crate::resp::Scope;
 use cluster::slot::{GROUPS, Group};
+use crabcache_protocol::command::Args;
+use crabcache_protocol::resp::Scope;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 

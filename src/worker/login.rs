@@ -1,8 +1,10 @@
 //! The user of a connection: how it logs in, and how it follows changes of the users.
 
 use super::{Client, Session, Shared};
-use crate::acl::{Acl, ConnectionPermit, Deleted, TooManyConnections, User, UserId, UserIdCell};
 use crate::audit::{Event, Kind, OK, Via};
+use crabcache_common::acl::{
+    Acl, ConnectionPermit, Deleted, TooManyConnections, User, UserId, UserIdCell,
+};
 use parking_lot::Mutex;
 use std::num::NonZeroU32;
 use std::sync::Arc;

@@ -55,25 +55,26 @@ pub use slowlog::{SlowEntry, SlowRoute, Slowlog};
 pub(crate) use stream_clients::StreamClient;
 pub use survivors::Survivors;
 
-use crate::clock;
-use crate::command::Value;
 use crate::dispatch::{Entrance, NodeContext, WorkerParts};
-use crate::engine::ClientTable;
 use crate::guard::{Guard, LogLimiter};
-use crate::insight::{Insight, OtherMemory};
 use crate::limits;
 use crate::messages::streams::Streams;
 use crate::messages::{Kind, Receivers};
-use crate::metrics::WorkerMetrics;
-use crate::resp::Output;
 use crate::script::{Lateness, Runner};
-use crate::security::Certificates;
 use crate::spare::Spare;
 use bytes::Bytes;
 use connection::accept;
 use connection::gate::Gate;
 use connection::listener::Acceptor;
 use connection::socket::is_delivered;
+use crabcache_common::clock;
+use crabcache_common::insight::{Insight, OtherMemory};
+use crabcache_common::metrics::WorkerMetrics;
+use crabcache_common::security::Certificates;
+use crabcache_engine::engine::ClientTable;
+use crabcache_protocol::command::Value;
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
+use crabcache_protocol::resp::Output;
 use pipeline::batch::Tools;
 use pipeline::request::{ForwardRequest, SpareRequests};
 use scheduler::connections::Connections;
@@ -158,8 +159,7 @@ impl Shared {
         if kind == Kind::Channel {
             self.streams.record(channel, value.bytes());
         }
-        let is_large =
-            matches!(value, Value::Slice(bytes) if bytes.len() > limits::SHARED_VALUE_BYTES_MIN);
+        let is_large = matches!(value, Value::Slice(bytes) if bytes.len() > SHARED_VALUE_BYTES_MIN);
         let large = is_large.then(|| self.counted_copy(value.bytes())).flatten();
         self.channels.publish(kind, channel, large.as_ref().map_or(value, Value::Shared))
     }

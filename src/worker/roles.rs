@@ -6,12 +6,12 @@
 
 use super::Shared;
 use super::clients::Client;
-use crate::clock;
 use crate::dispatch::{ClusterView, Entrance, Shedding};
 use crate::limits::{DEMOTED_CLOSE_MS, ROLE_CHECK_MS, SWEEP_MS};
 use cluster::database::Database;
 use cluster::node::NodeId;
 use cluster::slot::Group;
+use crabcache_common::clock;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};

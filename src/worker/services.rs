@@ -3,8 +3,6 @@
 use super::admin::{ClusterAdmin, Librarian};
 use crate::dispatch::{Caller, DirectReplies, Registration, RemoteWait, RequestTag};
 use crate::messages::{Kind, Subscribers, Survey};
-use crate::peer::Lanes;
-use crate::resp::Forwarding;
 use bytes::Bytes;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
@@ -12,6 +10,8 @@ use cluster::node::NodeId;
 use cluster::record::Seq;
 use cluster::replication::{Lag, Shortage};
 use cluster::slot::Group;
+use crabcache_control::peer::Lanes;
+use crabcache_protocol::resp::Forwarding;
 use futures_util::Stream;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -120,7 +120,7 @@ pub trait Copies: Send + Sync {
     fn copies(&self, group: Group, seq: Seq) -> u32;
 
     /// Whether another node has taken over any of these groups since this time of
-    /// [`crate::clock::monotonic_nanos`], so that recent writes may be lost.
+    /// [`crabcache_common::clock::monotonic_nanos`], so that recent writes may be lost.
     fn took(&self, groups: &GroupSet, since_nanos: u64) -> bool;
 
     /// How far other nodes are behind with replicas of this node's groups, and the total number of

@@ -10,9 +10,9 @@ use super::Shared;
 use super::clients::Client;
 use super::pipeline::pause::Pause;
 use super::session::Session;
-use crate::command::spec::{self, Flag};
 use crate::dispatch::{NodeFlags, Shedding};
 use crate::limits::{SHED_GRACE_MS, SHED_STAGE_MS_MAX, SHED_STEP_MS};
+use crabcache_protocol::command::spec::{self, Flag};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 

@@ -2,9 +2,10 @@
 //! clock.
 
 use super::Client;
-use crate::command::Time;
 use crate::limits;
 use cluster::node::NodeId;
+use crabcache_common::limits::SLOWLOG_LEN_MAX;
+use crabcache_protocol::command::Time;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 
@@ -118,7 +119,7 @@ impl Slowlog {
 
 impl Inner {
     fn trim(&mut self) {
-        let len_max = self.len_max.min(limits::SLOWLOG_LEN_MAX);
+        let len_max = self.len_max.min(SLOWLOG_LEN_MAX);
         self.entries.truncate(len_max);
     }
 }
@@ -145,7 +146,7 @@ fn shortened_word(word: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::{SlowEntry, Slowlog, shortened};
-    use crate::command::{Arg, Args, Time};
+    use crabcache_protocol::command::{Arg, Args, Time};
 
     fn entry(micros: u64) -> SlowEntry {
         SlowEntry::new(None, Time(1000), micros * 1000, Vec::new())

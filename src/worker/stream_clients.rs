@@ -2,10 +2,10 @@
 
 use super::clients::{Entry, Opening};
 use super::{RemoteClient, Shared};
-use crate::acl::User;
-use crate::clock;
-use crate::command::spec::{self, CommandId};
 use crate::guard::AddressRefusal;
+use crabcache_common::acl::User;
+use crabcache_common::clock;
+use crabcache_protocol::command::spec::{self, CommandId};
 use std::sync::Arc;
 
 const SUBSCRIBE: CommandId = spec::id_of("subscribe");

@@ -5,7 +5,7 @@
 
 use super::Shared;
 use super::clients::Client;
-use crate::clock;
+use crabcache_common::clock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

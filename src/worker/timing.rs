@@ -8,10 +8,10 @@ use super::Worker;
 use super::clients::Client;
 use super::meter::Meter;
 use super::pipeline::pause::{Next, Pause};
-use crate::clock;
 use crate::limits::LONG_WAIT_MS;
-use crate::metrics::Failure;
 use cluster::database::Database;
+use crabcache_common::clock;
+use crabcache_common::metrics::Failure;
 
 /// The commands whose replies a client is waiting for. Valid while [`Client::is_timed`].
 #[derive(Debug, Default)]

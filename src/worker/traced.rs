@@ -1,11 +1,11 @@
 //! Spans of a client's commands: those after CLIENT TRACE, slow ones and forwarded ones.
 
 use super::{Client, Later, Session, Shared};
-use crate::clock;
-use crate::command::spec::Spec;
 use crate::dispatch::Caller;
-use crate::resp::{Forwarding, outcomes};
 use crate::trace::{Span, SpanKind, TraceContext};
+use crabcache_common::clock;
+use crabcache_protocol::command::spec::Spec;
+use crabcache_protocol::resp::{Forwarding, outcomes};
 use futures_util::StreamExt;
 
 impl Client {

@@ -5,8 +5,8 @@ use crate::cluster_desk;
 
 use cluster::control::ControlCommand;
 use cluster_desk::{Desk, registration};
-use crabcache::config::{Config, Secret};
-use crabcache::security::{Authority, check_listeners};
+use crabcache_common::config::{Config, Secret};
+use crabcache_common::security::{Authority, check_listeners};
 use std::path::{Path, PathBuf};
 
 /// A cluster with an authority, and a place for new nodes.

@@ -8,7 +8,7 @@ use cluster::control::{Change, ControlCommand, GroupChange, Outcome};
 use cluster::node::{ClusterId, Phase};
 use cluster::slot::Group;
 use cluster_desk::{Desk, node, registration};
-use crabcache::security::{Authority, JoinToken};
+use crabcache_common::security::{Authority, JoinToken};
 use socket2::{Domain, Socket, Type};
 use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr};

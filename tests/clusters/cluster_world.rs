@@ -10,11 +10,11 @@ use cluster::published::Published;
 use cluster::record::Epoch;
 use cluster::slot::{GROUPS, Group};
 use cluster::topology::{Holders, Topology};
-use crabcache::config::Config;
 use crabcache::dispatch::{ClusterView, Lease, ViewParts};
 use crabcache::node::{self, Environment};
-use crabcache::wal::files::{Files, SystemFiles};
 use crabcache::worker::Shared;
+use crabcache_common::config::Config;
+use crabcache_wal::wal::files::{Files, SystemFiles};
 use std::cell::Cell;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, mpsc};
@@ -158,7 +158,7 @@ impl Local {
     /// As the cluster knows it.
     fn member(&self) -> Node {
         let listeners = self.config.listeners(true);
-        let address = |(listener, bound): (&crabcache::config::Listener, &SocketAddr)| {
+        let address = |(listener, bound): (&crabcache_common::config::Listener, &SocketAddr)| {
             listener.registered(bound.port())
         };
         Node {

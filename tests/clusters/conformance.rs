@@ -7,8 +7,8 @@
 
 use crate::cluster_world::{Value, World, ask, reply};
 use crate::links::{Link, PLAIN, Transport, link};
-use crabcache::metrics::{Failure, Outcomes};
-use crabcache::wal::files::{Files, StuckFiles, SystemFiles};
+use crabcache_common::metrics::{Failure, Outcomes};
+use crabcache_wal::wal::files::{Files, StuckFiles, SystemFiles};
 use serde_json::json;
 use std::sync::Arc;
 use tempfile::TempDir;

@@ -4,8 +4,8 @@
 use crate::cluster_world::{SHORT_WAIT_MS, Value, World, ask, reply, with_short_wait};
 use crate::links::{HIGH, LOW, linked};
 use cluster::slot::{GROUPS, Group, Slot};
-use crabcache::clock::monotonic_nanos;
 use crabcache::limits::FORWARD_FRAME_BYTES_MAX;
+use crabcache_common::clock::monotonic_nanos;
 use std::collections::BTreeSet;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use cluster::slot::{GROUPS, Slot};
 use crabcache::dispatch::Caller;
 use crabcache::limits::FORWARD_REPLY_BYTES_MAX;
-use crabcache::resp::Forwarding;
 use crabcache::worker::{Forwarder, Later};
+use crabcache_protocol::resp::Forwarding;
 use futures_util::stream;
 use testkit::{Client, eventually};
 

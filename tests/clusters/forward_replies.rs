@@ -1,7 +1,7 @@
 //! A forwarded reply is built whole on the node of its keys, so it may repeat only so many bytes.
 
 use crate::links::{HIGH, LOW, linked};
-use crabcache::command::reply::errors::{COSTLY_PATTERN, LONG_TRANSACTION, MANY_REPEATS};
+use crabcache_protocol::command::reply::errors::{COSTLY_PATTERN, LONG_TRANSACTION, MANY_REPEATS};
 use testkit::resp;
 
 #[test]

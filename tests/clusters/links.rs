@@ -8,13 +8,13 @@ use cluster::node::NodeId;
 use crabcache::dispatch::{Caller, NodeContext, Origin};
 use crabcache::forward::{ClusterAccess, Executed, ForwardServer, REQUEST_CHANNEL};
 use crabcache::node;
-use crabcache::peer::{
+use crabcache::worker::Shared;
+use crabcache_common::security::{Authority, Peer};
+use crabcache_control::peer::{
     Address, Answer, Channel, ChannelHandler, Driver, Endpoint, EndpointOptions, Handler, Lanes,
     Plane, Receiver,
 };
-use crabcache::resp::outcomes;
-use crabcache::security::{Authority, Peer};
-use crabcache::worker::Shared;
+use crabcache_protocol::resp::outcomes;
 use futures_util::future::BoxFuture;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

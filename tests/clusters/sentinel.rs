@@ -1,8 +1,8 @@
 //! The standalone and Sentinel ports.
 
 use crate::cluster_world::World;
-use crabcache::config::Config;
 use crabcache::node::{Environment, run_with};
+use crabcache_common::config::Config;
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use cluster::node::NodeId;
-use crabcache::peer::{Answer, Endpoint, EndpointOptions, Handler, Plane, Receiver};
-use crabcache::security::{Authority, Identity, Peer, Rotation, RotationStage, ephemeral_ca};
+use crabcache_common::security::{
+    Authority, Identity, Peer, Rotation, RotationStage, ephemeral_ca,
+};
+use crabcache_control::peer::{Answer, Endpoint, EndpointOptions, Handler, Plane, Receiver};
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};

@@ -2,7 +2,7 @@
 
 use ::redis::cluster::ClusterClient;
 use ::redis::{ClientTlsConfig, Commands, TlsCertificates};
-use crabcache::config::Config;
+use crabcache_common::config::Config;
 use std::fs;
 use std::path::Path;
 use std::process::Command;

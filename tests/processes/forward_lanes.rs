@@ -1,6 +1,6 @@
 //! Forwarding between real nodes, whose workers send and execute the commands themselves.
 
-use crabcache::clock::boot_millis;
+use crabcache_common::clock::boot_millis;
 use std::thread;
 use testkit::nodes::{Nodes, answered};
 use testkit::{Client, eventually, resp};

@@ -1,8 +1,8 @@
 //! A node of a cluster stays alive for others while any long command holds its shards.
 
-use crabcache::clock::monotonic_nanos;
-use crabcache::config::Config;
 use crabcache::node::{Environment, run_with};
+use crabcache_common::clock::monotonic_nanos;
+use crabcache_common::config::Config;
 use std::sync::mpsc;
 use std::thread;
 use testkit::eventually;

@@ -2,8 +2,8 @@
 //! repeat a command only if their connection closed before its reply. So every job must arrive
 //! exactly once.
 
-use crabcache::clock::monotonic_nanos;
 use crabcache::limits::SHED_IDLE_MS;
+use crabcache_common::clock::monotonic_nanos;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::sync::Mutex;

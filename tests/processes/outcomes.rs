@@ -1,7 +1,7 @@
 //! What a node reports about its clients when it forwards them to a synchronous database.
 
-use crabcache::clock;
-use crabcache::metrics::Failure;
+use crabcache_common::clock;
+use crabcache_common::metrics::Failure;
 use testkit::dashboard::Browser;
 use testkit::database_scenarios::check;
 use testkit::disk::Disk;

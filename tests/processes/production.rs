@@ -4,9 +4,9 @@
 mod certificates;
 
 use ::redis::{Commands, Connection, RedisResult, TlsCertificates};
-use crabcache::config::shared::{self, StoredCopy};
-use crabcache::config::{Config, KEYS, Key, Setting, machine};
-use crabcache::security::check_listeners;
+use crabcache_common::config::shared::{self, StoredCopy};
+use crabcache_common::config::{Config, KEYS, Key, Setting, machine};
+use crabcache_common::security::check_listeners;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;

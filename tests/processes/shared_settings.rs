@@ -1,6 +1,6 @@
 //! `crabcache cluster config` with the settings that all nodes share.
 
-use crabcache::config::{KEYS, Scope};
+use crabcache_common::config::{KEYS, Scope};
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, TcpStream};
 use testkit::acl::{ask, ok};

@@ -4,8 +4,8 @@
 //! The commands are built from their documented arguments, and not from the key specifications that
 //! the check uses.
 
-use crabcache::command::spec::docs::Kind;
-use crabcache::command::spec::{self, Argument, Spec};
+use crabcache_protocol::command::spec::docs::Kind;
+use crabcache_protocol::command::spec::{self, Argument, Spec};
 use std::net::{Ipv4Addr, TcpStream};
 use testkit::acl::{as_user, ask, call, next, ok};
 use testkit::nodes::Nodes;

@@ -3,8 +3,8 @@
 
 use cluster::features::{OLDEST_PEER_PROTOCOL, PROTOCOLS, SEARCH_PROTOCOL};
 use cluster::node::Protocols;
-use crabcache::config::Config;
 use crabcache::node::{Environment, NodeError, run_with};
+use crabcache_common::config::Config;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::thread::{self, JoinHandle};

@@ -1,8 +1,8 @@
 //! `crabcache backup` and `restore` as an operator sees them: a copy of a node that is written to
 //! meanwhile is whole and comes back; a copy with any damage is refused.
 
-use crabcache::clock::random_u64;
-use crabcache::wal::backup::verify;
+use crabcache_common::clock::random_u64;
+use crabcache_wal::wal::backup::verify;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::Arc;

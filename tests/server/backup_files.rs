@@ -1,7 +1,7 @@
 //! Where backups go and what they hold besides keys: pipes, `--keep`, permissions and the metric.
 
 use crate::import::proxy::{Action, proxy};
-use crabcache::wal::backup::verify;
+use crabcache_wal::wal::backup::verify;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::{PermissionsExt, symlink};

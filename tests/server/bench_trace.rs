@@ -5,7 +5,7 @@ use crate::bench_server;
 
 use bench_server::{Manners, Server};
 use clap::Parser;
-use crabcache::cli::bench::{BenchOptions, Failure, measure};
+use crabcache_tools::cli::bench::{BenchOptions, Failure, measure};
 use serde_json::Value;
 use std::collections::HashSet;
 use std::fs::{self, File};

@@ -342,7 +342,7 @@ fn trusted_certificate_is_refused_from_a_server_without_its_key() {
     use rustls::sign::{CertifiedKey, SingleCertAndKey};
     use std::sync::Arc;
 
-    let (files, provider) = (Files::new(), Arc::new(crabcache::security::crypto_provider()));
+    let (files, provider) = (Files::new(), Arc::new(crabcache_common::security::crypto_provider()));
     for version in rustls::ALL_VERSIONS {
         let cert = CertificateDer::from_pem_file(files.path("server.crt")).expect("a certificate");
         let key = PrivateKeyDer::from_pem_file(files.path("client.key")).expect("a key");

@@ -1,7 +1,7 @@
 //! The Rust client shares no code with the server, so its list of errors is checked here.
 
-use crabcache::command::error_codes::ERROR_CODES;
 use crabcache_client::CacheError;
+use crabcache_protocol::command::error_codes::ERROR_CODES;
 
 #[test]
 fn rust_client_retries_exactly_the_retryable_codes() {

@@ -1,7 +1,6 @@
 //! `crabcache export`: Redis and Valkey load its files, and it names what they cannot hold.
 
 use crate::backup_files::{mode, run, shell};
-use crate::import::proxy::{Action, proxy};
 use crate::import::restore::gzip;
 use std::fs;
 use std::path::Path;
@@ -112,7 +111,8 @@ fn bad_input_leaves_the_output_alone() {
     fs::write(&bad, whole).expect("space");
     export(&out, "").expect(1, &["--replace"]);
     export(&bad, "--replace").expect(2, &["would overwrite"]);
-    let keys_end = crabcache::wal::backup::verify(&bad, &mut |_| {}).expect("a backup").keys_end;
+    let keys_end =
+        crabcache_wal::wal::backup::verify(&bad, &mut |_| {}).expect("a backup").keys_end;
     for (bytes, reason) in [
         (&whole[..whole.len() - 1], "truncated"),
         (&whole[..keys_end as usize], "truncated"),

@@ -1,9 +1,9 @@
 //! A running node whose disk fails: what it says, what it refuses, what it still has afterwards,
 //! and that it goes on by itself once the disk is well.
 
-use crabcache::config::Config;
 use crabcache::node::{Environment, NodeError, run_with};
-use crabcache::wal::files::{Call, Fault, FaultyFiles, Outcome, StuckFiles, SystemFiles};
+use crabcache_common::config::Config;
+use crabcache_wal::wal::files::{Call, Fault, FaultyFiles, Outcome, StuckFiles, SystemFiles};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;

@@ -2,8 +2,8 @@
 //! snapshot and a log, and a backup. The files of each version were written by the commit that the
 //! table in docs/internals/formats.md names for it.
 
-use crabcache::wal::backup::{Appendix, BackupWriter, verify};
-use crabcache::wal::segment::version_of;
+use crabcache_wal::wal::backup::{Appendix, BackupWriter, verify};
+use crabcache_wal::wal::segment::version_of;
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! The definitions and aliases of search indexes on a single node: their rules and limits, their
 //! file, and what the tools that move data do with them.
 
-use crabcache::wal::{indexes, segment};
+use crabcache_wal::wal::indexes;
 use std::fs;
 use std::path::Path;
 use testkit::import::{Run, migrate};

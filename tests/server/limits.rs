@@ -49,7 +49,7 @@ fn oversized_commands() {
     assert!(more < 100 << 20, "memory follows what is announced");
     // A key has a length too.
     let mut client = node.connect();
-    let most = crabcache::limits::KEY_BYTES_MAX;
+    let most = crabcache_protocol::limits::KEY_BYTES_MAX;
     let refused = format!("-ERR key is too long: the limit is {most} bytes\r\n");
     client.check(&["GET", &"k".repeat(most + 1)], &refused);
     client.check(&["GET", &"k".repeat(most)], "$-1\r\n");

@@ -1,7 +1,7 @@
 //! Holds findings, playbooks, alerts and metrics together: each finding has a playbook and an alert
 //! as urgent as itself, each alert has a playbook, and alerts and charts use metrics that exist.
 
-use crabcache::vitals::{CODES, Level};
+use crabcache_common::vitals::{CODES, Level};
 use std::collections::BTreeSet;
 
 const PLAYBOOKS: &str = concat!(

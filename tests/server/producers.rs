@@ -1,8 +1,7 @@
 //! The idempotent producers of streams in files, and on their way from and to Redis.
 
 use crate::backup_files::run;
-use crate::import::proxy::{Action, proxy};
-use crabcache::wal::segment::version_of;
+use crabcache_wal::wal::segment::version_of;
 use std::fs;
 use std::path::Path;
 use testkit::import::{Connection, migrate, noise, start_node};

@@ -1,6 +1,6 @@
 //! Rate limits of users and addresses, and connection limits of users.
 
-use crabcache::clock::monotonic_nanos;
+use crabcache_common::clock::monotonic_nanos;
 use std::net::{Ipv4Addr, TcpStream};
 use testkit::acl::{as_user, ask, call, next, ok};
 use testkit::certificates::Pki;

@@ -146,7 +146,7 @@ fn a_dump_is_restored_here_and_there() {
 
 fn bytes_of(words: &[&[u8]]) -> Vec<u8> {
     let mut out = Vec::new();
-    crabcache::resp::write_command(words.iter().copied(), &mut out);
+    crabcache_protocol::resp::write_command(words.iter().copied(), &mut out);
     out
 }
 

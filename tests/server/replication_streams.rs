@@ -11,14 +11,15 @@ use cluster::node::{Addresses, ClusterId, Incarnation, Member, Registration};
 use cluster::record::frame::FrameWriter;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
 use cluster::slot::{Group, Slot};
-use crabcache::clock;
-use crabcache::command::parse::{Action, Request, parse};
-use crabcache::command::reply::{Reply, ReplyBuilder};
-use crabcache::command::{Arg, Args};
-use crabcache::engine::{Engine, EngineOptions};
-use crabcache::peer::{Receiver, Sender};
-use crabcache::replication::{Followers, Replicator, ReplicatorOptions, World};
-use crabcache::security::Authority;
+use crabcache::replication::{Replicator, ReplicatorOptions};
+use crabcache_common::clock;
+use crabcache_common::security::Authority;
+use crabcache_control::peer::{Receiver, Sender};
+use crabcache_engine::engine::{Engine, EngineOptions};
+use crabcache_protocol::command::parse::{Action, Request, parse};
+use crabcache_protocol::command::reply::{Reply, ReplyBuilder};
+use crabcache_protocol::command::{Arg, Args};
+use crabcache_replication::replication::{Followers, World};
 use peer_world::{LONG, Node, any_port, id, run};
 use std::net::UdpSocket;
 use std::sync::Arc;
@@ -72,7 +73,7 @@ fn replicator_with(
         on_copied: Box::new(|| ()),
         calls: Arc::new(|_, _, _| Box::pin(async { None })),
         on_endpoint: Box::new(drop),
-        standby: Arc::new(crabcache::replication::StandbyBacklog::new(0)),
+        standby: Arc::new(crabcache_replication::replication::StandbyBacklog::new(0)),
         backlog_bytes: 1 << 20,
         damaged: GroupSet::default(),
         followers: Arc::default(),

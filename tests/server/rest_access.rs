@@ -102,10 +102,12 @@ fn foreign_web_pages_are_refused() {
 #[test]
 fn a_protected_node_needs_a_password_beyond_loopback() {
     let sets = ["api.port=8000", "api.bind=192.0.2.1"].map(String::from);
-    let config = crabcache::config::Config::load(None, std::iter::empty(), &sets).expect("valid");
-    let refusal = crabcache::security::check_listeners(&config, false).expect_err("no password");
+    let config =
+        crabcache_common::config::Config::load(None, std::iter::empty(), &sets).expect("valid");
+    let refusal =
+        crabcache_common::security::check_listeners(&config, false).expect_err("no password");
     assert!(refusal.contains("192.0.2.1"), "{refusal}");
-    assert!(crabcache::security::requires_password(&config, false));
+    assert!(crabcache_common::security::requires_password(&config, false));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Files of the log that somebody has taken away: a start says which, and loses nothing silently.
 
-use crabcache::wal::recovery::repair::{Repair, repair};
-use crabcache::wal::recovery::verify;
+use crabcache_wal::wal::recovery::repair::{Repair, repair};
+use crabcache_wal::wal::recovery::verify;
 use std::path::{Path, PathBuf};
 use testkit::Node;
 

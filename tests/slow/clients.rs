@@ -4,7 +4,7 @@
 use crate::redis_rs;
 
 use cluster::slot::Slot;
-use crabcache::clock::monotonic_nanos;
+use crabcache_common::clock::monotonic_nanos;
 use redis::ProtocolVersion;
 use redis_rs::{Busy, Seen};
 use serde_json::Value;

@@ -1,7 +1,7 @@
 //! `crabcache migrate --follow` from real Redis and Valkey servers.
 
 use crate::rollback::{Contents, assert_equal, contents};
-use crabcache::clock;
+use crabcache_common::clock;
 use std::time::Duration;
 use testkit::dataset::LIBRARY;
 use testkit::import::{Connection, migrate, start_node};

@@ -4,7 +4,7 @@
 use crate::follow::{DISKLESS, Follow};
 use crate::follow_source::{has_run, replica_of};
 use crate::rollback::{assert_equal, contents};
-use crabcache::clock;
+use crabcache_common::clock;
 use testkit::import::{Connection, migrate, noise, start_node};
 use testkit::{Redis, eventually};
 

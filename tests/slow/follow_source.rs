@@ -492,13 +492,13 @@ fn write_just_before_the_expiry_time_is_not_read_again() {
     follow.until(&["in sync"]);
     let mut was_late = false;
     for n in 1..=3 {
-        let sent_ms = crabcache::clock::boot_millis();
+        let sent_ms = crabcache_common::clock::boot_millis();
         source.run(["MULTI", "RPUSH l a", "PEXPIRE l 240", "RPUSH l b", "PERSIST l", "EXEC"]);
         eventually("the write", || {
             target.get::<u64>("LLEN l") == 2 * n && target.get::<i64>("TTL l") == -1
         });
         // On a busy machine, the key can really expire on the target.
-        was_late |= crabcache::clock::boot_millis() - sent_ms >= 200;
+        was_late |= crabcache_common::clock::boot_millis() - sent_ms >= 200;
     }
     follow.finish();
     assert!(was_late || !has_run(&mut source, "dump"));

@@ -2,7 +2,7 @@
 //! count for eviction. Three real nodes, each with a copy of everything.
 
 use crate::slow_links::relay_between;
-use crabcache::clock::monotonic_nanos;
+use crabcache_common::clock::monotonic_nanos;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use testkit::nodes::Nodes;

@@ -1,7 +1,7 @@
 //! Nodes that are far from each other, or reach each other badly. Real nodes as processes, and a
 //! relay between them.
 
-use crabcache::clock::monotonic_nanos;
+use crabcache_common::clock::monotonic_nanos;
 use jepsen::relay::{Conditions, LOCALHOST_ALIAS, Relay};
 use std::net::{Ipv4Addr, SocketAddr};
 use testkit::eventually;

@@ -170,7 +170,7 @@ fn single_node_reports_a_stall_and_keeps_accepting_writes() {
 #[cfg(feature = "scripts")]
 fn script_delays_neither_the_log_nor_the_replicas_of_other_databases() {
     use crate::long_scripts::{ON_ALL_SHARDS, begin};
-    use crabcache::clock::boot_millis;
+    use crabcache_common::clock::boot_millis;
 
     let (nodes, _disks) = start(&[
         "wal.policy=sync",

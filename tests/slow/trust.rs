@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use cluster::node::NodeId;
-use crabcache::peer::{Answer, Endpoint, EndpointOptions, Handler, Plane, Receiver};
-use crabcache::security::{Authority, Identity, Peer};
+use crabcache_common::security::{Authority, Identity, Peer};
+use crabcache_control::peer::{Answer, Endpoint, EndpointOptions, Handler, Plane, Receiver};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;

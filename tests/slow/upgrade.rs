@@ -5,8 +5,8 @@ mod jobs;
 
 use crate::rollback::{assert_equal, contents};
 use crate::standby::pair::{EAST, Pair, WEST, single};
-use crabcache::config::Config;
 use crabcache::node::Environment;
+use crabcache_common::config::Config;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpStream};

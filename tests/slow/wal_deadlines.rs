@@ -1,7 +1,7 @@
 //! Deadlines while a node reads its log back: what counts is what the log says in the end, not what
 //! the clock makes of a record half-way.
 
-use crabcache::clock;
+use crabcache_common::clock;
 use testkit::{Node, eventually, resp};
 
 const KEYS: usize = 100_000;

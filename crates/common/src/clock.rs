@@ -5,7 +5,7 @@ mod timer;
 
 pub use timer::Timer;
 
-use crate::command::Time;
+use crabcache_protocol::command::Time;
 use std::cell::Cell;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::str::FromStr;
@@ -132,7 +132,6 @@ pub fn thread_nanos() -> u64 {
 }
 
 /// CPU time of another thread of this process in nanoseconds, if it exists. Needs a system call.
-#[doc(hidden)]
 pub fn nanos_of_thread(thread: libc::pid_t) -> Option<u64> {
     // Linux encodes the thread in the number of its clock, as `pthread_getcpuclockid` does.
     try_read(!thread << 3 | 6)

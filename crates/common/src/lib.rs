@@ -13,6 +13,3 @@ pub mod logging;
 pub mod metrics;
 pub mod security;
 pub mod vitals;
-
-use crabcache_engine::engine;
-use crabcache_protocol::command;

@@ -1,12 +1,11 @@
 //! The limits of settings, users and metrics.
-//! The limits of the crates below this one are re-exported.
 
 pub mod acl;
 pub mod api;
 pub mod board;
 pub mod connections;
 
-pub use crabcache_engine::limits::*;
+use crabcache_protocol::limits::KEY_BYTES_MAX;
 
 // Steps of the engine. They are counted, so that none takes long however large a shard is.
 

@@ -5,6 +5,3 @@
 pub mod control;
 pub mod limits;
 pub mod peer;
-
-use crabcache_common::{clock, folder, free_memory, logging, security};
-use crabcache_engine::nonblocking;

@@ -1,10 +1,9 @@
 //! The limits of the control plane and of connections between nodes.
-//! The limits of the crates below this one are re-exported.
 
 pub mod lanes;
 pub mod scale;
 
-pub use crabcache_common::limits::*;
+use crabcache_protocol::limits::VALUE_BYTES_MAX_RELAXED;
 
 // Bounds of the control plane (`control`).
 

@@ -5,5 +5,3 @@
 pub mod engine;
 pub mod limits;
 pub mod nonblocking;
-
-use crabcache_protocol::command;

@@ -1,11 +1,10 @@
 //! The limits of the engine.
-//! The limits of the crates below this one are re-exported.
 
 pub mod commands;
 pub mod insight;
 pub mod scale;
 
-pub use crabcache_protocol::limits::*;
+use crabcache_protocol::limits::{KEY_BYTES_MAX, SHARED_VALUE_BYTES_MIN, VALUE_BYTES_MAX};
 
 // Cost of a single command in the engine.
 

@@ -5,6 +5,3 @@
 pub mod limits;
 mod logging;
 pub mod replication;
-
-use crabcache_engine::engine;
-use crabcache_protocol::command;

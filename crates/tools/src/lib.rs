@@ -4,8 +4,3 @@
 
 pub mod cli;
 pub mod limits;
-
-use crabcache_common::{clock, config, folder, insight, security, vitals};
-use crabcache_engine::engine;
-use crabcache_protocol::{command, resp};
-use crabcache_wal::wal;

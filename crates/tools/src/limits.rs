@@ -1,9 +1,8 @@
 //! The limits of the command-line tools.
-//! The limits of the crates below this one are re-exported.
 
 pub mod operators;
 
-pub use crabcache_wal::limits::*;
+use crabcache_protocol::limits::VALUE_BYTES_MAX;
 
 // `crabcache bench`, the load generator.
 

@@ -51,7 +51,6 @@ impl Collection {
     }
 
     /// A collection with these elements, as if each had been added by an [`Edit::Put`].
-    #[doc(hidden)]
     pub fn from_elements(kind: Kind, elements: &[&[u8]], seed: u64) -> Collection {
         let mut new = Collection::new(kind, seed);
         new.put_all(elements, seed);
@@ -64,7 +63,6 @@ impl Collection {
     }
 
     /// Applies encoded edits, which were checked. The hint is for the first one.
-    #[doc(hidden)]
     pub fn apply_all(&mut self, edits: &[u8], mut hint: Hint, seed: u64) {
         let kind = self.view().kind();
         match many_puts(kind, edits) {

@@ -71,7 +71,6 @@ impl<'a> Elements<'a> {
 pub struct EditsError;
 
 /// Where the element of an edit is, if that is known from a search.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Hint(pub(crate) Option<Found>);
 
@@ -134,7 +133,6 @@ impl Edits {
 
     /// Like [`View::find`], and saves the first change a second search. That change must be for the
     /// name that was searched last, and the collection must not change before it is applied.
-    #[doc(hidden)]
     #[inline]
     pub fn find<'a>(&mut self, view: View<'a>, name: &[u8]) -> Option<&'a [u8]> {
         if !self.is_empty() {
@@ -146,7 +144,6 @@ impl Edits {
     }
 
     /// The hint for the first change.
-    #[doc(hidden)]
     pub fn hint(&self) -> &Hint {
         &self.hint
     }
@@ -243,7 +240,6 @@ pub fn decode<'a>(kind: Kind, bytes: &mut &'a [u8]) -> Result<Option<Edit<'a>>, 
 }
 
 /// Calls `act` for each of some encoded changes, which were checked.
-#[doc(hidden)]
 #[inline]
 pub fn each_edit<'a>(kind: Kind, mut edits: &'a [u8], mut act: impl FnMut(&Edit<'a>)) {
     while let Ok(Some(edit)) = decode(kind, &mut edits) {

@@ -144,7 +144,6 @@ impl Large {
     }
 
     /// Applies one change, without a search if the hint has the position of its element.
-    #[doc(hidden)]
     pub fn apply_with(&mut self, edit: &Edit<'_>, hint: Hint) {
         match (&mut self.form, *edit) {
             (Form::Buffer(document), Edit::Text(_)) => Arc::make_mut(document).apply(edit),
@@ -242,7 +241,6 @@ impl Large {
 
     /// Passes its allocations to the compactor, from the cursor on. If the step ends first, it
     /// breaks with the cursor for the next one. Its elements and its size do not change.
-    #[doc(hidden)]
     pub fn compact(&mut self, from: Cursor, compactor: &mut Compactor) -> ControlFlow<Cursor> {
         let deadlines = self.deadlines.sequence_mut();
         if from == Cursor::default() {

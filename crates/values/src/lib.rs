@@ -16,15 +16,12 @@ mod text;
 mod view;
 
 pub use collection::Collection;
-#[doc(hidden)]
 pub use compaction::{Census, Compactor, Cursor};
-#[doc(hidden)]
 pub use edits::each_edit;
 pub use edits::{Edit, Edits, EditsError, Hint, decode};
 pub use element::{Field, Member, field, member, score_bytes};
 pub use large::Large;
 pub use limits::{PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX};
-#[doc(hidden)]
 pub use rewrite::edit_run;
 pub use run::Packed;
 pub use text::Replacements;

@@ -102,7 +102,6 @@ fn skip(elements: &[u8], from: usize, count: usize) -> usize {
 /// Applies an edit to the run in the first `used` bytes of `buffer`, and returns its new size. It
 /// changes nothing and returns `None` unless that size is one of `sizes`, which must fit into the
 /// buffer, and the result is a small collection with elements. It never changes a document.
-#[doc(hidden)]
 #[inline]
 pub fn edit_run(
     kind: Kind,

@@ -4,7 +4,3 @@
 
 pub mod limits;
 pub mod wal;
-
-use crabcache_common::{clock, config, folder, free_memory, logging, metrics};
-use crabcache_engine::engine;
-use crabcache_protocol::command;

@@ -1,9 +1,8 @@
 //! The limits of the log, snapshots, recovery and backups.
-//! The limits of the crates below this one are re-exported.
 
 pub mod sync;
 
-pub use crabcache_common::limits::*;
+use crabcache_common::limits::WAL_SEGMENT_BYTES_MIN;
 
 // Files of the log (`wal`).
 

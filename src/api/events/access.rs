@@ -1,16 +1,16 @@
 //! The rights of a stream's user. A stream has no connection to a worker that could enforce them.
 
-use crate::acl::{self, User, UserId};
 use crate::api::auth::login_required;
 use crate::api::problem::Problem;
 use crate::api::reply::Commands;
 use crate::api::request::Request;
-use crate::command::spec::{self, CommandId};
-use crate::command::{Arg, Args};
 use crate::worker::Shared;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use cluster::database::{Database, Numbering};
+use crabcache_common::acl::{self, User, UserId};
+use crabcache_protocol::command::spec::{self, CommandId};
+use crabcache_protocol::command::{Arg, Args};
 use std::sync::Arc;
 
 const PUBLISH: CommandId = spec::id_of("publish");

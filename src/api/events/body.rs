@@ -3,14 +3,14 @@
 
 use super::access::Access;
 use super::framing::{Format, Output};
-use crate::acl::ConnectionPermit;
 use crate::api::buffers::Reservation;
-use crate::clock;
 use crate::limits::streams::{KEEP_ALIVE_MS, RETRY_MS_MAX, RETRY_MS_MIN};
 use crate::messages::streams::{Entry, EventStream, GapReason};
 use crate::worker::StreamClient;
 use axum::body::Body;
 use bytes::Bytes;
+use crabcache_common::acl::ConnectionPermit;
+use crabcache_common::clock;
 use futures_util::stream::unfold;
 use std::convert::Infallible;
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! Issues and redeems tickets, which stand in for the credentials that `EventSource` cannot send.
 
 use super::access::{self, Access};
-use crate::acl::User;
 use crate::api::json::{self, List, Object, Ttl, Word};
 use crate::api::problem::Problem;
 use crate::api::request::Request;
@@ -10,6 +9,7 @@ use crate::limits::streams::{TICKET_MS, TICKET_MS_MAX, TICKET_REQUEST_BYTES_MAX}
 use crate::messages::streams::{Ticket, Unreachable};
 use axum::http::{HeaderValue, StatusCode, header};
 use bytes::Bytes;
+use crabcache_common::acl::User;
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::Deserialize;
 use serde_json::json;

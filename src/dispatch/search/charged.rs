@@ -6,12 +6,12 @@
 
 use super::{Pace, QUERY_TIMED_OUT};
 use crate::dispatch::{BufferCharge, NodeContext};
-use crate::free_memory;
 use crate::limits::queries::{
     MESSAGE_FREED_BYTES_MAX, MESSAGES_DISCARDED_BYTES_MAX, RESULTS_DISCARDED_MAX,
     RESULTS_PART_BYTES, RESULTS_PURGED_BYTES_MIN,
 };
 use bytes::Bytes;
+use crabcache_common::free_memory;
 use std::ops::{Deref, DerefMut};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

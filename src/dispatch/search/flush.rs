@@ -3,11 +3,11 @@
 //! dropped, it gets no reply, like a write that the log has lost.
 
 use crate::catalog::Edit;
-use crate::command::{Command, SpaceOp};
 use crate::dispatch::{Dispatch, NodeContext, ReplyState};
-use crate::wal::commits::Commits;
 use cluster::database::{Database, DatabaseSet};
 use cluster::slot::Group;
+use crabcache_protocol::command::{Command, SpaceOp};
+use crabcache_wal::wal::commits::Commits;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use std::sync::Arc;

@@ -12,14 +12,14 @@ pub(crate) use pace::Pace;
 pub(crate) use remote::{decode_parts, is_query_part, query_part};
 
 use super::{BufferCharge, Caller, Dispatch, NoSession, NodeContext, ReplyCondition, Rules, Tally};
-use crate::clock;
-use crate::engine::{Query, QueryStop};
 use crate::limits::queries::{
     INFO_BUILD_STEPS_MAX, QUERIES_RUNNING_MAX, QUERY_DEFINITION_MS_MAX, RESULTS_BYTES_MAX,
 };
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::message::Undone;
+use crabcache_common::clock;
+use crabcache_engine::engine::{Query, QueryStop};
 use parking_lot::Mutex;
 use search::{Operation, Partial, Request};
 use std::collections::BTreeMap;

@@ -1,12 +1,12 @@
 //! Divides the time of a query into turns, and ends it at its timeout.
 
 use super::{MessageBuffer, QUERY_TIMED_OUT};
-use crate::clock;
 use crate::dispatch::NodeContext;
 use crate::limits::queries::{
     QUERY_GRACE_MS, QUERY_MS_DEFAULT, QUERY_MS_MAX, QUERY_QUEUE_PERCENT, QUERY_RETRY_MS,
     QUERY_TURN_NANOS, RESULTS_PART_BYTES,
 };
+use crabcache_common::clock;
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;

@@ -8,19 +8,19 @@
 //! The fingerprint ensures that all nodes use the same definition of the index.
 
 use super::{CHANGING, Charged, MessageBuffer, NodeResults, Pace, QueryFailure, results_freed};
-use crate::clock;
-use crate::command::reply::ReplyWriter;
-use crate::command::session::{SearchOp, SessionOp};
-use crate::command::spec::{self, CommandId, Spec};
 use crate::dispatch::admission::admission;
 use crate::dispatch::{
     Admission, ExecutedAt, NodeContext, RemoteReplies, RemoteRequest, ReplyCondition, encoded,
     first_name,
 };
 use crate::limits::queries::QUERY_DEFINITION_MS_MAX;
-use crate::resp::{Forwarding, Scope, Version, number, outcomes, split_command};
 use bytes::Bytes;
 use cluster::message::Undone;
+use crabcache_common::clock;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::{SearchOp, SessionOp};
+use crabcache_protocol::command::spec::{self, CommandId, Spec};
+use crabcache_protocol::resp::{Forwarding, Scope, Version, number, outcomes, split_command};
 use search::{Definition, Operation, Partial, PartialDecoder, Request};
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 
 use super::ticket::{Client, Ticket, Wants};
 use crate::dispatch::remote_waiters::RemoteClient;
-use crate::engine::Charge;
+use crabcache_engine::engine::Charge;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Which blocked clients are woken, and what the queues count.
 
 use super::{Client, Ticket, Unblocked, WaitKeys, Waiters, Wants};
-use crate::clock;
-use crate::engine::{Change, Engine, EngineOptions, Listener};
 use cluster::database::Database;
+use crabcache_common::clock;
+use crabcache_engine::engine::{Change, Engine, EngineOptions, Listener};
 use std::sync::Arc;
 use std::task::Waker;
 

@@ -1,11 +1,11 @@
 //! A blocked client's place in the queues: what it waits for, and whether it has been woken.
 
-use crate::clock;
 use crate::dispatch::remote_waiters::RemoteClient;
 use crate::dispatch::wakeup::{Serving, Wakers};
-use crate::engine::Charge;
 use crate::limits::waiters::{TICKET_BYTES, TICKET_KEY_BYTES};
 use cluster::database::Database;
+use crabcache_common::clock;
+use crabcache_engine::engine::Charge;
 use futures_util::task::AtomicWaker;
 use std::cell::Cell;
 use std::future::poll_fn;

@@ -1,21 +1,21 @@
 //! Sends requests on the current worker's lane, and matches the replies with them.
 
 use super::{LONG_REPLIES, PRIORITY, REQUESTS};
-use crate::clock;
 use crate::dispatch::{DirectReplies, RequestTag};
 use crate::forward::queue::outcome;
 use crate::forward::reports::{SLOW_HEADER, receive_reports};
 use crate::forward::server::take;
 use crate::forward::{Feeds, NotDone, Outcome};
-use crate::limits::scale::UNUSED_LINK_MS;
 use crate::limits::{
     FORWARD_CALL_MS_MAX, FORWARD_CHANNEL_QUEUE_BYTES_MAX, FORWARD_CHANNEL_REQUESTS_MAX,
     FORWARD_FRAME_BYTES_MAX, FORWARD_STEP_MS_MAX,
 };
-use crate::peer::{Channel, ChannelHandler, Driver, Lanes, PeerError};
-use crate::resp::outcomes;
 use bytes::{Buf, BufMut, Bytes};
 use cluster::node::NodeId;
+use crabcache_common::clock;
+use crabcache_control::limits::scale::UNUSED_LINK_MS;
+use crabcache_control::peer::{Channel, ChannelHandler, Driver, Lanes, PeerError};
+use crabcache_protocol::resp::outcomes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::pin::Pin;

@@ -3,7 +3,6 @@
 //! continues with them if the worker blocks.
 
 use super::{LONG_REPLIES, PRIORITY, REQUESTS};
-use crate::clock;
 use crate::dispatch::{Held, spare_buffers};
 use crate::forward::ForwardServer;
 use crate::forward::server::put;
@@ -11,9 +10,10 @@ use crate::limits::{
     AHEAD_CONNECTIONS_MAX, FORWARD_CHANNEL_QUEUE_BYTES_MAX, FORWARD_FRAME_BYTES_MAX,
     FORWARD_LONG_REPLIES_MAX, FORWARD_TURN_NANOS_MAX,
 };
-use crate::peer::{Channel, ChannelHandler, Driver, Lanes};
 use bytes::Bytes;
 use cluster::message::{Forwarded, Message, Undone};
+use crabcache_common::clock;
+use crabcache_control::peer::{Channel, ChannelHandler, Driver, Lanes};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use std::any::Any;

@@ -1,7 +1,6 @@
 //! The clients' side: keeps a session with each primary on whose keys clients are blocked.
 
 use super::wire::{Call, decode_reply};
-use crate::clock;
 use crate::dispatch::{ClusterView, Notice, Registration, RemoteWait};
 use crate::forward::ForwardServer;
 use crate::forward::channels::{PRIORITY, WAITERS};
@@ -10,8 +9,9 @@ use crate::limits::waiters::{
     BATCH_BYTES, BATCH_MAX, CALL_MS_MAX, CHECK_MS, FAILED_PAUSE_MS, HOLD_MS_MAX,
     REGISTERED_BYTES_MAX, REGISTRATION_BYTES_MAX, REGISTRATIONS_MAX,
 };
-use crate::peer::{Channel, ChannelHandler, Driver, Endpoint};
 use cluster::node::NodeId;
+use crabcache_common::clock;
+use crabcache_control::peer::{Channel, ChannelHandler, Driver, Endpoint};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

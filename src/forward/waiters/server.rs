@@ -2,15 +2,15 @@
 //! sessions of nodes that stop calling.
 
 use super::wire::{Call, encode_reply};
-use crate::clock;
 use crate::dispatch::{NodeContext, RemoteWait, RemoteWaiters};
 use crate::forward::ClusterAccess;
 use crate::forward::channels::{PRIORITY, WAITERS};
 use crate::limits::waiters::{CHECK_MS, HOLD_MS_MAX, LOCKED_RETRY_MS, SILENCE_MS_MAX};
 use crate::limits::{FORWARD_CHANNEL_QUEUE_BYTES_MAX, FORWARD_TURN_NANOS_MAX};
-use crate::peer::{Channel, ChannelHandler, Driver, Lanes};
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
+use crabcache_common::clock;
+use crabcache_control::peer::{Channel, ChannelHandler, Driver, Lanes};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;

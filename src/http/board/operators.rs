@@ -2,13 +2,13 @@
 
 use super::{HEADERS, Pages, Visit, error, json_response, read_body, visitor};
 use crate::limits::board::EVENTS_POLL_MS;
-use crate::vitals::{Question, Reply, Request};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use crabcache_common::vitals::{Question, Reply, Request};
 use futures_util::{StreamExt, stream};
 use serde::Deserialize;
 use serde_json::{Value, json};

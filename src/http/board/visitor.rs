@@ -2,8 +2,8 @@
 
 use crate::http::headers::{credentials, has_local_host};
 use crate::limits::board::LOGIN_SECONDS;
-use crate::vitals::Visitor;
 use axum::http::header::{self, AsHeaderName, HeaderMap};
+use crabcache_common::vitals::Visitor;
 use std::net::SocketAddr;
 
 const COOKIE_NAME: &str = "crabcache_login";

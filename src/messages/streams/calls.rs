@@ -2,9 +2,9 @@
 
 use super::sequencer::digest;
 use super::{Grant, Position, Reply, Request, Streams, Ticket};
-use crate::acl::UserId;
 use crate::limits::streams::POLL_RETRY_MS;
 use bytes::Bytes;
+use crabcache_common::acl::UserId;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;

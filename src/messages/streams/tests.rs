@@ -6,12 +6,12 @@ use super::reader::Reader;
 use super::sequencer::{Sequencer, digest};
 use super::tickets::Tickets;
 use super::{Entry, GapReason, Grant, Loss, Position, Reply, Request, Ticket};
-use crate::acl::UserId;
 use crate::limits::streams::{
     BURST_MS, LINGER_MS, MESSAGE_BYTES_MAX, READER_LAG_MS_MAX, REPLAY_BYTES_MAX, REPLAY_MS_MAX,
     SESSION_MS_MAX, UNAVAILABLE_MS_MAX,
 };
 use bytes::Bytes;
+use crabcache_common::acl::UserId;
 use proptest::prelude::*;
 
 /// Two possible primaries and two nodes with streams.

@@ -1,9 +1,9 @@
 //! Single-use tickets, with which a browser opens a stream without credentials. The node that
 //! issued a ticket stores it, and the others redeem it there.
 
-use crate::acl::UserId;
 use crate::limits::streams::{TICKET_BYTES, TICKETS_BYTES_MAX};
 use bytes::Bytes;
+use crabcache_common::acl::UserId;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 

@@ -1,9 +1,9 @@
 //! The table of registered keys, with the trackers that have read each one.
 
 use super::Who;
-use crate::engine::{ClientMemory, ClientTable};
 use crate::limits::{TRACKED_KEY_BYTES, TRACKED_READER_BYTES, TRACKED_READERS_BYTES};
 use cluster::slot::Group;
+use crabcache_engine::engine::{ClientMemory, ClientTable};
 use parking_lot::Mutex;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,10 +1,10 @@
 //! Tests of the table of tracked keys.
 
 use super::{Remote, Sweep, Target, Tracked, Tracking, TrackingLimits, TrackingOptions, Who};
-use crate::engine::{Change, Engine, EngineOptions, Listener};
 use crate::messages::{Inbox, Message};
 use cluster::database::Database;
 use cluster::node::NodeId;
+use crabcache_engine::engine::{Change, Engine, EngineOptions, Listener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -2,12 +2,12 @@
 //! carries out its decisions and `wal.on_error`.
 
 use super::Glue;
-use crate::clock;
-use crate::config::OnError;
-use crate::wal::log::{Log, LogState};
 use cluster::control::{ControlCommand, GroupChange};
 use cluster::liveness::{Fault, Fitness, Impairment};
 use cluster::time::Millis;
+use crabcache_common::clock;
+use crabcache_common::config::OnError;
+use crabcache_wal::wal::log::{Log, LogState};
 
 impl Glue {
     /// Checks the log and the data links, and gives up the lease while they do not work.

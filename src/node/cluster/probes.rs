@@ -1,13 +1,11 @@
 //! Sends freshness probes to the primaries of this node's replicas while clients read them, and
 //! answers the probes of other nodes. [`cluster::freshness`] describes the protocol.
 
-use crate::clock;
 use crate::dispatch::ClusterView;
 use crate::limits::replica_reads::{
     PROBE_CALL_MS_MAX, PROBE_IDLE_MS, PROBE_INTERVAL_MS_MAX, PROBE_INTERVAL_MS_MIN,
     REPORTED_KEYS_MAX,
 };
-use crate::peer::{Answer, Endpoint};
 use crate::worker::Shared;
 use bytes::Bytes;
 use cluster::call::CallKind;
@@ -15,6 +13,8 @@ use cluster::freshness::{Echo, PendingEchoes, Probe, Sent};
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::slot::{GROUPS_WITH_PINNED, Group};
+use crabcache_common::clock;
+use crabcache_control::peer::{Answer, Endpoint};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;

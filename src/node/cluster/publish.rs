@@ -2,16 +2,17 @@
 //! replication, and passes replication's proposals back.
 
 use super::Glue;
-use crate::control::{self, Published};
 use crate::dispatch::{ClusterView, Entrance, ViewParts};
+use crate::limits;
 use crate::node::{NodeError, handovers, returned, streams};
-use crate::nonblocking::NonBlocking;
-use crate::replication::World;
-use crate::{clock, limits};
 use cluster::control::GroupChange;
 use cluster::node::NodeId;
 use cluster::slot::Group;
 use cluster::topology::Topology;
+use crabcache_common::clock;
+use crabcache_control::control::{self, Published};
+use crabcache_engine::nonblocking::NonBlocking;
+use crabcache_replication::replication::World;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -16,21 +16,21 @@ mod entry;
 
 pub(super) use entry::Kind;
 
-use crate::clock;
-use crate::command::{Arg, Args};
 use crate::forward::Feeds;
 use crate::limits::{
     BROADCAST_KEYS_MAX, FEED_MONITOR_BYTES_MAX, MESSAGES_CALL_BYTES_MAX, MESSAGES_CALL_MS_MAX,
     MESSAGES_RETRY_MS,
 };
 use crate::messages::{Message, REMOTE_CLIENT, Who};
-use crate::peer::{Answer, Endpoint, PeerError};
 use crate::worker::Shared;
 use backlog::Backlog;
 use bytes::{Buf, BufMut, Bytes};
 use cluster::call::CallKind;
 use cluster::database::Database;
 use cluster::node::NodeId;
+use crabcache_common::clock;
+use crabcache_control::peer::{Answer, Endpoint, PeerError};
+use crabcache_protocol::command::{Arg, Args};
 use entry::Entry;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Remembers which files a data directory had, so that a refused node can remove those it added.
 
-use crate::folder::CONTROL_FOLDER;
-use crate::wal::{intact, segment, snapshot};
+use crabcache_common::folder::CONTROL_FOLDER;
+use crabcache_wal::wal::{intact, segment, snapshot};
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;

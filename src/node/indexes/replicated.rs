@@ -4,18 +4,18 @@
 
 use super::{spawn, store};
 use crate::catalog::{Edit, PendingEdit};
-use crate::control::{Control, ControlError};
 use crate::limits::catalog::{
     INDEX_ATTEMPTS_MAX, INDEX_CONFIRM_MS_MAX, INDEX_RETRY_MS, INDEX_SPREAD_MS_MAX,
 };
 use crate::node::history::DataHistory;
 use crate::node::spread::Spread;
-use crate::peer::{Answer, Endpoint};
-use crate::wal::indexes::FILE;
 use crate::worker::Shared;
 use bytes::Bytes;
 use cluster::call::CallKind;
 use cluster::control::{ControlCommand, ControlState, Indexes, Outcome, Rejection};
+use crabcache_control::control::{Control, ControlError};
+use crabcache_control::peer::{Answer, Endpoint};
+use crabcache_wal::wal::indexes::FILE;
 use std::fmt::Display;
 use std::io;
 use std::path::PathBuf;

@@ -1,8 +1,8 @@
 //! The message with which a node refuses a damaged data directory.
 
 use crate::limits;
-use crate::wal::recovery::{self, Outcome};
 use cluster::slot::GROUPS_WITH_PINNED;
+use crabcache_wal::wal::recovery::{self, Outcome};
 use std::path::Path;
 
 /// Describes the damage and what to do.

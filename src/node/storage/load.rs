@@ -2,21 +2,22 @@
 
 use super::Storage;
 use super::damage::told_damage;
-use crate::clock;
-use crate::command::Time;
-use crate::config::shared::{self as shared_config, Source};
-use crate::config::{Config, machine};
-use crate::engine::{self, Engine};
 use crate::limits;
-use crate::metrics::LoadFacts;
-use crate::wal::recovery::repair::{Repair, repair};
-use crate::wal::recovery::{self, BadPayload, Outcome, Payload, Progress, Target};
-use crate::wal::segment;
 use crate::worker::Shared;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::record::{Epoch, GroupTime, Seq};
 use cluster::slot::Group;
+use crabcache_common::clock;
+use crabcache_common::config::shared::{self as shared_config, Source};
+use crabcache_common::config::{Config, machine};
+use crabcache_common::metrics::LoadFacts;
+use crabcache_engine::engine::{self, Engine};
+use crabcache_engine::limits::REPLAY_LATE_MS;
+use crabcache_protocol::command::Time;
+use crabcache_wal::wal::recovery::repair::{Repair, repair};
+use crabcache_wal::wal::recovery::{self, BadPayload, Outcome, Payload, Progress, Target};
+use crabcache_wal::wal::segment;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -227,7 +228,7 @@ impl Target for Loader<'_> {
 
     fn apply_all(&self, payloads: &[Payload<'_>]) -> Result<(), usize> {
         // The command's own time may have been a little behind its record's.
-        let written = |time: GroupTime| Time(time.0.saturating_sub(limits::REPLAY_LATE_MS));
+        let written = |time: GroupTime| Time(time.0.saturating_sub(REPLAY_LATE_MS));
         // Records may be stamped by a clock that was ahead; a machine that was not given the time
         // yet knows less than they.
         let machine = Some(clock::now()).filter(|now| now.0 >= limits::CLOCK_MS_MIN);

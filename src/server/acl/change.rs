@@ -1,11 +1,11 @@
 //! Changes users: at once on a single node, through Raft in a cluster.
 
-use crate::acl::{Definitions, Edit};
-use crate::command::Args;
-use crate::command::reply::ReplyWriter;
 use crate::dispatch::{Answer, encoded};
 use crate::server::Server;
 use crate::worker::{Pause, Session};
+use crabcache_common::acl::{Definitions, Edit};
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::ReplyWriter;
 use std::sync::atomic::Ordering;
 
 const REQUIREPASS: &[u8] = b"requirepass";

@@ -4,14 +4,14 @@
 //! configured users imports them. A node keeps a copy in its data directory, because it accepts
 //! connections before it has caught up with Raft.
 
-use crate::acl::{Definitions, Edit, User};
-use crate::clock;
-use crate::config::{self, Config};
 use crate::limits::acl::{CHANGE_ATTEMPTS_MAX, RETRY_MS, SPREAD_MS_MAX, SPREAD_POLL_MS};
 use crate::server::Server;
 use crate::server::peers::PeerQuery;
 use cluster::control::{ControlCommand, LoginKey, Outcome, Rejection, Users};
 use cluster::published::Published;
+use crabcache_common::acl::{Definitions, Edit, User};
+use crabcache_common::clock;
+use crabcache_common::config::{self, Config};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,13 +1,13 @@
 //! Records denied commands and failed logins, and replies to ACL LOG.
 
 use super::show::field;
-use crate::acl::{Context, DEFAULT_USER, LogEntry, Reason, User};
-use crate::clock;
-use crate::command::parse::number;
-use crate::command::reply::{ReplyWriter, errors};
 use crate::dispatch::Answer;
 use crate::server::{Server, client};
 use crate::worker::{Call, Denied, Pause, Session};
+use crabcache_common::acl::{Context, DEFAULT_USER, LogEntry, Reason, User};
+use crabcache_common::clock;
+use crabcache_protocol::command::parse::number;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use futures_util::FutureExt;
 use std::cmp::Reverse;
 

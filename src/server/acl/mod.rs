@@ -12,14 +12,14 @@ pub use cluster::{previous_users, stored_users};
 pub(super) use revoke::may_keep;
 
 use super::Server;
-use crate::acl::{self, DEFAULT_USER, Edit, Request};
-use crate::command::parse::{self, Action, number};
-use crate::command::reply::ReplyWriter;
-use crate::command::session::AclOp;
-use crate::command::{Args, spec};
 use crate::dispatch::Answer;
 use crate::limits::acl::GENPASS_BITS_MAX;
 use crate::worker::{Call, Pause, Session};
+use crabcache_common::acl::{self, DEFAULT_USER, Edit, Request};
+use crabcache_protocol::command::parse::{self, Action, number};
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::AclOp;
+use crabcache_protocol::command::{Args, spec};
 use ring::rand::{SecureRandom, SystemRandom};
 
 const NO_FILE: &str = "ERR This Redis instance is not configured to use an ACL file. Set \

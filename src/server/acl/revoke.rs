@@ -1,10 +1,10 @@
 //! Puts changed users into force, also for connections that are idle.
 
-use crate::acl::{Definitions, Deleted, User};
-use crate::command::spec::{self, CommandId};
 use crate::messages::{Kind, Who};
 use crate::server::Server;
 use crate::worker::Client;
+use crabcache_common::acl::{Definitions, Deleted, User};
+use crabcache_protocol::command::spec::{self, CommandId};
 
 const MONITOR: CommandId = spec::id_of("monitor");
 

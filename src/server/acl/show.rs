@@ -1,8 +1,8 @@
 //! The replies that describe users and categories. Pure.
 
-use crate::acl::{Selector, User, category_members, category_names, quoted};
-use crate::command::reply::ReplyWriter;
 use crate::dispatch::Answer;
+use crabcache_common::acl::{Selector, User, category_members, category_names, quoted};
+use crabcache_protocol::command::reply::ReplyWriter;
 
 /// An array of strings.
 pub(super) fn words(words: impl IntoIterator<Item = impl AsRef<str>>, out: &mut Answer<'_>) {

@@ -1,8 +1,8 @@
 //! Stores the users of a single node, and reports when a restart would undo a change.
 
-use crate::acl::{Password, UserId};
-use crate::config::{self, Config};
 use crate::server::Server;
+use crabcache_common::acl::{Password, UserId};
+use crabcache_common::config::{self, Config};
 use std::path::Path;
 use std::sync::atomic::Ordering;
 

@@ -1,11 +1,11 @@
 //! Parses the arguments of CRABCACHE. Pure; knows no cluster.
 
-use crate::command::session::CrabcacheOp;
 use crate::limits::operators::{JOIN_TOKEN_MS, JOIN_TOKEN_MS_MAX};
 use cluster::control::TokenHash;
 use cluster::database::{Database, PINNED_DATABASES};
 use cluster::node::NodeId;
 use cluster::slot::{Group, Slot};
+use crabcache_protocol::command::session::CrabcacheOp;
 use std::collections::BTreeSet;
 
 /// A parsed request.
@@ -194,10 +194,10 @@ fn slot(word: &[u8]) -> Result<Slot, String> {
 #[cfg(test)]
 mod tests {
     use super::{Asked, Verb};
-    use crate::command::session::SessionOp;
-    use crate::command::spec::{self, Spec};
     use cluster::node::NodeId;
     use cluster::slot::Slot;
+    use crabcache_protocol::command::session::SessionOp;
+    use crabcache_protocol::command::spec::{self, Spec};
 
     fn read(line: &str) -> Result<Asked, String> {
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();

@@ -5,8 +5,6 @@ use super::asked::{Asked, Verb};
 use super::plan::placed;
 use super::status::live_copies;
 use super::{settings, synchronous};
-use crate::clock;
-use crate::config::plural;
 use crate::dispatch::NOT_UPGRADED;
 use cluster::control::majority::name_nodes;
 use cluster::control::{
@@ -16,6 +14,8 @@ use cluster::control::{
 use cluster::database::Database;
 use cluster::node::{Member, Node, NodeId, Phase};
 use cluster::slot::{Group, SLOTS_PER_GROUP};
+use crabcache_common::clock;
+use crabcache_common::config::plural;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 

@@ -2,10 +2,10 @@
 
 use super::asked::Asked;
 use super::memory::{NodeMemory, emptied_node};
-use crate::insight::{Curve, SCALES};
 use cluster::control::ControlState;
 use cluster::database::Database;
 use cluster::node::NodeId;
+use crabcache_common::insight::{Curve, SCALES};
 use std::collections::BTreeMap;
 
 /// A clause to append to the description of a request. `None` if the request empties no node, or
@@ -45,7 +45,7 @@ fn describe(emptied: &Curve, others: &[&Curve], factor: usize) -> Option<String>
 #[cfg(test)]
 mod tests {
     use super::{Curve, describe};
-    use crate::insight::Tally;
+    use crabcache_common::insight::Tally;
 
     #[test]
     fn hit_ratio_follows_the_memory_per_replica() {

@@ -1,12 +1,12 @@
 //! Refuses settings that add replicas or end eviction if a node could not hold the result. Like the
 //! check before a drain, this is an estimate, and keys that may be evicted do not count. Pure.
 
-use crate::config::Config;
-use crate::engine::StoreStats;
 use cluster::control::{ControlState, Settings};
 use cluster::database::{Database, DatabaseSet};
 use cluster::node::NodeId;
 use cluster::replication::Capacity;
+use crabcache_common::config::Config;
+use crabcache_engine::engine::StoreStats;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -1,9 +1,9 @@
 //! Finds changes of shared settings after which the operator who makes them could not connect to
 //! undo them. Pure.
 
-use crate::config::Config;
 use crate::guard::Guard;
 use crate::limits::operators::{LOCKOUT_RATE_MIN, LOCKOUT_TIMEOUT_MS_MIN};
+use crabcache_common::config::Config;
 use std::net::IpAddr;
 use std::time::Duration;
 

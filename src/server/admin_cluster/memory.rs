@@ -5,14 +5,14 @@
 use super::asked::{Asked, Verb};
 use super::growth::{self, Usage};
 use super::settings;
-use crate::engine::StoreStats;
-use crate::insight::Curve;
 use crate::server::Server;
 use crate::server::peers::PeerQuery;
 use cluster::control::{ControlState, Settings};
 use cluster::database::Database;
 use cluster::node::{NodeId, Phase};
 use cluster::replication::Capacity;
+use crabcache_common::insight::Curve;
+use crabcache_engine::engine::StoreStats;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

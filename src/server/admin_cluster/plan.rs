@@ -3,10 +3,10 @@
 
 use super::status::{numbers, slots};
 use crate::limits::operators::ADMIN_MOVES_TOLD_MAX;
-use crate::vitals::SwapReport;
 use cluster::control::ControlState;
 use cluster::node::NodeId;
 use cluster::slot::Group;
+use crabcache_common::vitals::SwapReport;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,10 +7,10 @@ use super::memory::{self, NodeMemory};
 use super::plan::placed;
 use super::status::Seen;
 use super::{Completed, NO_CLUSTER, Order, forecast, outcome_of};
-use crate::command::session::CrabcacheOp;
 use crate::server::Server;
 use cluster::control::{ControlCommand, ControlState, GroupConfig};
 use cluster::node::NodeId;
+use crabcache_protocol::command::session::CrabcacheOp;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 

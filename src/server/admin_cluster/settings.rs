@@ -1,11 +1,13 @@
 //! CRABCACHE SETTINGS: the cluster's settings by name, in readable units. Pure.
 
-use crate::config::shared;
-use crate::config::{Config, Key, Scope, format_duration, format_size, parse_duration, parse_size};
 use cluster::control::{
     ControlState, Kind, SETTINGS, Setting, Settings, SettingsError, SharedChange,
 };
 use cluster::database::DatabaseSet;
+use crabcache_common::config::shared;
+use crabcache_common::config::{
+    Config, Key, Scope, format_duration, format_size, parse_duration, parse_size,
+};
 use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::time::Duration;

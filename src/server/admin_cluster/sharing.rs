@@ -3,9 +3,6 @@
 
 use super::lockout::Operator;
 use super::settings;
-use crate::clock;
-use crate::config::Config;
-use crate::config::shared::{self, Values};
 use crate::guard::address_group;
 use crate::limits::operators::{ADMIN_NEWS_LOOK_MS, SHARED_SETTINGS_MS_MAX};
 use crate::server::Server;
@@ -13,6 +10,9 @@ use crate::server::peers::PeerQuery;
 use crate::server::shared_settings::NodeSettings;
 use crate::worker::Client;
 use cluster::control::{ControlState, SharedChange};
+use crabcache_common::clock;
+use crabcache_common::config::Config;
+use crabcache_common::config::shared::{self, Values};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;

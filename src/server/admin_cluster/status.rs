@@ -1,15 +1,8 @@
 //! CRABCACHE STATUS: nodes, groups and moves as JSON. Pure.
 
 use super::databases::{self, Reports};
-use crate::clock;
-use crate::config::{Service, host_and_port};
 use crate::limits::operators::ADMIN_MOVES_TOLD_MAX;
-use crate::metrics::{Groups, StandbyFacts, SyncFacts};
 use crate::server::keyspace::SpreadSize;
-use crate::vitals::{
-    ClusterFacts, Finding, Member, NodeUsage, Row, Unavailable, Vitals, reachability_findings,
-    tolerance_finding,
-};
 use cluster::control::{ControlState, GroupConfig};
 use cluster::database::DatabaseSet;
 use cluster::liveness::{Impairments, Reachability};
@@ -17,6 +10,13 @@ use cluster::node::{ClientAddress, Node, NodeId, Phase};
 use cluster::published::Published;
 use cluster::replication::Lag;
 use cluster::slot::{Group, SLOTS_PER_GROUP};
+use crabcache_common::clock;
+use crabcache_common::config::{Service, host_and_port};
+use crabcache_common::metrics::{Groups, StandbyFacts, SyncFacts};
+use crabcache_common::vitals::{
+    ClusterFacts, Finding, Member, NodeUsage, Row, Unavailable, Vitals, reachability_findings,
+    tolerance_finding,
+};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -260,9 +260,9 @@ fn node(
     let kept = kept.copied().unwrap_or_default();
     let client = |address: &ClientAddress| {
         json!({
-            "listener": crate::config::listener_name(address),
-            "proxy": crate::config::is_proxy_listener(address),
-            "tls": crate::config::is_tls_listener(&address.listener),
+            "listener": crabcache_common::config::listener_name(address),
+            "proxy": crabcache_common::config::is_proxy_listener(address),
+            "tls": crabcache_common::config::is_tls_listener(&address.listener),
             "address": host_and_port(&address.host, address.port),
             "forward": address.forward || matches!(Service::of(address), Service::Standalone(_)),
         })

@@ -4,13 +4,13 @@
 use super::super::Server;
 use super::actions::ACTIONS;
 use super::login::{Viewer, login_required};
-use crate::acl::{self, User, UserId, category_members};
 use crate::audit::Kind;
-use crate::command::spec::{self, Spec};
-use crate::command::{Arg, Args};
 use crate::server::insight;
-use crate::vitals::{Board, Later, Question, Refusal, Reply, Request, Visitor};
 use cluster::database::{Database, Numbering, PINNED_DATABASES};
+use crabcache_common::acl::{self, User, UserId, category_members};
+use crabcache_common::vitals::{Board, Later, Question, Refusal, Reply, Request, Visitor};
+use crabcache_protocol::command::spec::{self, Spec};
+use crabcache_protocol::command::{Arg, Args};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::sync::{Arc, LazyLock};

@@ -3,12 +3,12 @@
 use super::super::Server;
 use super::login::Viewer;
 use super::remote::Query;
-use crate::acl::User;
 use crate::audit::{Entry, Kind};
-use crate::clock::rfc3339;
-use crate::command::spec;
 use crate::limits::board::ROWS_MAX;
-use crate::vitals::Reply;
+use crabcache_common::acl::User;
+use crabcache_common::clock::rfc3339;
+use crabcache_common::vitals::Reply;
+use crabcache_protocol::command::spec;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::cmp::Reverse;

@@ -2,11 +2,11 @@
 
 use super::super::Server;
 use super::brief;
-use crate::acl::DEFAULT_USER;
-use crate::clock;
-use crate::command::spec;
 use crate::limits::board::ROWS_MAX;
 use crate::worker::Client;
+use crabcache_common::acl::DEFAULT_USER;
+use crabcache_common::clock;
+use crabcache_protocol::command::spec;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! The login cookie: `user.expiry.signature`. The signature also covers the digest of the password
 //! that was used, which the cookie does not contain. Pure.
 
-use crate::acl::hex;
 use cluster::control::LoginKey;
+use crabcache_common::acl::hex;
 use ring::hmac::{self, HMAC_SHA256};
 
 /// A cookie that has not expired. Its signature has yet to be verified.

@@ -1,9 +1,9 @@
 //! Lists the databases with their size, policy, nodes and failed commands.
 
 use super::super::Server;
-use crate::config::Config;
-use crate::vitals::Question;
 use cluster::database::Database;
+use crabcache_common::config::Config;
+use crabcache_common::vitals::Question;
 use serde::{Deserialize, Serialize};
 
 /// A database as one node stores it.

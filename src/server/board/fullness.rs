@@ -1,10 +1,10 @@
 //! Measures the data that this node cannot evict.
 
 use super::super::Server;
-use crate::engine::StoreStats;
-use crate::metrics::NodeFacts;
-use crate::vitals::{Finding, Unevictable, memory_nearly_full};
 use cluster::database::Database;
+use crabcache_common::metrics::NodeFacts;
+use crabcache_common::vitals::{Finding, Unevictable, memory_nearly_full};
+use crabcache_engine::engine::StoreStats;
 
 impl Server {
     /// The finding of this node if that data is near a limit. Never blocks on a shard.

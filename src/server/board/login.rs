@@ -2,12 +2,14 @@
 
 use super::super::Server;
 use super::cookie::{self, Cookie};
-use crate::acl::{Context, DEFAULT_USER, Edit, LogEntry, Password, User, UserId, quoted};
 use crate::audit::{Kind, OK};
-use crate::clock;
 use crate::limits::board::{LOGIN_KEY_MS_MAX, LOGIN_SECONDS};
-use crate::vitals::{Refusal, Reply, Visitor};
 use cluster::control::LoginKey;
+use crabcache_common::acl::{
+    Context, DEFAULT_USER, Edit, LogEntry, Password, User, UserId, quoted,
+};
+use crabcache_common::clock;
+use crabcache_common::vitals::{Refusal, Reply, Visitor};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::Deserialize;
 use std::net::SocketAddr;

@@ -4,11 +4,11 @@ use super::super::Server;
 use super::super::admin_cluster::status::Seen;
 use super::outages::{LastReport, Onset};
 use super::remote::Query;
-use crate::clock;
-use crate::config::{self, Service};
 use crate::limits::board::OUTAGE_WITNESSES_MAX;
-use crate::vitals::Finding;
 use cluster::node::{ClientAddress, Node, NodeId};
+use crabcache_common::clock;
+use crabcache_common::config::{self, Service};
+use crabcache_common::vitals::Finding;
 use futures_util::future::join_all;
 use serde::Serialize;
 

@@ -2,10 +2,12 @@
 
 use super::super::Server;
 use super::super::admin_cluster::status::Seen;
-use crate::clock;
-use crate::limits::board::{MISPLACED_END_OPS, MISPLACED_MS};
-use crate::vitals::{Finding, MisplacedTiming, Misplacement, Placement, Series, recent_peak};
 use cluster::database::{Database, DatabaseSet};
+use crabcache_common::clock;
+use crabcache_common::limits::board::{MISPLACED_END_OPS, MISPLACED_MS};
+use crabcache_common::vitals::{
+    Finding, MisplacedTiming, Misplacement, Placement, Series, recent_peak,
+};
 
 /// What a primary remembers between two comparisons.
 #[derive(Default)]

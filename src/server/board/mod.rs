@@ -26,16 +26,16 @@ pub use access::Dashboard;
 use super::Server;
 use super::admin_cluster::status::Seen;
 use super::peers::PeerQuery;
-use crate::clock;
-use crate::config::Port;
 use crate::limits::board::NAME_CHARS_MAX;
-use crate::metrics::{Groups, SeenCluster};
-use crate::vitals::{
+use cluster::control::LoginKey;
+use cluster::database::Database;
+use crabcache_common::clock;
+use crabcache_common::config::Port;
+use crabcache_common::metrics::{Groups, SeenCluster};
+use crabcache_common::vitals::{
     ClientRates, DataLimit, Finding, History, Incidents, Lines, Series, Silence, Since, Startup,
     Vitals, headline, policies_differ, replicas_do_not_fit,
 };
-use cluster::control::LoginKey;
-use cluster::database::Database;
 use others::Others;
 use outages::Outages;
 use parking_lot::Mutex;
@@ -211,7 +211,7 @@ impl Server {
         Vitals {
             id: view.as_ref().map_or(0, |view| view.me().number()),
             address: match reached {
-                Some(at) => crate::config::host_and_port(&at.host, at.port),
+                Some(at) => crabcache_common::config::host_and_port(&at.host, at.port),
                 None => self.address().to_string(),
             },
             page,
@@ -267,13 +267,13 @@ const OF_LEADER: [&str; 3] = ["clocks_differ", "copies_behind", "policies_differ
 const UNLEASED: [&str; 5] = ["no_cluster", "node_impaired", "no_majority", "no_leader", "trouble"];
 
 /// Address of this node's dashboard for other machines, or for this one if it listens on loopback.
-fn page(config: &crate::config::Config) -> String {
+fn page(config: &crabcache_common::config::Config) -> String {
     let (bind, port) = (config.http.bind, config.http.port);
     let host = if bind.is_unspecified() { config.cluster.host() } else { bind.to_string() };
     let scheme = if config.tls.is_enabled_on(Port::Http) { "https" } else { "http" };
     match port {
         0 => String::new(),
-        port => format!("{scheme}://{}/", crate::config::host_and_port(&host, port)),
+        port => format!("{scheme}://{}/", crabcache_common::config::host_and_port(&host, port)),
     }
 }
 

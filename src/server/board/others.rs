@@ -1,11 +1,11 @@
 //! Asks other nodes, all at once and at most once a second, however many people look. Waits for a
 //! short time only: a late answer serves the next question.
 
-use crate::clock;
 use crate::limits::board::{NEIGHBOURS_ASK_MS, NEIGHBOURS_FRESH_MS, NEIGHBOURS_MS_MAX};
 use crate::server::queries::QueryChannel;
-use crate::vitals::Question;
 use bytes::Bytes;
+use crabcache_common::clock;
+use crabcache_common::vitals::Question;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -101,8 +101,8 @@ impl Round {
 #[cfg(test)]
 mod tests {
     use super::{Others, QueryChannel};
-    use crate::vitals::{Later, Neighbours, Question};
     use bytes::Bytes;
+    use crabcache_common::vitals::{Later, Neighbours, Question};
     use std::future;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};

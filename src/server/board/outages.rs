@@ -1,7 +1,7 @@
 //! Remembers since when other nodes are down, and what they reported last. Pure.
 
 use crate::limits::board::{OUTAGE_ASK_MS, OUTAGE_DOUBT_MS, OUTAGE_GAP_MS_MAX};
-use crate::vitals::Vitals;
+use crabcache_common::vitals::Vitals;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

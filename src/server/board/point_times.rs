@@ -1,7 +1,9 @@
 //! The clock times of the points in a node's history. They cannot be computed from the points'
 //! positions, because a node that is paused or starved of CPU records fewer points. Pure.
 
-use crate::limits::board::{DAY_POINTS_MAX, POINTS_MAX, POINTS_PER_DAY_POINT, PULSES_PER_POINT};
+use crabcache_common::limits::board::{
+    DAY_POINTS_MAX, POINTS_MAX, POINTS_PER_DAY_POINT, PULSES_PER_POINT,
+};
 use serde::Serialize;
 use std::collections::VecDeque;
 
@@ -40,7 +42,7 @@ fn keep(ring: &mut VecDeque<u64>, time_ms: u64, len_max: usize) {
 #[cfg(test)]
 mod tests {
     use super::PointTimes;
-    use crate::vitals::{History, Pulse, Series};
+    use crabcache_common::vitals::{History, Pulse, Series};
 
     #[test]
     fn every_point_has_the_time_of_its_last_pulse() {

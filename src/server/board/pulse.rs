@@ -6,16 +6,17 @@ use super::answer::Event;
 use super::members::resolve_hosts;
 use super::traffic::Rates;
 use super::{Inner, misplaced, seen_cluster};
-use crate::clock;
-use crate::command::error_codes::ErrorClass;
-use crate::config::{Config, WalPolicy, machine};
+use crate::limits::WORKER_STALL_MS_MAX;
 use crate::limits::board::{DISK_RATE_NANOS, DISK_SEGMENTS_MIN, EVENTS_MAX};
-use crate::limits::{MAX_MEMORY_BYTES_MIN, WORKER_STALL_MS_MAX, board};
-use crate::metrics::{Distribution, Process, PulseTotals};
-use crate::vitals::{
+use cluster::database::Database;
+use crabcache_common::clock;
+use crabcache_common::config::{Config, WalPolicy, machine};
+use crabcache_common::limits::{MAX_MEMORY_BYTES_MIN, board};
+use crabcache_common::metrics::{Distribution, Process, PulseTotals};
+use crabcache_common::vitals::{
     CgroupMemory, DatabaseSample, Disk, Finding, Pulse, Series, Signs, Startup, Totals, headline,
 };
-use cluster::database::Database;
+use crabcache_protocol::command::error_codes::ErrorClass;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
@@ -109,7 +110,7 @@ impl Server {
         let seen = self.seen().inspect(|seen| self.note_outages(seen));
         let place = DataFolder::of(&self.config.lock());
         let cgroup = cgroup();
-        let sum = |number: fn(&crate::engine::StoreStats) -> u64| -> u64 {
+        let sum = |number: fn(&crabcache_engine::engine::StoreStats) -> u64| -> u64 {
             shards.iter().map(number).sum()
         };
         let used_bytes = sum(|shard| shard.used_bytes);

@@ -2,9 +2,9 @@
 
 use super::super::Server;
 use super::remote::Query;
-use crate::acl::{Password, User};
 use crate::limits::board::DIGEST_CHARS_SHOWN;
-use crate::vitals::Reply;
+use crabcache_common::acl::{Password, User};
+use crabcache_common::vitals::Reply;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;

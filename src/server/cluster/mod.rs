@@ -9,14 +9,14 @@ mod wait;
 pub(super) mod wait_aof;
 
 use super::Server;
-use crate::command::Args;
-use crate::command::parse::number;
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::session::ClusterOp;
 use crate::dispatch::{Answer, ClusterView, TopologyAnswer, encoded};
 use crate::worker::{Call, Pause, Session};
 use cluster::slot::Slot;
 use cluster::slot_map::Endpoint;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::parse::number;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::session::ClusterOp;
 use std::sync::Arc;
 
 /// Reply of a node without a cluster.

@@ -1,11 +1,11 @@
 //! CLUSTER NODES, CLUSTER INFO and CLUSTER LINKS in the formats of Redis 7. Pure.
 
 use super::slots::{bounds, is_name};
-use crate::command::reply::ReplyWriter;
 use crate::dispatch::{ClusterView, ListenerMap, Reached};
 use cluster::node::NodeId;
 use cluster::slot::{Group, SLOTS_PER_GROUP};
 use cluster::slot_map::Endpoint;
+use crabcache_protocol::command::reply::ReplyWriter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 

@@ -1,6 +1,6 @@
 //! Subcommands of CLUSTER that change a Redis Cluster, and what to use instead.
 
-use crate::command::session::ClusterChange;
+use crabcache_protocol::command::session::ClusterChange;
 
 /// The error for a subcommand that would change the cluster, with the command to use instead.
 pub(super) fn instead(change: ClusterChange) -> &'static str {

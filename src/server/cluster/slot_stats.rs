@@ -3,14 +3,14 @@
 
 use super::super::Server;
 use super::slot;
-use crate::command::parse::{self, number};
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::{Args, Time};
 use crate::dispatch::{Answer, ClusterView, encoded};
-use crate::engine::Engine;
 use crate::worker::{Call, Pause, Session};
 use cluster::group_set::GroupSet;
 use cluster::slot::{Group, SLOTS, SLOTS_PER_GROUP};
+use crabcache_engine::engine::Engine;
+use crabcache_protocol::command::parse::{self, number};
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::{Args, Time};
 use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 

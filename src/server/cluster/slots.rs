@@ -1,10 +1,10 @@
 //! CLUSTER SLOTS and CLUSTER SHARDS in the formats of Redis 7, with zones as in Valkey 9.1. Pure.
 
-use crate::command::reply::ReplyWriter;
 use crate::dispatch::{ClusterView, ListenerMap, Reached};
 use cluster::node::NodeId;
 use cluster::slot::SLOTS_PER_GROUP;
 use cluster::slot_map::{Endpoint, GroupRange};
+use crabcache_protocol::command::reply::ReplyWriter;
 use std::net::IpAddr;
 
 const ZONE: &str = "availability-zone";

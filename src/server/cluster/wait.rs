@@ -3,15 +3,15 @@
 
 use super::super::Server;
 use super::super::deployment::groups_in_scope;
-use crate::clock;
-use crate::command::parse::number;
-use crate::command::reply::{ReplyWriter, errors};
 use crate::dispatch::{Answer, ClusterView, encoded};
 use crate::limits;
 use crate::worker::{Call, Pause, Session, Shared};
 use cluster::group_set::GroupSet;
 use cluster::record::Seq;
 use cluster::slot::Group;
+use crabcache_common::clock;
+use crabcache_protocol::command::parse::number;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -192,7 +192,7 @@ impl Wait {
     /// Waits and returns the reply. Calls `settled` if no other WAIT needs to cover these writes.
     async fn answer(
         self,
-        version: crate::resp::Version,
+        version: crabcache_protocol::resp::Version,
         forget_writes: impl FnOnce(),
     ) -> bytes::Bytes {
         let ((here, gone), there) = tokio::join!(self.here(), self.there(&self.elsewhere));

@@ -2,12 +2,12 @@
 //! database 0 those of all groups that the node leads.
 
 use super::{Deployment, Role};
-use crate::command::reply::ReplyWriter;
 use crate::server::Server;
 use cluster::database::DATABASES;
 use cluster::node::NodeId;
 use cluster::record::Seq;
 use cluster::replication::Lag;
+use crabcache_protocol::command::reply::ReplyWriter;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The last offset that this node has seen of each database. It is reported while a long command

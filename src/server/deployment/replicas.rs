@@ -1,13 +1,13 @@
 //! Chooses the addresses that INFO and ROLE list as the replicas of a listener. Pure.
 
 use super::{Deployment, Role, groups_in_scope, live_replicas, reached};
-use crate::config::{
-    Service, is_local_listener, is_memcached_listener, is_proxy_listener, is_replicated_listener,
-    is_tls_listener, listener_name,
-};
 use crate::dispatch::{ClusterView, Entrance, Reached};
 use cluster::database::Database;
 use cluster::node::{ClientAddress, NodeId};
+use crabcache_common::config::{
+    Service, is_local_listener, is_memcached_listener, is_proxy_listener, is_replicated_listener,
+    is_tls_listener, listener_name,
+};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

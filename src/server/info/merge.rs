@@ -2,8 +2,8 @@
 //! about data come from the primary, those about connections and the process from the client's
 //! node.
 
-use crate::command::session::SessionOp;
-use crate::command::spec::{Flag, lookup_full};
+use crabcache_protocol::command::session::SessionOp;
+use crabcache_protocol::command::spec::{Flag, lookup_full};
 
 /// The fields of the Stats section that are about data.
 const DATA_STATS: [&str; 5] =

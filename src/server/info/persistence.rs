@@ -2,7 +2,7 @@
 //! the log stands for the AOF.
 
 use super::Text;
-use crate::metrics::{NodeFacts, Reading};
+use crabcache_common::metrics::{NodeFacts, Reading};
 
 /// Longest estimate, for when loading has hardly begun.
 const ETA_SECONDS_MAX: u64 = 24 * 3600;

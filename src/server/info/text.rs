@@ -1,6 +1,6 @@
 //! Writes the lines of INFO.
 
-use crate::metrics::{Metric, Number, Reading};
+use crabcache_common::metrics::{Metric, Number, Reading};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write};

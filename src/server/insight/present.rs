@@ -2,14 +2,16 @@
 //! the user may not read, and escapes the others. Pure.
 
 use super::NodeReport;
-use crate::acl::User;
-use crate::insight::document::{
+use cluster::database::Database;
+use crabcache_common::acl::User;
+use crabcache_common::insight::document::{
     CurvePoint, DatabaseSection, Document, HitCurve, KeyUsage, MissingNode, MissingReason,
     PrefixUsage, Usage,
 };
-use crate::insight::{Counts, Curve, DatabaseReport, Example, LargeKey, Report, SCALES, Tally};
-use crate::limits::insight::EXAMPLE_REVEALED_BYTES_MAX;
-use cluster::database::Database;
+use crabcache_common::insight::{
+    Counts, Curve, DatabaseReport, Example, LargeKey, Report, SCALES, Tally,
+};
+use crabcache_engine::limits::insight::EXAMPLE_REVEALED_BYTES_MAX;
 
 const NO_CURVE: &str = "No estimate for other sizes: it needs a memory limit of at least 2 MiB \
                         and the policy allkeys-tinylfu, allkeys-lfu or allkeys-lru.";

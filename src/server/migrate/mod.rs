@@ -8,17 +8,17 @@ mod source;
 mod target;
 
 use super::Server;
-use crate::clock;
-use crate::command::Args;
-use crate::command::migrate::Migrate;
-use crate::command::reply::ReplyWriter;
-use crate::config::host_and_port;
 use crate::dispatch::{Answer, WOULD_WAIT, encoded};
 use crate::limits::migrate::{
     MIGRATE_CALL_MS_MAX, MIGRATE_COMMAND_MS_MAX, MIGRATE_CONNECTIONS_MAX, MIGRATE_KEY_BYTES_MAX,
     MIGRATE_TIMEOUT_MS_DEFAULT,
 };
 use crate::worker::{Call, Pause, Session, Shared};
+use crabcache_common::clock;
+use crabcache_common::config::host_and_port;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::migrate::Migrate;
+use crabcache_protocol::command::reply::ReplyWriter;
 use source::{Source, Ticket};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,12 +1,12 @@
 //! Reads and deletes the keys of a MIGRATE, with the requests by which nodes forward transactions.
 
 use super::Failure;
-use crate::command::spec::{self, CommandId};
 use crate::dispatch::Caller;
-use crate::resp::{Forwarding, Scope, Version, number, outcomes, write_command};
 use crate::server::own_requests::OwnRequests;
 use crate::worker::Shared;
 use bytes::Bytes;
+use crabcache_protocol::command::spec::{self, CommandId};
+use crabcache_protocol::resp::{Forwarding, Scope, Version, number, outcomes, write_command};
 use std::sync::Arc;
 
 const INVALID_REPLY: &str = "ERR invalid reply from another node";

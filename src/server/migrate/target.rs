@@ -2,8 +2,8 @@
 
 use super::Failure;
 use super::source::Dump;
-use crate::limits::SHARED_VALUE_BYTES_MIN;
 use crate::limits::migrate::{MIGRATE_CALL_MS_MAX, MIGRATE_REPLY_BYTES_MAX};
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 use socket2::SockRef;
 use std::net::ToSocketAddrs;
 use std::sync::Arc;

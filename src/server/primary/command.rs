@@ -1,16 +1,18 @@
 //! A command that a node executes for a client of another node, without a connection.
 
-use crate::clock;
-use crate::command::parse::{self, Action};
-use crate::command::reply::ReplyWriter;
-use crate::command::session::{ConfigOp, ConnectionOp, FunctionOp, NodeOp, SaveOp, SessionOp};
-use crate::command::{Arg, Args};
 use crate::dispatch::Answer;
 use crate::limits::primary::COMMAND_BYTES_MAX;
-use crate::resp::Version;
 use crate::server::Server;
 use bytes::Bytes;
 use cluster::database::Database;
+use crabcache_common::clock;
+use crabcache_protocol::command::parse::{self, Action};
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::{
+    ConfigOp, ConnectionOp, FunctionOp, NodeOp, SaveOp, SessionOp,
+};
+use crabcache_protocol::command::{Arg, Args};
+use crabcache_protocol::resp::Version;
 use serde::{Deserialize, Serialize};
 
 /// The error for a CONFIG SET that would wait for a script. The sender repeats the command.

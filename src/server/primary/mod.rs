@@ -16,15 +16,15 @@ pub(super) use refusals::RefusalNotice;
 
 use super::Server;
 use super::peers::PeerQuery;
-use crate::command::reply::ReplyWriter;
-use crate::command::session::{
-    ConfigOp, ConnectionOp, FunctionOp, LatencyOp, MemoryOp, SaveOp, ScriptOp, SessionOp,
-};
 use crate::dispatch::{Answer, encoded};
 use crate::worker::{Call, Pause, Session};
 use bytes::Bytes;
 use cluster::database::Database;
 use cluster::node::NodeId;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::{
+    ConfigOp, ConnectionOp, FunctionOp, LatencyOp, MemoryOp, SaveOp, ScriptOp, SessionOp,
+};
 use futures_util::future::{BoxFuture, FutureExt, join_all};
 use std::sync::Arc;
 

@@ -2,12 +2,12 @@
 //! alone: PING, changes of functions, and commands that are queued in a transaction. A node that
 //! refuses commands tells the others, and only then do they ask it.
 
-use crate::clock;
-use crate::command::spec::{Spec, lookup_full};
 use crate::limits::primary::{REFUSING_KEPT_MS, REFUSING_REPEAT_MS};
 use crate::server::Server;
 use crate::server::peers::PeerQuery;
 use crate::worker::{LaterRefusal, Session};
+use crabcache_common::clock;
+use crabcache_protocol::command::spec::{Spec, lookup_full};
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

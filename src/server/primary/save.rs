@@ -2,15 +2,15 @@
 //! further ones wait for it.
 
 use super::{NO_REPLY, Primary};
-use crate::command::reply::ReplyWriter;
 use crate::dispatch::encoded;
 use crate::limits::primary::SAVE_STEP_MS_MAX;
-use crate::resp::Version;
 use crate::server::Server;
 use crate::server::peers::PeerQuery;
 use crate::server::saving::OFF;
-use crate::wal::snapshotter::Purpose;
 use bytes::Bytes;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::resp::Version;
+use crabcache_wal::wal::snapshotter::Purpose;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::runtime::Handle;

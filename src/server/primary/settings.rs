@@ -3,17 +3,17 @@
 
 use super::command::SCRIPT_RUNS;
 use super::{LaterReply, NO_REPLY, PeerCommand, Primary, is_error};
-use crate::clock;
-use crate::command::Args;
-use crate::command::reply::ReplyWriter;
-use crate::config::redis;
 use crate::dispatch::encoded;
 use crate::limits::primary::{CONFIG_WAIT_MS_MAX, CONFIG_WAITING_MAX, STEP_MS};
-use crate::resp::{Version, split_command};
 use crate::server::settings::write_settings;
 use crate::worker::Session;
 use bytes::Bytes;
 use cluster::node::NodeId;
+use crabcache_common::clock;
+use crabcache_common::config::redis;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::resp::{Version, split_command};
 use futures_util::future::{FutureExt, join_all};
 use std::sync::Arc;
 use std::time::Duration;

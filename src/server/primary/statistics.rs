@@ -1,14 +1,14 @@
 //! Statistics to which both the client's node and the primary contribute.
 
 use super::{PeerCommand, Primary};
-use crate::acl::LogEntry;
-use crate::command::session::LatencyOp;
 use crate::dispatch::encoded;
-use crate::metrics::ScriptCalls;
 use crate::server::peers::PeerQuery;
 use crate::server::reports::{latency_events, sources_to_reset};
 use crate::worker::{Source, Spikes};
 use bytes::Bytes;
+use crabcache_common::acl::LogEntry;
+use crabcache_common::metrics::ScriptCalls;
+use crabcache_protocol::command::session::LatencyOp;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 

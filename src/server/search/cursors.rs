@@ -1,11 +1,11 @@
 //! Keeps the unread rows of aggregations until their clients ask for them.
 
 use super::reply::Found;
-use crate::acl::UserId;
-use crate::clock;
 use crate::dispatch::Caller;
 use crate::limits::queries::CURSORS_MAX;
 use cluster::database::Database;
+use crabcache_common::acl::UserId;
+use crabcache_common::clock;
 use parking_lot::Mutex;
 use search::{CursorOptions, Definition};
 use std::collections::BTreeMap;

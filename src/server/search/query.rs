@@ -4,18 +4,18 @@ use super::cursors::Owner;
 use super::reply::{Found, Reply, Rows};
 use super::{SearchCall, SearchState};
 use crate::catalog::Edit;
-use crate::clock;
-use crate::command::reply::errors::NOT_SERVED;
-use crate::command::spec::{self, CommandId};
 use crate::dispatch::{
     BufferCharge, Caller, Charged, MessageBuffer, NodeResults, Pace, QueryFailure, decode_parts,
     query_part, results_freed,
 };
 use crate::limits::queries::{DELETE_DOCUMENTS_MS_MAX, QUERY_RETRY_MS};
-use crate::resp::{Forwarding, outcomes};
 use crate::server::own_requests::{OwnRequests, forward};
 use crate::worker::Shared;
 use cluster::group_set::GroupSet;
+use crabcache_common::clock;
+use crabcache_protocol::command::reply::errors::NOT_SERVED;
+use crabcache_protocol::command::spec::{self, CommandId};
+use crabcache_protocol::resp::{Forwarding, outcomes};
 use futures_util::{FutureExt, StreamExt};
 use search::{Definition, KEYS_PER_NODE_MAX, Merge, Operation, Request, Results};
 use std::sync::Arc;

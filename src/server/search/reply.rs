@@ -3,11 +3,11 @@
 
 use super::Outcome;
 use super::cursors::Cursor;
-use crate::command::reply::ReplyWriter;
 use crate::dispatch::{Answer, Charged, Pace};
 use crate::limits::queries::{REPLY_PART_BYTES, RESULTS_PART_BYTES};
-use crate::resp::Version;
 use crate::worker::{Pause, Session};
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::resp::Version;
 use futures_util::future::ready;
 use futures_util::{FutureExt, StreamExt, stream};
 use search::{Definition, Results};

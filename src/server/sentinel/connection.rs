@@ -2,10 +2,6 @@
 //! open to clients without a token, who must learn nothing about keys or other clients.
 
 use super::directory;
-use crate::command::Args;
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::session::{ClientOp, NodeOp, SessionOp};
-use crate::config::Master;
 use crate::dispatch::Answer;
 use crate::server::client::line;
 use crate::server::client_filter::Filter;
@@ -13,6 +9,10 @@ use crate::server::deployment::Progress;
 use crate::server::facts::{REDIS_VERSION, VERSION};
 use crate::server::{Server, info};
 use crate::worker::{Call, Session};
+use crabcache_common::config::Master;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::session::{ClientOp, NodeOp, SessionOp};
 use std::fmt::Write;
 
 /// The sections of INFO that have the node's usual text.

@@ -1,13 +1,13 @@
 //! Finds the addresses that a Sentinel listener reports, in one view of the cluster. Pure.
 
-use crate::config::{
-    Service, is_local_listener, is_memcached_listener, is_replicated_listener, is_tls_listener,
-    listener_name,
-};
 use crate::dispatch::ClusterView;
 use crate::server::deployment::{Located, ReplicaSet};
 use cluster::database::Database;
 use cluster::node::{ClientAddress, NodeId};
+use crabcache_common::config::{
+    Service, is_local_listener, is_memcached_listener, is_replicated_listener, is_tls_listener,
+    listener_name,
+};
 
 /// The cluster as seen by the clients of one Sentinel listener.
 pub(super) struct Directory<'a> {

@@ -2,9 +2,9 @@
 //! or INFO commands to each other, so the times since those are 0. Pure.
 
 use super::directory::Directory;
-use crate::command::reply::ReplyWriter;
-use crate::config::Master;
 use crate::server::deployment::Located;
+use crabcache_common::config::Master;
+use crabcache_protocol::command::reply::ReplyWriter;
 
 /// Redis's default, which has no counterpart here.
 const FAILOVER_TIMEOUT_MS: u64 = 180_000;

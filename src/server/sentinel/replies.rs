@@ -2,10 +2,10 @@
 
 use super::directory::Directory;
 use super::instances::{Instance, write_info_cache};
-use crate::command::Args;
-use crate::command::reply::ReplyWriter;
-use crate::config::Master;
 use cluster::node::NodeId;
+use crabcache_common::config::Master;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::ReplyWriter;
 
 const NO_SUCH_MASTER: &str = "ERR No such master with that name";
 const NO_LISTENER: &str = "ERR no node that is up has a listener for this master: see \

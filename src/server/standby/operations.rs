@@ -1,17 +1,17 @@
 //! The commands with which operators change a cluster's role. Each is safe to repeat.
 
 use super::side_of;
-use crate::clock;
-use crate::config::plural;
 use crate::dispatch::ClusterView;
 use crate::limits::standby::{ROLE_WAIT_MS_MAX, STEP_POLL_MS};
-use crate::metrics::StandbyFacts;
 use crate::server::peers::{PeerQuery, Peers};
 use crate::standby::{Connection, NodeReport, PeerRequest, PeerState, Standby, explain};
 use cluster::control::ControlCommand;
 use cluster::database::{DatabaseSet, name_databases};
 use cluster::slot::GROUPS_WITH_PINNED;
 use cluster::standby::{Change, Pairing, Refusal, Role, Side};
+use crabcache_common::clock;
+use crabcache_common::config::plural;
+use crabcache_common::metrics::StandbyFacts;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,10 +2,10 @@
 
 use super::operations::{Outcome, Pair, Reports};
 use super::side_of;
-use crate::config::format_size;
 use crate::dispatch::ClusterView;
 use crate::standby::{Details, LinkError, PeerState, Summary};
 use cluster::database::{Database, name_databases};
+use crabcache_common::config::format_size;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;

@@ -2,13 +2,13 @@
 
 use super::operations::{Outcome, Pair, Reports, SUPERSEDED, changed, seconds, unchanged};
 use super::status::may_keep_less;
-use crate::clock;
-use crate::config::plural;
 use crate::limits::standby::{STEP_POLL_MS, SWITCHOVER_LAG_MS_MAX};
 use crate::standby::{PeerRequest, PeerState, explain};
 use cluster::standby::Pairing;
 use cluster::standby::switchover::{Action, Event, Failure, Groups, Options, Switchover};
 use cluster::time::Millis;
+use crabcache_common::clock;
+use crabcache_common::config::plural;
 use std::time::Duration;
 use tokio::time::sleep;
 

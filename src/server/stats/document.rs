@@ -1,10 +1,10 @@
 //! Structures that define the JSON of STATS.
 
 use super::hit_ratio;
-use crate::engine::StoreStats;
-use crate::metrics::{
+use crabcache_common::metrics::{
     CommandTotals, Distribution, Metric, Number, Part, Reading, ShardTotals, Source,
 };
+use crabcache_engine::engine::StoreStats;
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 

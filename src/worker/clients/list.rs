@@ -3,10 +3,10 @@
 
 use super::{Client, Opening};
 use crate::guard::AddressPermit;
-use crate::limits;
 use crate::worker::client_ids::ClientIds;
 use crate::worker::connection::local::HttpRequest;
 use cluster::node::NodeId;
+use crabcache_common::limits;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 //! while its replies are unread, because many clients write a whole pipeline before they read.
 
 use super::{Connection, Pause};
-use crate::clock;
 use crate::limits::{READ_BYTES, TURN_READS_MAX};
+use crabcache_common::clock;
 use std::io;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::task::Poll;

@@ -3,10 +3,10 @@
 
 use crate::dispatch::{NodeContext, ReplyCondition, ReplyState};
 use crate::limits::GATE_WAITS_KEPT_MAX;
-use crate::wal::bell::Listener;
-use crate::wal::log::Log;
 use crate::worker::Worker;
 use crate::worker::pipeline::pause::Next;
+use crabcache_wal::wal::bell::Listener;
+use crabcache_wal::wal::log::Log;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::Rc;

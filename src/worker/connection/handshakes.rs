@@ -3,7 +3,6 @@
 
 use super::arrival::{Arrival, Failure, Progress, Transport};
 use super::tcp::Ready;
-use crate::clock;
 use crate::limits::ROUND_EVENTS_MAX;
 use crate::limits::connections::{
     HANDSHAKE_MS_MAX, HANDSHAKE_NICENESS, HANDSHAKE_PROTECTED_MS, HANDSHAKE_TICK_MS,
@@ -11,6 +10,7 @@ use crate::limits::connections::{
 };
 use crate::worker::Shared;
 use crate::worker::scheduler::handover::Newcomer;
+use crabcache_common::clock;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,10 +3,10 @@
 //! there is none, the rest of the value is skipped.
 
 use super::socket::Socket;
-use crate::command::Time;
-use crate::engine::{BigBuffer, Engine};
 use crate::limits::INCOMING_STEP_BYTES;
 use bytes::Bytes;
+use crabcache_engine::engine::{BigBuffer, Engine};
+use crabcache_protocol::command::Time;
 use std::io;
 use std::task::{Poll, ready};
 
@@ -111,8 +111,8 @@ impl Big {
 #[cfg(test)]
 mod tests {
     use super::Big;
-    use crate::command::Time;
-    use crate::engine::{Engine, EngineOptions, Policy};
+    use crabcache_engine::engine::{Engine, EngineOptions, Policy};
+    use crabcache_protocol::command::Time;
 
     #[test]
     fn announced_length_counts_for_nothing() {

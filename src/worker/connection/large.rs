@@ -2,9 +2,9 @@
 //! memory. Knows no command.
 
 use super::{Connection, Next, Pause, received};
-use crate::clock;
 use crate::worker::Desk;
 use crate::worker::connection::incoming_value::Big;
+use crabcache_common::clock;
 use std::ops::ControlFlow::{self, Break, Continue};
 
 impl Connection {

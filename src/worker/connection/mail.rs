@@ -6,16 +6,16 @@
 //! Only those that cannot wait can reach the limit at which any client is disconnected.
 
 use super::mailboxes::Overflow;
-use crate::acl::User;
-use crate::clock;
 use crate::limits::{
     MAIL_SLOTS_KEPT, UNOFFERED_BYTES_MAX, UNOFFERED_MS_MAX, UNREAD_BYTES_MIN, UNREAD_MESSAGE_PART,
 };
 use crate::messages::{Inbox, Message};
-use crate::resp::Version;
 use crate::worker::session::Session;
 use crate::worker::{Client, Shared};
 use cluster::database::{Database, Numbering};
+use crabcache_common::acl::User;
+use crabcache_common::clock;
+use crabcache_protocol::resp::Version;
 use futures_util::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
 use std::cell::Cell;

@@ -1,7 +1,7 @@
 //! Recognises memcached's binary protocol on a port for Redis clients.
 
 use super::Connection;
-use crate::memcached::BINARY_MAGIC;
+use crabcache_protocol::memcached::BINARY_MAGIC;
 
 impl Connection {
     /// Switches to memcached's protocol if the first request is a binary one, and returns whether

@@ -2,11 +2,11 @@
 //! would. Their applications treat the cluster's errors as fatal, but know how to reconnect, and
 //! ask a Sentinel again only after a disconnect.
 
-use crate::clock;
 use crate::dispatch::is_outage;
-use crate::resp::{outcomes, value_end};
 use crate::worker::Worker;
 use crate::worker::clients::Client;
+use crabcache_common::clock;
+use crabcache_protocol::resp::{outcomes, value_end};
 
 /// The replies before the first one that reports an outage; `None` if there is no such reply.
 pub(crate) fn replies_before_outage(replies: &[u8]) -> Option<&[u8]> {
@@ -44,7 +44,7 @@ impl LeaseWatch {
 #[cfg(test)]
 mod tests {
     use super::replies_before_outage;
-    use crate::command::reply::errors::HANDED_OVER;
+    use crabcache_protocol::command::reply::errors::HANDED_OVER;
 
     #[test]
     fn replies_end_before_the_first_outage() {

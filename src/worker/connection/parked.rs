@@ -4,13 +4,13 @@
 use super::Connection;
 use super::deliver::Delivery;
 use super::wait::Waiting;
-use crate::clock;
 use crate::dispatch::Wakeup;
 use crate::limits::WAKEUP_MS_MAX;
 use crate::worker::pipeline::blocked::Blocked;
 use crate::worker::pipeline::pause::Pause;
 use crate::worker::scheduler::timers::Timer;
 use crate::worker::{Client, Desk, Worker};
+use crabcache_common::clock;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::task::{Wake, Waker};

@@ -2,8 +2,8 @@
 //! reply is known only when it has arrived, so the previous one serves as the estimate.
 
 use super::Connection;
-use crate::clock;
 use crate::limits::{FORWARD_FRAME_BYTES_MAX, FORWARD_STEP_MS_MAX, FORWARD_STEP_MS_MIN};
+use crabcache_common::clock;
 use std::future::poll_fn;
 use std::io;
 use std::task::Poll;

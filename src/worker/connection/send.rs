@@ -2,10 +2,10 @@
 
 use super::socket::Socket;
 use super::state::ConnectionState;
-use crate::clock;
-use crate::limits;
-use crate::resp::Output;
 use crate::worker::Worker;
+use crabcache_common::clock;
+use crabcache_protocol::limits;
+use crabcache_protocol::resp::Output;
 use std::io::{self, IoSlice};
 
 /// Replies that the client has not received yet.

@@ -1,10 +1,8 @@
 //! State of a connection between batches, including the effects of settings, pauses and
 //! authentication. Knows no socket.
 
-use crate::acl::User;
 use crate::dispatch::{Caller, Held, KeyRule, NodeFlags, Plan, Rules, Settings};
 use crate::limits;
-use crate::resp::{DecodeLimits, Decoder};
 use crate::worker::Worker;
 use crate::worker::pipeline::no_primary::Patience;
 use crate::worker::pipeline::postponed::Postponed;
@@ -12,6 +10,9 @@ use crate::worker::pipeline::request::ForwardRequest;
 use crate::worker::pipeline::throttled::RateLimits;
 use crate::worker::scheduler::forward_window::WindowTicket;
 use crate::worker::session::{Replies, Session};
+use crabcache_common::acl::User;
+use crabcache_protocol::limits::BATCH_COMMANDS_MAX;
+use crabcache_protocol::resp::{DecodeLimits, Decoder};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -184,12 +185,12 @@ impl ConnectionState {
             self.renew();
             if !self.is_checked && may_be_whole {
                 // The next transaction may be there whole.
-                self.commands_max = limits::BATCH_COMMANDS_MAX as u16;
+                self.commands_max = BATCH_COMMANDS_MAX as u16;
             }
         } else if expects_pause {
             self.commands_max = 1;
         } else if !self.is_checked {
-            self.commands_max = (self.commands_max * 2).min(limits::BATCH_COMMANDS_MAX as u16);
+            self.commands_max = (self.commands_max * 2).min(BATCH_COMMANDS_MAX as u16);
         }
     }
 

@@ -12,17 +12,18 @@ use super::postponed::Postponed;
 use super::throttled::{self, Admitted};
 use super::tracked;
 use super::transaction::Piece;
-use crate::clock;
-use crate::command::spec::Flag;
-use crate::command::{Arg, Args};
 use crate::dispatch::{Answer, Dispatch, Plan, ReplyCondition, Tally, Wakeup, uses_database};
-use crate::engine::Rest;
 use crate::limits;
-use crate::metrics::Failure;
-use crate::resp::{Output, Step};
 use crate::worker::Worker;
 use crate::worker::connection::state::ConnectionState;
 use crate::worker::timing::Batches;
+use crabcache_common::clock;
+use crabcache_common::metrics::Failure;
+use crabcache_engine::engine::Rest;
+use crabcache_protocol::command::spec::Flag;
+use crabcache_protocol::command::{Arg, Args};
+use crabcache_protocol::limits::BATCH_ARGS_KEPT_MAX;
+use crabcache_protocol::resp::{Output, Step};
 
 /// Memory that all batches of a worker reuse.
 #[derive(Default)]
@@ -292,7 +293,7 @@ fn decode(
     mut at: usize,
 ) -> Option<Processed> {
     tools.args.clear();
-    tools.args.shrink_to(limits::BATCH_ARGS_KEPT_MAX);
+    tools.args.shrink_to(BATCH_ARGS_KEPT_MAX);
     tools.spans.clear();
     let mut empty_left = limits::EMPTY_COMMANDS_MAX;
     while tools.spans.len() < usize::from(state.commands_max) {

@@ -6,11 +6,11 @@ use super::execute::Batch;
 use super::pause::Pause;
 use super::prefetch;
 use super::transaction;
-use crate::command::Args;
-use crate::command::session::{ClientOp, SessionOp};
 use crate::dispatch::Plan;
 use crate::worker::connection::state::ConnectionState;
 use crate::worker::session::Replies;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::session::{ClientOp, SessionOp};
 
 /// Executes the first plan, and more as long as they are queued. Returns the
 /// number of executed plans, and why there are not more.

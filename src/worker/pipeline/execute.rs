@@ -6,17 +6,17 @@ use super::pause::Pause;
 use super::prefetch;
 use super::slow;
 use super::transaction::Piece;
-use crate::acl::Context;
-use crate::clock;
-use crate::command::reply::errors::HANDED_OVER;
-use crate::command::session::SessionOp;
-use crate::command::spec::Spec;
 use crate::dispatch::{
     Answer, Dispatch, EXEC, Plan, Refusal, ReplyCondition, Retry, SessionCommand, has_woken_clients,
 };
-use crate::engine::{Prefetcher, Rest};
 use crate::worker::Worker;
 use crate::worker::session::{Call, Session};
+use crabcache_common::acl::Context;
+use crabcache_common::clock;
+use crabcache_engine::engine::{Prefetcher, Rest};
+use crabcache_protocol::command::reply::errors::HANDED_OVER;
+use crabcache_protocol::command::session::SessionOp;
+use crabcache_protocol::command::spec::Spec;
 use std::ops::ControlFlow;
 
 /// A batch being executed.

@@ -8,18 +8,19 @@ use super::pause::Pause;
 use super::request::{ForwardRequest, Purpose};
 use super::{script_hashes, slow, tracked};
 use crate::audit::Via;
-use crate::command::session::SessionOp;
-use crate::command::spec::{Flag, Spec};
-use crate::command::{Arg, Args};
 use crate::dispatch::{Elsewhere, Plan, command_index, is_flush};
-use crate::limits::{FORWARD_VALUES_KEYS_MIN, PEER_DATA_MESSAGE_BYTES_MAX};
+use crate::limits::FORWARD_VALUES_KEYS_MIN;
 use crate::messages::Tracked;
-use crate::resp::{Forwarding, Scope, split_command};
 use crate::worker::Audited;
 use crate::worker::session::Session;
 use bytes::Bytes;
 use cluster::database::Database;
 use cluster::slot::Group;
+use crabcache_control::limits::PEER_DATA_MESSAGE_BYTES_MAX;
+use crabcache_protocol::command::session::SessionOp;
+use crabcache_protocol::command::spec::{Flag, Spec};
+use crabcache_protocol::command::{Arg, Args};
+use crabcache_protocol::resp::{Forwarding, Scope, split_command};
 use futures_util::FutureExt;
 
 /// Longest request to another node: a message contains more than its commands.

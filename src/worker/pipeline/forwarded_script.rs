@@ -3,10 +3,6 @@
 //! lane, or else any serving one.
 
 use super::script_hashes;
-use crate::acl::{Context, Denial};
-use crate::clock;
-use crate::command::spec::{self, Flag, Spec};
-use crate::command::{Args, Time};
 use crate::dispatch::{
     Answer, Caller, ClientSession, EXEC, RemoteReplies, RemoteRequest, ReplyCondition,
     SessionCommand, first_name, primary_wait_ms,
@@ -19,6 +15,10 @@ use crate::worker::{Shared, Worker};
 use cluster::message::Undone;
 use cluster::node::NodeId;
 use cluster::slot::Group;
+use crabcache_common::acl::{Context, Denial};
+use crabcache_common::clock;
+use crabcache_protocol::command::spec::{self, Flag, Spec};
+use crabcache_protocol::command::{Args, Time};
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};

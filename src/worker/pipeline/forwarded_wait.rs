@@ -6,16 +6,16 @@
 
 use super::blocked::Blocked;
 use super::wait_keys::Wait;
-use crate::acl::UserId;
-use crate::command::reply::ReplyWriter;
-use crate::command::{Args, spec};
 use crate::dispatch::{Caller, Notice, Registration, RemoteWait, Shedding, Waiter, Wants, encoded};
 use crate::limits::{HELD_MS_MAX, SHED_STEP_MS, WAIT_AGAIN_MS_MAX, WAIT_AGAIN_MS_MIN, WAIT_MS_MAX};
-use crate::resp::{Forwarding, HangUp, Scope};
 use crate::worker::Later;
 use crate::worker::Shared;
 use bytes::Bytes;
 use cluster::slot::{Group, Slot};
+use crabcache_common::acl::UserId;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::{Args, spec};
+use crabcache_protocol::resp::{Forwarding, HangUp, Scope};
 use futures_util::stream::{self, StreamExt};
 use std::future::poll_fn;
 use std::ops::ControlFlow::{self, Break, Continue};

@@ -6,13 +6,13 @@ use super::batch::{Commands, Tools};
 use super::monitored;
 use super::pause::Pause;
 use super::postponed::Postponed;
-use crate::clock;
 use crate::dispatch::{Answer, Dispatch};
-use crate::engine::Rest;
-use crate::metrics::Failure;
-use crate::resp::Output;
 use crate::worker::Worker;
 use crate::worker::connection::state::ConnectionState;
+use crabcache_common::clock;
+use crabcache_common::metrics::Failure;
+use crabcache_engine::engine::Rest;
+use crabcache_protocol::resp::Output;
 
 /// Keeps the rest of the reply to the last executed command.
 #[cold]

@@ -3,13 +3,13 @@
 
 use super::batch::{self, Processed, Tools};
 use super::pause::{Next, Pause};
-use crate::clock;
 use crate::limits::TURN_NANOS_MAX;
-use crate::memcached::{Queue, Replies, Translator};
-use crate::resp::Output;
 use crate::worker::Worker;
 use crate::worker::clients::Client;
 use crate::worker::connection::state::ConnectionState;
+use crabcache_common::clock;
+use crabcache_protocol::memcached::{Queue, Replies, Translator};
+use crabcache_protocol::resp::Output;
 
 /// The state of a memcached client between its turns.
 #[derive(Debug, Default)]

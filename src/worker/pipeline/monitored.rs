@@ -5,13 +5,13 @@ use super::batch::Commands;
 use super::execute::Batch;
 use super::pause::Pause;
 use super::prefetch;
-use crate::clock;
-use crate::command::Args;
-use crate::command::session::SessionOp;
-use crate::command::spec::{self, Spec};
 use crate::dispatch::{Elsewhere, Plan};
 use crate::worker::recording::Cost;
 use crate::worker::{Session, Worker};
+use crabcache_common::clock;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::session::SessionOp;
+use crabcache_protocol::command::spec::{self, Spec};
 use std::ops::ControlFlow;
 
 /// Like [`Batch::execute`], while someone wants to know of each command or of what it changes.

@@ -1,9 +1,9 @@
 //! Makes a connection wait while its next command has no primary.
 
 use super::pause::Pause;
-use crate::clock;
 use crate::dispatch::Awaited;
 use crate::worker::connection::Connection;
+use crabcache_common::clock;
 
 /// The state of a connection's wait for a primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

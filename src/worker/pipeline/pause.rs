@@ -2,7 +2,7 @@
 //! and goes unchanged up to the event loop; each layer on the way acts on the pauses that concern
 //! it.
 
-use crate::resp::ProtocolError;
+use crabcache_protocol::resp::ProtocolError;
 
 /// What a connection waits for before its next command, or why there is none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

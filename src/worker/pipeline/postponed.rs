@@ -3,8 +3,8 @@
 
 use super::batch::Commands;
 use super::blocked::Blocked;
-use crate::command::{Arg, Args};
-use crate::engine::Rest;
+use crabcache_engine::engine::Rest;
+use crabcache_protocol::command::{Arg, Args};
 
 /// A copy of a command.
 pub(crate) struct Postponed {

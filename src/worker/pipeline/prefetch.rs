@@ -1,10 +1,10 @@
 //! Prefetches the memory that the commands of a batch will need.
 
-use crate::command::KeyOp;
-use crate::command::types::{HashOp, SetsOp, SortedOp, TypedOp};
 use crate::dispatch::Plan;
-use crate::engine::{self, Engine, Prefetcher};
-use crate::limits::BATCH_COMMANDS_MAX;
+use crabcache_engine::engine::{self, Engine, Prefetcher};
+use crabcache_protocol::command::KeyOp;
+use crabcache_protocol::command::types::{HashOp, SetsOp, SortedOp, TypedOp};
+use crabcache_protocol::limits::BATCH_COMMANDS_MAX;
 use smallvec::SmallVec;
 
 /// Smallest batch for which prefetching is worthwhile.

@@ -3,17 +3,17 @@
 
 use super::forwarded_wait::BlockedCommand;
 use super::pause::Pause;
-use crate::clock;
-use crate::command::spec::Spec;
 use crate::dispatch::{Buffers, Caller, Held, command_index};
 use crate::limits::{
     FORWARD_SPARE_BYTES_MAX, FORWARD_SPARES_MAX, WINDOW_BYTES_MIN, WINDOW_EXEMPT_BYTES, WINDOW_PART,
 };
-use crate::resp::{Forwarding, Routed, Scope, Version};
 use crate::worker::connection::direct::Sent;
 use crate::worker::scheduler::connections::MovableBell;
 use crate::worker::{Later, Session, Worker};
 use bytes::Bytes;
+use crabcache_common::clock;
+use crabcache_protocol::command::spec::Spec;
+use crabcache_protocol::resp::{Forwarding, Routed, Scope, Version};
 use futures_util::{StreamExt, future, stream};
 use std::cell::RefCell;
 use std::sync::{Arc, OnceLock};

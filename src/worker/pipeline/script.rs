@@ -4,13 +4,13 @@ use super::execute::Batch;
 use super::forwarded::{NO_FORWARDER, REQUEST_BYTES_MAX};
 use super::pause::Pause;
 use super::{script_hashes, tracked};
-use crate::command::Args;
-use crate::command::session::RunOp;
-use crate::command::spec::Spec;
-use crate::resp::{Scope, write_command};
 use crate::script::Scripting;
 use crate::worker::session::Session;
 use cluster::slot::Group;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::session::RunOp;
+use crabcache_protocol::command::spec::Spec;
+use crabcache_protocol::resp::{Scope, write_command};
 
 pub(super) const TOO_LONG: &str = "ERR script and arguments are too long to be forwarded";
 

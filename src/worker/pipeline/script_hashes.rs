@@ -7,13 +7,13 @@
 
 use super::forwarded::REQUEST_BYTES_MAX;
 use super::script::TOO_LONG;
-use crate::clock;
-use crate::command::Args;
-use crate::command::session::RunOp;
 use crate::dispatch::{Caller, first_name};
-use crate::resp::{Forwarding, split_command, value_end, write_command};
 use crate::script::Scripting;
 use crate::worker::{Client, Later, Shared, Worker, traced};
+use crabcache_common::clock;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::session::RunOp;
+use crabcache_protocol::resp::{Forwarding, split_command, value_end, write_command};
 use futures_util::{StreamExt, stream};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;

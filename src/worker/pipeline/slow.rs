@@ -1,18 +1,18 @@
 //! Selects the command of a slow batch for the slow log. Cold path.
 
 use super::{forwarded_wait, script_hashes};
-use crate::clock;
-use crate::command::parse::{self, Action};
-use crate::command::secrets::redacted;
-use crate::command::session::SessionOp;
-use crate::command::spec::{Flag, Spec};
-use crate::command::{Arg, Args, Time};
 use crate::dispatch::{Origin, Plan, is_slow};
 use crate::worker::latency::Source;
 use crate::worker::session::Session;
 use crate::worker::slowlog::{SlowEntry, SlowRoute, shortened};
 use crate::worker::{Later, Shared, Worker};
 use cluster::node::NodeId;
+use crabcache_common::clock;
+use crabcache_protocol::command::parse::{self, Action};
+use crabcache_protocol::command::secrets::redacted;
+use crabcache_protocol::command::session::SessionOp;
+use crabcache_protocol::command::spec::{Flag, Spec};
+use crabcache_protocol::command::{Arg, Args, Time};
 use futures_util::StreamExt;
 use std::sync::Arc;
 

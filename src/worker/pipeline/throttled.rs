@@ -4,20 +4,20 @@
 use super::batch::Commands;
 use super::pause::{Next, Pause};
 use super::postponed::Postponed;
-use crate::acl::UserId;
-use crate::clock;
-use crate::command::Args;
-use crate::command::parse;
-use crate::command::reply::ReplyWriter;
-use crate::command::session::{ClientOp, ClusterOp, ConnectionOp, SessionOp};
-use crate::command::spec::{Flag, Spec};
 use crate::dispatch::{Answer, command_index};
 use crate::guard::{Shortage, Subject, Throttle, Verdict, address_group};
-use crate::resp::Output;
 use crate::worker::Worker;
 use crate::worker::connection::Connection;
 use crate::worker::connection::state::ConnectionState;
 use crate::worker::session::Replies;
+use crabcache_common::acl::UserId;
+use crabcache_common::clock;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::parse;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::{ClientOp, ClusterOp, ConnectionOp, SessionOp};
+use crabcache_protocol::command::spec::{Flag, Spec};
+use crabcache_protocol::resp::Output;
 use std::num::NonZeroU32;
 use std::time::Duration;
 

@@ -2,14 +2,14 @@
 //! changes are reported, and earlier ones only cost another read. Other clients never get here.
 
 use super::batch::Commands;
-use crate::command::Args;
-use crate::command::session::{SessionOp, TransactionOp};
-use crate::command::spec::{Flag, Spec};
 use crate::dispatch::{Caller, Dispatch, Plan};
 use crate::messages::{Cause, InForce, Tracked};
 use crate::worker::Later;
 use crate::worker::session::Session;
 use bytes::Bytes;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::session::{SessionOp, TransactionOp};
+use crabcache_protocol::command::spec::{Flag, Spec};
 use futures_util::{StreamExt, stream};
 
 /// A batch of a tracking client. Its own changes are known as such.

@@ -1,10 +1,11 @@
 //! Finds in the words of a blocking command what it waits for.
 
-use crate::command::parse::{self, Action};
-use crate::command::types::{SeveralOp, Take, streams::ReadOp};
-use crate::command::{Args, Command, KeysOp, Time};
 use crate::dispatch::{WaitKeys, Wants};
 use cluster::database::Database;
+use crabcache_protocol::command::parse::{self, Action};
+use crabcache_protocol::command::types::streams::ReadOp;
+use crabcache_protocol::command::types::{SeveralOp, Take};
+use crabcache_protocol::command::{Args, Command, KeysOp, Time};
 use smallvec::SmallVec;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 

@@ -5,13 +5,13 @@
 use super::handover;
 use super::timers::Timers;
 use super::waiting_tasks::WaitingTasks;
-use crate::clock;
 use crate::worker::Worker;
 use crate::worker::clients::Client;
 use crate::worker::connection::Connection;
 use crate::worker::connection::socket::Ready;
 use crate::worker::pipeline::pause::Pause;
 use crate::worker::pipeline::prefetch;
+use crabcache_common::clock;
 use futures_util::future::AbortHandle;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};

@@ -2,8 +2,8 @@
 //! Decides nothing.
 
 use super::load::Demand;
-use crate::clock;
 use crate::limits::{LOAD_LIGHT_BATCHES, LOAD_LIGHT_NANOS, LOAD_LIGHT_SAMPLES};
+use crabcache_common::clock;
 use std::fs;
 
 /// Reads the kernel's counters and computes the difference between two calls.

@@ -1,9 +1,9 @@
 //! Keeps a worker's epoll watching the lanes that it drives. The serving workers divide all lanes
 //! among them, so a parked worker is not woken by other nodes.
 
-use crate::limits::lanes::LANES_MAX;
-use crate::peer::Lanes;
 use crate::worker::Worker;
+use crabcache_control::limits::lanes::LANES_MAX;
+use crabcache_control::peer::Lanes;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use std::task::Waker;

@@ -170,7 +170,7 @@ pub struct Demand {
     pub idle: f64,
 }
 
-/// Decides how many workers serve, called every `limits::RATE_SAMPLE_MS`.
+/// Decides how many workers serve, called every `RATE_SAMPLE_MS`.
 #[derive(Debug, Default)]
 pub struct Elastic {
     wanted: u32,

@@ -1,11 +1,11 @@
 //! Collects the short requests of several connections, so that their keys are prefetched together
 //! like those of one pipeline.
 
-use crate::engine::Prefetcher;
 use crate::limits::{AHEAD_BYTES_MAX, AHEAD_CONNECTIONS_MAX, READ_BYTES};
-use crate::resp::{begins_with_script, has_further_command, likely_key};
 use crate::worker::Worker;
 use crate::worker::connection::Connection;
+use crabcache_engine::engine::Prefetcher;
+use crabcache_protocol::resp::{begins_with_script, has_further_command, likely_key};
 use std::ops::Range;
 use std::rc::Rc;
 

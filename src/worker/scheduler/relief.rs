@@ -1,12 +1,12 @@
 //! Relief for a worker whose script takes long: other workers serve its clients meanwhile.
 
 use super::handover;
-use crate::clock;
 use crate::limits::{ACCEPTING_MS, NEWCOMERS_MAX};
 use crate::script::Lateness;
 use crate::worker::Worker;
 use crate::worker::connection::accept;
 use crate::worker::connection::listener::Acceptor;
+use crabcache_common::clock;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 

@@ -2,11 +2,11 @@
 //! second replaces timers for each command. The same check publishes long waits, and frees the
 //! unused memory of scripts.
 
-use crate::clock;
 use crate::dispatch::Settings;
 use crate::worker::Worker;
 use crate::worker::clients::Client;
 use crate::worker::connection::outage::LeaseWatch;
+use crabcache_common::clock;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,9 +78,9 @@ fn overdue(client: &Client, settings: &Settings, now: u64) -> Option<&'static st
 #[cfg(test)]
 mod tests {
     use super::overdue;
-    use crate::config::Config;
     use crate::dispatch::Settings;
     use crate::worker::clients::{Clients, Opening};
+    use crabcache_common::config::Config;
     use std::sync::Arc;
     use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! The time limits of a worker's parked connections. The event loop waits no longer than until the
 //! first of them.
 
-use crate::clock;
 use crate::worker::Worker;
+use crabcache_common::clock;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -1,12 +1,12 @@
 //! Maintains home shards between commands: expiry, cleaning and releasing memory, in small steps.
 
 use super::sweep::sweep;
-use crate::clock;
-use crate::free_memory;
 use crate::limits::{self, UPKEEP_MS_MAX, UPKEEP_MS_MIN};
 use crate::worker::Worker;
 use crate::worker::connection::outage::LeaseWatch;
 use crate::worker::latency::Source;
+use crabcache_common::clock;
+use crabcache_common::free_memory;
 use std::task::Waker;
 use std::time::Duration;
 

@@ -4,8 +4,8 @@
 //! `commands.tsv` has the facts, so no reference server is needed. To update it:
 //! `python3 generate.py path/to/redis-server path/to/valkey-server > commands.tsv`
 
-use crabcache::command::spec::{self, Argument, Spec, lookup_full};
-use crabcache::engine::glob_match;
+use crabcache_engine::engine::glob_match;
+use crabcache_protocol::command::spec::{self, Argument, Spec, lookup_full};
 use testkit::Node;
 
 const FACTS: &str = include_str!("commands.tsv");

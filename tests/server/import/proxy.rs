@@ -9,7 +9,6 @@ use std::thread;
 pub(crate) enum Action {
     Forward,
     Reply(String),
-    Binary(Vec<u8>),
     Close,
 }
 
@@ -44,13 +43,12 @@ fn relay(client: TcpStream, server: TcpStream, intercept: &dyn Fn(&str) -> Actio
     loop {
         let (mut command, mut reply) = (Vec::new(), Vec::new());
         read_value(&mut client, &mut command)?;
-        let words = crabcache::resp::split_command(&command)?;
+        let words = crabcache_protocol::resp::split_command(&command)?;
         let start =
             words.iter().take(3).map(|word| String::from_utf8_lossy(&word[..word.len().min(80)]));
         match intercept(&start.collect::<Vec<_>>().join(" ")) {
             Action::Close => return None,
             Action::Reply(text) => reply = text.into_bytes(),
-            Action::Binary(bytes) => reply = bytes,
             Action::Forward => {
                 server.get_mut().write_all(&command).ok()?;
                 read_value(&mut server, &mut reply)?;

@@ -63,7 +63,7 @@ mod quiet {
         write_anew,
     };
     use crate::applications::{Application, JOBS_IN_TRANSIT_MAX, fill, hurry};
-    use crabcache::clock::boot_millis;
+    use crabcache_common::clock::boot_millis;
     use std::collections::BTreeSet;
     use testkit::{require_program, within_patience};
 

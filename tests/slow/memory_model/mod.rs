@@ -22,8 +22,8 @@ mod unit;
 mod workload;
 
 use checker::{Checker, Outcome};
-use crabcache::clock::boot_millis;
 use crabcache::limits::LAG_HEARD_MS_MAX;
+use crabcache_common::clock::boot_millis;
 use servers::{Port, Servers};
 use testkit::replies::Reply;
 use testkit::{Rng, eventually, seed, variable};

@@ -3,7 +3,7 @@
 use super::{Single, fill, finding, until_finding};
 use crate::stalls::{self, DATABASES, KEYS, move_databases};
 use crate::synchronous::select;
-use crabcache::clock::boot_millis;
+use crabcache_common::clock::boot_millis;
 use std::process::Command;
 use testkit::disk::Disk;
 use testkit::mount::Mount;

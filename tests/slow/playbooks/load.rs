@@ -4,7 +4,7 @@ use super::{Single, finding, start_with_fast_pulse, until_finding};
 use crate::long_scripts::{ON_ALL_SHARDS, begin};
 use crate::stalls::move_databases;
 use crate::synchronous::select;
-use crabcache::clock::boot_millis;
+use crabcache_common::clock::boot_millis;
 use std::process::Command;
 use testkit::dashboard::Browser;
 use testkit::nodes::{Nodes, answered};

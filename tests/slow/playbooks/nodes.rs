@@ -5,7 +5,7 @@ use crate::long_scripts::{ON_ALL_SHARDS, begin};
 use crate::slow_links::relay_between;
 use crate::stalls::{self, DATABASES, KEYS, move_databases};
 use crate::synchronous::select;
-use crabcache::clock::boot_millis;
+use crabcache_common::clock::boot_millis;
 use testkit::disk::Disk;
 use testkit::nodes::{Nodes, answered};
 use testkit::{Client, dataset, eventually};

@@ -81,7 +81,7 @@ mod quiet {
     use super::phases::{Phase, Type};
     use super::{Growth, LIMIT, MEMORY, Workload, shift};
     use crate::stalls::move_databases;
-    use crabcache::clock::boot_millis;
+    use crabcache_common::clock::boot_millis;
     use testkit::acl::ok;
     use testkit::nodes::{Nodes, answered};
     use testkit::{Client, Node, Rng, Slots, eventually, seed};

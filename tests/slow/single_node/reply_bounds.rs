@@ -1,7 +1,7 @@
 //! Commands whose reply can be much larger than their data: it is written in steps or refused, and
 //! the node's memory stays bounded.
 
-use crabcache::command::reply::errors::{LONG_TRANSACTION, MANY_REPEATS, REPLY_DROPPED};
+use crabcache_protocol::command::reply::errors::{LONG_TRANSACTION, MANY_REPEATS, REPLY_DROPPED};
 use std::io::{BufRead, BufReader, Read};
 use testkit::{Client, Node, resp};
 

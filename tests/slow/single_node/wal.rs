@@ -2,7 +2,7 @@
 //! acknowledged under `sync` is there; nobody saw what a restart took back.
 //! CRABCACHE_KILLS says how many times the killing tests kill; the default is few.
 
-use crabcache::clock::random_u64;
+use crabcache_common::clock::random_u64;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;

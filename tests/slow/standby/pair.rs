@@ -192,11 +192,11 @@ impl Pair {
     /// Waits until the standby has all writes so far, and asserts that the data is equal.
     #[track_caller]
     pub(crate) fn assert_equal(&self, standby: usize) {
-        let began = crabcache::clock::boot_millis();
+        let began = crabcache_common::clock::boot_millis();
         self.regions.iter().for_each(|region| region.nodes.until_well());
         self.until_following(standby);
         eventually("the standby catches up", || {
-            let passed = crabcache::clock::boot_millis() - began;
+            let passed = crabcache_common::clock::boot_millis() - began;
             let status = self.regions[standby].status();
             status["unreported_groups"] == 0
                 && status["groups"]["copying"] == 0

@@ -84,9 +84,9 @@ fn a_standby_is_a_complete_source_only_while_it_has_all_data() {
     west.run(["CONFIG SET maxmemory-policy allkeys-lru memory.max_items 50"]);
     east.run((0..100).map(|i| format!("SET more:{i} {i}")));
     eventually("evictions", || pair.regions[WEST].status()["groups"]["partial"].as_u64() > Some(0));
-    let began = crabcache::clock::boot_millis();
+    let began = crabcache_common::clock::boot_millis();
     eventually("the standby catches up", || {
-        let passed = crabcache::clock::boot_millis() - began;
+        let passed = crabcache_common::clock::boot_millis() - began;
         pair.regions[WEST].status()["lag_ms"].as_u64().is_some_and(|lag| lag < passed)
     });
     assert_refused("with evicted keys");

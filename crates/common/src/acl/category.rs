@@ -1,8 +1,8 @@
 //! The command categories that rules can name: those of Redis, `@observe` and `@operate`. COMMAND
 //! shows only Redis's.
 
-use crate::command::session::SessionOp;
-use crate::command::spec::{self, Category, Spec};
+use crabcache_protocol::command::session::SessionOp;
+use crabcache_protocol::command::spec::{self, Category, Spec};
 
 /// What a monitoring tool or a read-only dashboard needs. None of these reveals a key that the user
 /// may not read.

@@ -2,16 +2,16 @@
 
 use super::selector::{Access, Selector};
 use super::{User, quoted};
-use crate::command::introspect::key_flags;
-use crate::command::memcached::MemcachedOp;
-use crate::command::parse::number;
-use crate::command::session::{
+use cluster::database::{Database, Numbering};
+use crabcache_protocol::command::introspect::key_flags;
+use crabcache_protocol::command::memcached::MemcachedOp;
+use crabcache_protocol::command::parse::number;
+use crabcache_protocol::command::session::{
     ClusterOp, ConfigOp, ConnectionOp, FunctionOp, MessageOp, SessionOp, StandbyOp,
 };
-use crate::command::spec::{self, CommandId, Flag, KeyFlag, Spec};
-use crate::command::types::SeveralOp;
-use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp};
-use cluster::database::{Database, Numbering};
+use crabcache_protocol::command::spec::{self, CommandId, Flag, KeyFlag, Spec};
+use crabcache_protocol::command::types::SeveralOp;
+use crabcache_protocol::command::{Args, Command, KeyOp, KeysOp, SpaceOp};
 
 const EXPIRE: CommandId = spec::id_of("expire");
 const SET: CommandId = spec::id_of("set");

@@ -1,6 +1,6 @@
 //! Patterns of keys and channels. Most are prefixes, which need no glob matching.
 
-use crate::engine::glob_match;
+use crabcache_engine::engine::glob_match;
 
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {

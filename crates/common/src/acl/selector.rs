@@ -4,9 +4,9 @@
 use super::category::category_members;
 use super::foreign::is_foreign;
 use super::pattern::Pattern;
-use crate::command::spec::{self, COMMAND_IDS, CommandId, Spec};
 use crate::limits::acl::ENTRIES_MAX;
 use cluster::database::{Database, PINNED_DATABASES};
+use crabcache_protocol::command::spec::{self, COMMAND_IDS, CommandId, Spec};
 
 pub(super) const SYNTAX: &str = "Syntax error";
 pub(super) const TOO_MANY: &str = "Too many rules of this kind";

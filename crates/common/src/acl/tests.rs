@@ -1,11 +1,11 @@
 //! Tests of rules, checks and the table of users.
 
 use super::{Acl, Definitions, Edit, Password, Reason, Request, User, UserId};
-use crate::command::parse::{Action, parse};
-use crate::command::{Arg, Args, Time};
 use bytes::Bytes;
 use cluster::control::Rules;
 use cluster::database::{Database, Numbering};
+use crabcache_protocol::command::parse::{Action, parse};
+use crabcache_protocol::command::{Arg, Args, Time};
 use proptest::prelude::{ProptestConfig, prop, prop_assert_eq, proptest};
 
 fn user(rules: &str) -> User {

@@ -192,7 +192,6 @@ pub fn without_brackets(host: &str) -> &str {
 }
 
 /// The host of `host:port`, without brackets.
-#[doc(hidden)]
 pub fn host_of(address: &str) -> &str {
     without_brackets(address.rsplit_once(':').map_or(address, |(host, _)| host))
 }

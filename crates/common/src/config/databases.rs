@@ -2,8 +2,8 @@
 
 use super::value::{Expected, Kind, Raw, Setting, format_size};
 use super::{Config, Memory, Service};
-use crate::engine::{Engine, Policy, QUOTA_BYTES_MIN};
 use ::cluster::database::{Database, DatabaseSet, PINNED_DATABASES};
+use crabcache_engine::engine::{Engine, Policy, QUOTA_BYTES_MIN};
 use std::collections::BTreeMap;
 
 /// Settings of the pinned databases, by their real numbers.
@@ -48,7 +48,6 @@ impl Config {
     /// A warning for each pinned database that has a memcached listener and the policy `auto`.
     /// Memcached clients expect that every item can be evicted. The listener does not change the
     /// policy, because Redis clients can select the same database and keep a job queue there.
-    #[doc(hidden)]
     pub fn memcached_policy_warnings(&self) -> Vec<String> {
         let needs_warning = |database: &Database| {
             let mut listeners = self.server.listeners.iter();
@@ -172,8 +171,8 @@ fn entries<T>(
 #[cfg(test)]
 mod tests {
     use crate::config::{Config, Key};
-    use crate::engine::Policy;
     use ::cluster::database::Database;
+    use crabcache_engine::engine::Policy;
 
     fn load(sets: &[&str]) -> Result<Config, String> {
         let sets: Vec<String> = sets.iter().map(|set| (*set).to_owned()).collect();

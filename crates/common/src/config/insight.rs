@@ -1,7 +1,7 @@
 //! Section `insight`: statistics by key prefix, and the miss-ratio curve.
 
 use super::value::{Expected, Kind, Raw, Setting};
-use crate::limits::insight::{CONFIGURED_PREFIXES_MAX, PREFIX_BYTES_MAX};
+use crabcache_engine::limits::insight::{CONFIGURED_PREFIXES_MAX, PREFIX_BYTES_MAX};
 
 /// What `crabcache insight` collects.
 #[derive(Clone, Debug, PartialEq, Eq)]

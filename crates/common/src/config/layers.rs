@@ -25,7 +25,6 @@ impl Config {
     ///
     /// # Errors
     /// As [`Config::load`].
-    #[doc(hidden)]
     pub fn load_with_flags(
         file: Option<&Path>,
         env: impl Iterator<Item = (String, String)>,
@@ -289,7 +288,6 @@ pub struct Given {
 
 impl Given {
     /// What the user should know about how flags and variables were understood.
-    #[doc(hidden)]
     pub fn notes(&self) -> &[Note] {
         &self.notes
     }

@@ -18,7 +18,6 @@ pub mod redis;
 mod rewrite;
 mod secret;
 mod sentinel;
-#[doc(hidden)]
 pub mod shared;
 mod standby;
 mod text;
@@ -54,9 +53,10 @@ pub use users::{read_acl_file, read_acl_file_and_text};
 pub use value::{Setting, format_duration, format_size, parse_duration, parse_size, plural};
 pub use wal::{Data, OnError, Wal, WalPolicy};
 
-use crate::engine::Policy;
 use crate::limits;
 use ::cluster::database::{Database, DatabaseSet};
+use crabcache_engine::engine::Policy;
+use crabcache_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_BYTES_MAX_RELAXED};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -270,15 +270,15 @@ impl Validation {
     pub fn key_bytes_max(self) -> usize {
         match self {
             Validation::Strict => limits::KEY_BYTES_MAX_STRICT,
-            Validation::Normal | Validation::Relaxed => limits::KEY_BYTES_MAX,
+            Validation::Normal | Validation::Relaxed => KEY_BYTES_MAX,
         }
     }
 
     /// Longest value.
     pub fn value_bytes_max(self) -> usize {
         match self {
-            Validation::Strict | Validation::Normal => limits::VALUE_BYTES_MAX,
-            Validation::Relaxed => limits::VALUE_BYTES_MAX_RELAXED,
+            Validation::Strict | Validation::Normal => VALUE_BYTES_MAX,
+            Validation::Relaxed => VALUE_BYTES_MAX_RELAXED,
         }
     }
 

@@ -13,13 +13,10 @@ mod syntax;
 mod translate;
 mod unsupported;
 
-#[doc(hidden)]
 pub use convert::{Converted, convert};
-#[doc(hidden)]
 pub use directive::{Directive, Note, Severity};
 pub(super) use names::{is_directive, nearest_directive, nearest_setting, setting_of};
 pub(super) use persistence::DATA_DIR;
-#[doc(hidden)]
 pub use persistence::unloaded_data_warning;
 pub(super) use translate::{Origin, Translator};
 
@@ -27,8 +24,8 @@ use super::value::{Raw, parse_size};
 use super::{
     CertificateUsers, ClientCertificates, Config, Effective, KEYS, Key, Level, MaxMemory, WalPolicy,
 };
-use crate::engine::{Policy, glob_match};
 use crate::limits::MAX_MEMORY_BYTES_MIN;
+use crabcache_engine::engine::{Policy, glob_match};
 use std::path::Path;
 
 /// The meaning of a Redis setting in CrabCache.
@@ -215,7 +212,6 @@ pub fn set(config: &mut Config, pairs: &[(&[u8], &[u8])]) -> Result<(), String> 
 }
 
 /// Our name of a setting that is given by our or Redis's name, in any case.
-#[doc(hidden)]
 pub fn own_name(name: &str) -> Option<&'static str> {
     Target::find(&name.to_ascii_lowercase()).map(|target| target.name())
 }
@@ -409,7 +405,7 @@ fn log_level(level: Level) -> &'static str {
 mod tests {
     use super::{NAMES, get, set};
     use crate::config::{Config, Effective, Key, MaxMemory};
-    use crate::engine::Policy;
+    use crabcache_engine::engine::Policy;
     use std::time::Duration;
 
     fn one(config: &Config, name: &str) -> String {

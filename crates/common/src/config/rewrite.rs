@@ -224,7 +224,7 @@ fn write_whole(temporary: &PathBuf, like: &Path, bytes: &[u8]) -> io::Result<()>
 mod tests {
     use super::{refusal, rewrite};
     use crate::config::{Config, Key, MaxMemory};
-    use crate::engine::Policy;
+    use crabcache_engine::engine::Policy;
     use std::io;
     use std::os::unix::fs::PermissionsExt;
     use std::path::Path;

@@ -24,12 +24,14 @@ impl Default for Trace {
 
 impl Trace {
     /// The URL to which spans are posted, if tracing is on.
-    #[doc(hidden)]
     pub fn url(&self) -> Option<Uri> {
         parse_url(&self.endpoint)
     }
 
-    #[doc(hidden)]
+    /// The headers that are sent with each export.
+    ///
+    /// # Errors
+    /// A header is not `name=value`, or has characters that HTTP forbids.
     pub fn header_map(&self) -> Result<HeaderMap, ConfigError> {
         let parse = |header: &Secret| {
             let (name, value) = header.expose().split_once('=')?;

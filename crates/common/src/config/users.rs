@@ -84,7 +84,6 @@ pub fn read_acl_file(path: &Path) -> Result<Definitions, String> {
 }
 
 /// Like [`read_acl_file`], and also returns the text with its comments.
-#[doc(hidden)]
 pub fn read_acl_file_and_text(path: &Path) -> Result<(Definitions, String), String> {
     let name = path.display();
     let text = Text::read(path).map_err(|error| format!("cannot read {name}: {error}"))?;

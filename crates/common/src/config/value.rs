@@ -2,7 +2,7 @@
 //! Knows no key; `keys` assigns a type to each.
 
 use super::{Format, Level, MaxMemory, Secret, Validation, fraction};
-use crate::engine::Policy;
+use crabcache_engine::engine::Policy;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;

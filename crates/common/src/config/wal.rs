@@ -62,7 +62,6 @@ impl Default for Wal {
 
 impl Wal {
     /// These settings on a node with a memory limit, on which the default buffer is smaller.
-    #[doc(hidden)]
     pub fn for_memory_limit(&self, max_bytes: Option<u64>) -> Wal {
         let default = Wal::default().buffer_bytes;
         let scaled = max_bytes.filter(|_| self.buffer_bytes == default);

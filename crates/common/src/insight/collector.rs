@@ -4,11 +4,11 @@
 use super::Insight;
 use super::estimator::Estimator;
 use super::walk::{Census, Pace, Walk};
-use crate::command::Time;
-use crate::engine::Engine;
-use crate::engine::sampling::Plan;
-use crate::limits::insight::{COLLECT_MS_MAX, COLLECT_MS_MIN, WALK_INTERVAL_MS};
 use cluster::database::Database;
+use crabcache_engine::engine::Engine;
+use crabcache_engine::engine::sampling::Plan;
+use crabcache_engine::limits::insight::{COLLECT_MS_MAX, COLLECT_MS_MIN, WALK_INTERVAL_MS};
+use crabcache_protocol::command::Time;
 use std::collections::BTreeMap;
 
 /// Buffers are emptied when they are expected to be this full, which leaves space for bursts.

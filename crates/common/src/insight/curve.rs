@@ -1,6 +1,6 @@
 //! The miss-ratio curve as counts that add up across nodes, and the advice that follows from it.
 
-use crate::limits::insight::{RATIO_SAMPLES_MIN, SCALES, SIZES};
+use crabcache_engine::limits::insight::{RATIO_SAMPLES_MIN, SCALES, SIZES};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

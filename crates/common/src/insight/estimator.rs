@@ -2,9 +2,9 @@
 //! the results by hour and day.
 
 use super::curve::{CURRENT, Curve, Tally};
-use crate::engine::Policy;
-use crate::engine::sampling::{Batch, Operation, Plan, Simulation, Usage};
-use crate::limits::insight::{
+use crabcache_engine::engine::Policy;
+use crabcache_engine::engine::sampling::{Batch, Operation, Plan, Simulation, Usage};
+use crabcache_engine::limits::insight::{
     BYTES_PER_MINIATURE_KEY, MINIATURE_KEYS, MINIATURE_KEYS_MIN, SCALES, SIZES,
 };
 use std::collections::VecDeque;

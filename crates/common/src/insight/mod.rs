@@ -17,17 +17,17 @@ mod walk;
 #[cfg(test)]
 mod tests;
 
-pub use crate::limits::insight::SCALES;
 pub use collector::Collector;
+pub use crabcache_engine::limits::insight::SCALES;
 pub use curve::{Advice, Curve, Tally};
 pub use other_memory::OtherMemory;
 pub use report::{Counts, DatabaseReport, Example, LargeKey, PrefixRow, Report};
 
 use crate::clock;
-use crate::engine::Engine;
-use crate::engine::sampling::{Plan, Usage};
-use crate::limits::insight::SIZES;
 use cluster::database::Database;
+use crabcache_engine::engine::Engine;
+use crabcache_engine::engine::sampling::{Plan, Usage};
+use crabcache_engine::limits::insight::SIZES;
 use estimator::Estimate;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

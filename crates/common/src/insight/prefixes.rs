@@ -5,7 +5,7 @@
 
 use super::report::{Counts, Example, PrefixRow};
 use super::segments::Segment;
-use crate::limits::insight::{
+use crabcache_engine::limits::insight::{
     EXAMPLE_BYTES_MAX, FAMILY_VALUES_MAX, NAMESPACES_MAX, PREFIX_BYTES_MAX, PREFIX_SEGMENTS_MAX,
     SEGMENT_VALUES_MAX, TABLE_ROWS_MAX,
 };

@@ -3,7 +3,7 @@
 use super::OtherMemory;
 use super::curve::Curve;
 use super::prefixes::PrefixTable;
-use crate::limits::insight::{LARGEST_KEYS_MAX, PREFIX_ROWS_MAX, RATIO_SAMPLES_MIN};
+use crabcache_engine::limits::insight::{LARGEST_KEYS_MAX, PREFIX_ROWS_MAX, RATIO_SAMPLES_MIN};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 

@@ -1,10 +1,10 @@
 //! Tests the collector on real engines with a simulated clock.
 
 use super::{Advice, Collector, Counts, Curve, Insight, Report, SCALES, Tally};
-use crate::command::{Time, Value};
-use crate::engine::{Engine, EngineOptions, Key, Policy, Store};
 use cluster::record::Epoch;
 use cluster::slot::Group;
+use crabcache_engine::engine::{Engine, EngineOptions, Key, Policy, Store};
+use crabcache_protocol::command::{Time, Value};
 
 const MIB: u64 = 1 << 20;
 const OPERATIONS_PER_MS: u64 = 20;

@@ -2,8 +2,8 @@
 
 use super::prefixes::{PrefixTable, configured_prefix};
 use super::report::Counts;
-use crate::engine::sampling::{Operation, TrafficSample};
-use crate::limits::insight::TRAFFIC_PERIOD_MS;
+use crabcache_engine::engine::sampling::{Operation, TrafficSample};
+use crabcache_engine::limits::insight::TRAFFIC_PERIOD_MS;
 use std::ops::Range;
 
 #[derive(Debug, Default)]

@@ -4,15 +4,15 @@
 use super::prefixes::PrefixTable;
 use super::report::{Counts, LargeKey};
 use crate::clock;
-use crate::command::Time;
-use crate::engine::Engine;
-use crate::engine::sampling::{Progress, Usage, WeighedKey};
-use crate::limits::insight::{
+use cluster::database::Database;
+use cluster::slot::Group;
+use crabcache_engine::engine::Engine;
+use crabcache_engine::engine::sampling::{Progress, Usage, WeighedKey};
+use crabcache_engine::limits::insight::{
     LARGEST_KEYS_MAX, LARGEST_NAME_BYTES_MAX, REFRESH_CPU_PERCENT, WALK_BURST_MS, WALK_CPU_PERCENT,
     WALK_DRIFT_PART, WALK_REST_FACTOR, WALK_REST_MS_MIN,
 };
-use cluster::database::Database;
-use cluster::slot::Group;
+use crabcache_protocol::command::Time;
 use std::collections::BTreeMap;
 
 const NANOS_PER_MS: u64 = 1_000_000;

@@ -1,8 +1,8 @@
 //! Counts error replies by code, for INFO errorstats. The number of codes is limited, although
 //! clients cannot invent any.
 
-use crate::command::error_codes::{ERROR_CODES, Usage};
 use crate::limits::{ERROR_CODE_BYTES_MAX, ERROR_CODES_MAX};
+use crabcache_protocol::command::error_codes::{ERROR_CODES, Usage};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 

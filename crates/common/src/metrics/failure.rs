@@ -1,6 +1,6 @@
 //! Decides which error replies are failures of the server, and not mistakes of the client.
 
-use crate::command::error_codes::{ErrorClass, PAUSED, code_of};
+use crabcache_protocol::command::error_codes::{ErrorClass, PAUSED, code_of};
 
 /// Why the server could not serve a valid command. Each reason has its own error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -82,8 +82,10 @@ impl Failure {
 #[cfg(test)]
 mod tests {
     use super::{Failure, REFUSED_EXEC};
-    use crate::command::error_codes::{ERROR_CODES, ErrorClass, LOG_FULL, PAUSED};
-    use crate::command::reply::errors::{MANY_NAMES, NO_LEASE, NO_REPLICAS, OUT_OF_MEMORY};
+    use crabcache_protocol::command::error_codes::{ERROR_CODES, ErrorClass, LOG_FULL, PAUSED};
+    use crabcache_protocol::command::reply::errors::{
+        MANY_NAMES, NO_LEASE, NO_REPLICAS, OUT_OF_MEMORY,
+    };
 
     #[test]
     fn every_code_of_a_server_side_class_has_a_reason() {

@@ -1,7 +1,7 @@
 //! The parts of a row of [`METRICS`]. Knows no metric.
 
 use super::{METRICS, Reading};
-use crate::engine::StoreStats;
+use crabcache_engine::engine::StoreStats;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};

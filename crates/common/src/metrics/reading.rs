@@ -1,8 +1,8 @@
 //! All numbers of a node at one moment. INFO, STATS and `/metrics` are made from it.
 
 use super::{KeyspaceFacts, Metrics, NodeFacts, Process, Rates, Snapshot};
-use crate::engine::{StatsReader, StoreStats};
 use cluster::database::{Database, PINNED_DATABASES};
+use crabcache_engine::engine::{StatsReader, StoreStats};
 
 /// All numbers of a node at one moment.
 #[derive(Clone, Debug)]

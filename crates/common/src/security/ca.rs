@@ -153,7 +153,6 @@ impl Authority {
     ///
     /// # Errors
     /// When they cannot be made.
-    #[doc(hidden)]
     pub fn identity_named(&self, name: NodeName) -> Result<Identity, SecurityError> {
         let (cert, key) = self.sign(name)?;
         Identity::from_pem(&self.cert_pem, &cert, &key)

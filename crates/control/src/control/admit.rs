@@ -9,15 +9,15 @@ use super::pulse::now;
 use super::refusal::{ignored, told};
 use super::types::MemberStore;
 use super::{ControlError, codec};
-use crate::clock;
 use crate::limits::scale::{DISCOVERY_ALL_MAX, DISCOVERY_SAMPLE, DISCOVERY_SLOWDOWN};
 use crate::limits::{
     CONTROL_LOST_MS, CONTROL_PROPOSAL_MS_MAX, CONTROL_SEEK_MS, CONTROL_START_MS_MAX,
     CONTROL_UNLED_MS,
 };
-use crate::logging;
 use cluster::control::{ControlCommand, Outcome, Rejection};
 use cluster::node::{NodeId, Phase};
+use crabcache_common::clock;
+use crabcache_common::logging;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

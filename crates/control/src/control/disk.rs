@@ -4,9 +4,9 @@
 use super::file::Location;
 use super::pace::slowest;
 use super::{BadDisk, Store};
-use crate::clock;
 use crate::limits::{CONTROL_DISK_BATCH_MAX, CONTROL_DISK_JOBS_MAX};
-use crate::logging;
+use crabcache_common::clock;
+use crabcache_common::logging;
 use redb::backends::InMemoryBackend;
 use redb::{
     Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, TableDefinition,

@@ -6,14 +6,14 @@
 use super::core::Core;
 use super::publish::Published;
 use super::pulse::now;
-use crate::clock;
 use crate::limits::{
     RAFT_RETRY_MS, RAFT_ROUNDS_MAX, RAFT_SILENCE_MS, RAFT_SILENCE_MS_MAX, RAFT_TURN_MS,
     RAFT_UNLED_MS,
 };
-use crate::logging;
 use cluster::node::NodeId;
 use cluster::time::Millis;
+use crabcache_common::clock;
+use crabcache_common::logging;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

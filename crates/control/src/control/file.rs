@@ -4,9 +4,9 @@
 use super::full::Fillable;
 use super::inspect::{inspect, is_unfinished};
 use super::{BadDisk, DiskError};
-use crate::folder;
 use crate::limits::{CONTROL_DISK_CACHE_BYTES, CONTROL_REOPEN_FREE_BYTES};
-use crate::logging;
+use crabcache_common::folder;
+use crabcache_common::logging;
 use redb::Database;
 use redb::backends::FileBackend;
 use std::fs::{self, File, TryLockError};

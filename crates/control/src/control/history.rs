@@ -6,7 +6,6 @@ use super::core::{Core, encoded};
 use super::forming::Answer;
 use super::message::{Affiliation, Kind};
 use crate::limits::{CONTROL_CONFLICT_LINGER_MS, CONTROL_HISTORY_MS_MAX};
-use crate::{clock, logging};
 use bytes::Bytes;
 use cluster::control::{
     Conflict, ControlCommand, ControlState, Founding, History, HistoryId, Indexes, Origin,
@@ -15,6 +14,7 @@ use cluster::control::{
 use cluster::database::{DatabaseSet, name_groups};
 use cluster::discard::{Grounds, may_discard};
 use cluster::node::{ClusterId, NodeId, Registration};
+use crabcache_common::{clock, logging};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;

@@ -8,16 +8,16 @@ use super::positions::Answer;
 use super::publish::Published;
 use super::pulse::now;
 use super::types::Metrics;
-use crate::clock;
 use crate::limits::{
     CONTROL_FORM_MS_MAX, CONTROL_LOOK_MS, CONTROL_LOOK_MS_MIN, CONTROL_PLANNED_MS, CONTROL_REST_MS,
     RAFT_FUNCTIONS_BYTES_MAX,
 };
-use crate::logging;
 use cluster::control::{ControlState, Health, Silences, plan, plan_departure, positions_wanted};
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::slot::Group;
 use cluster::time::Millis;
+use crabcache_common::clock;
+use crabcache_common::logging;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

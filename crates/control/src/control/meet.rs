@@ -5,8 +5,8 @@ use super::codec;
 use super::core::Core;
 use super::message::{Iam, Kind, Who};
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_WHO_MS_MAX};
-use crate::logging;
 use cluster::node::{Node, NodeId, Registration};
+use crabcache_common::logging;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -6,13 +6,13 @@ use super::message::{Join, Joined, Layout, Proposed};
 use super::pulse::now;
 use super::refusal::{NO_TOKEN, told};
 use super::types::{MemberStore, Metrics, Raft, node};
-use crate::clock;
 use crate::limits::{CONTROL_WRITE_MS_MAX, VOTER_LAG_ENTRIES_MAX};
-use crate::logging;
 use cluster::control::{
     ControlCommand, ControlState, Credential, Join as Admission, Outcome, Rejection,
 };
 use cluster::node::{Node, NodeId, Phase, is_majority};
+use crabcache_common::clock;
+use crabcache_common::logging;
 use openraft::ChangeMembers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

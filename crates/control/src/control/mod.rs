@@ -28,7 +28,6 @@ mod network;
 mod older_nodes;
 mod pace;
 mod positions;
-#[doc(hidden)]
 pub mod probe;
 mod propose;
 mod publish;
@@ -47,22 +46,22 @@ pub mod transport;
 mod types;
 mod wall_clocks;
 
-use crate::logging;
+use crabcache_common::logging;
 pub use disk::DiskError;
 pub use history::LocalData;
 pub use publish::{Lease, Published};
 pub use recovery::Recovered;
 use std::collections::BTreeSet;
 
-use crate::clock;
 use crate::limits::CONTROL_PROPOSALS_MAX;
-use crate::nonblocking::NonBlocking;
 use cluster::control::majority::Census;
 use cluster::control::{ControlCommand, Outcome, Replicas, Settings, TokenHash};
 use cluster::group_set::GroupSet;
 use cluster::liveness::{Impairment, Impairments, Reachability};
 use cluster::node::{Addresses, ClusterId, Fingerprint, NodeId, Protocols, Registration};
 use cluster::slot::Group;
+use crabcache_common::clock;
+use crabcache_engine::nonblocking::NonBlocking;
 use parking_lot::Mutex;
 use publish::Shared;
 use run::Request;
@@ -125,15 +124,12 @@ pub enum Store {
     /// Memory. After a restart, the node has an empty store.
     Memory,
     /// In a folder on a disk that is full while that says so: for tests.
-    #[doc(hidden)]
     Fillable(PathBuf, Arc<AtomicBool>),
     /// In a folder on a disk that is full or slow while that says so: for tests.
-    #[doc(hidden)]
     Bad(PathBuf, BadDisk),
 }
 
 /// Disk faults injected by a test.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct BadDisk {
     /// Whether nothing can be written.

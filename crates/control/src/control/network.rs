@@ -10,10 +10,10 @@ use super::transport::{CallError, Transport};
 use super::types::{Group, LogId, MemberStore, Raft, Vote, node};
 use crate::limits::scale::LEARNER_HEARTBEAT_MS;
 use crate::limits::{CONTROL_MESSAGE_BYTES_MAX, RAFT_CALL_MS_MAX, RAFT_RETRY_MS};
-use crate::logging;
 use bytes::Bytes;
 use cluster::node::NodeId;
 use cluster::time::Millis;
+use crabcache_common::logging;
 use openraft::error::{
     InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable,
 };

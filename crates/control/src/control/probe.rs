@@ -13,7 +13,6 @@ use serde::de::DeserializeOwned;
 
 /// Decodes the bytes as every type that is stored or sent. Returns whether everything decoded is
 /// the same after encoding and decoding it again.
-#[doc(hidden)]
 pub fn holds(bytes: &[u8]) -> bool {
     same::<Entry>(bytes)
         && same::<Vote>(bytes)

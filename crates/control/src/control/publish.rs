@@ -1,8 +1,6 @@
 //! Publishes the cluster as this node sees it, and its lease, to the rest of the node.
 
 use super::pulse::now;
-use crate::clock;
-use crate::logging;
 use arc_swap::ArcSwap;
 use cluster::control::ControlState;
 use cluster::control::majority::Census;
@@ -10,6 +8,8 @@ use cluster::group_set::GroupSet;
 use cluster::liveness::{ImpairmentReports, Impairments, Reachability};
 use cluster::node::{Incarnation, NodeId};
 pub use cluster::published::Published;
+use crabcache_common::clock;
+use crabcache_common::logging;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

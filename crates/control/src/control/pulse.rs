@@ -2,9 +2,7 @@
 
 use super::core::{Core, is_impostor};
 use super::transport::Caller;
-use crate::clock;
 use crate::limits::{CLOCK_SENT_MS, CONTROL_PULSE_MS_MAX, CONTROL_PULSE_MS_MIN};
-use crate::logging;
 use bytes::Bytes;
 use cluster::control::ControlState;
 use cluster::control::majority::Generation;
@@ -12,6 +10,8 @@ use cluster::liveness::{Challenge, Input, LinkAges, Liveness, Output, Reachabili
 use cluster::message::Message;
 use cluster::node::NodeId;
 use cluster::time::Millis;
+use crabcache_common::clock;
+use crabcache_common::logging;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

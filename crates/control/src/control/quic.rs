@@ -3,9 +3,9 @@
 
 use super::transport::{Bind, Boxed, CallError, Caller, Handler, Transport};
 use crate::peer::{self, Answer, Endpoint, EndpointOptions, PeerError, Receiver};
-use crate::security::{Identity, Peer};
 use bytes::Bytes;
 use cluster::node::NodeId;
+use crabcache_common::security::{Identity, Peer};
 use std::sync::Arc;
 use std::time::Duration;
 

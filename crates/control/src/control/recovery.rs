@@ -13,13 +13,13 @@ use super::types::{LogId, MemberStore, Membership, Snapshot, SnapshotMeta, Vote}
 use crate::limits::{
     CONTROL_WRITE_MS_MAX, RECOVERY_FORWARDS_MAX, RECOVERY_MS_MAX, RECOVERY_READS_MAX,
 };
-use crate::logging;
 use bytes::Bytes;
 use cluster::control::majority::{Presence, Summary, Survivor, name_nodes};
 use cluster::control::{ControlState, Position};
 use cluster::discard::{Grounds, may_discard};
 use cluster::node::{NodeId, Registration};
 use cluster::slot::Group;
+use crabcache_common::logging;
 use openraft::CommittedLeaderId;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;

@@ -6,10 +6,10 @@ use super::core::Core;
 use super::message::{Affiliation, Proposed};
 use super::pulse::now;
 use crate::limits::MEMBERSHIP_NOTICE_MS;
-use crate::logging;
 use cluster::control::{ControlCommand, ControlState, Outcome, Rejection};
 use cluster::node::{Node, NodeId, Phase};
 use cluster::time::Millis;
+use crabcache_common::logging;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

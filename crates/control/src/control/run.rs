@@ -18,11 +18,11 @@ use crate::limits::{
     RAFT_KEPT_ENTRIES, RAFT_LEASE_MS, RAFT_PAYLOAD_ENTRIES_MAX, RAFT_SNAPSHOT_CHUNK_BYTES,
     RAFT_SNAPSHOT_CHUNK_MS_MAX, RAFT_SNAPSHOT_ENTRIES,
 };
-use crate::logging;
 use crate::peer;
 use cluster::control::{ControlCommand, Outcome};
 use cluster::liveness::Input;
 use cluster::node::Registration;
+use crabcache_common::logging;
 use openraft::{Config, SnapshotPolicy};
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;

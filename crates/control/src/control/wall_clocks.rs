@@ -2,11 +2,11 @@
 //! elections do not.
 
 use super::core::Core;
-use crate::clock;
-use crate::limits::CLOCKS_APART_MS_MAX;
-use crate::logging;
 use bytes::Bytes;
 use cluster::message::{Message, WallClock};
+use crabcache_common::clock;
+use crabcache_common::limits::CLOCKS_APART_MS_MAX;
+use crabcache_common::logging;
 
 impl Core {
     /// Sends the wall time to the nodes that receive this one's heartbeats.

@@ -1,7 +1,5 @@
 //! Limits of load balancing and of large clusters.
 
-pub use crabcache_engine::limits::scale::*;
-
 /// An unused connection, or the replication streams of a former partner, stay open this long.
 pub const UNUSED_LINK_MS: u64 = 30_000;
 /// Longest wait of a forwarded command for a connection that is opened on demand.

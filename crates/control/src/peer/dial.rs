@@ -5,8 +5,9 @@
 use super::endpoint::Core;
 use super::link::admitted;
 use super::transport::Farewell;
-use crate::security::Peer;
-use crate::{clock, limits};
+use crate::limits;
+use crabcache_common::clock;
+use crabcache_common::security::Peer;
 use parking_lot::Mutex;
 use quinn::Connection;
 use std::collections::BTreeMap;

@@ -30,9 +30,9 @@ pub use runtime::runtime_with_origin;
 pub use sender::Sender;
 pub use transport::{Address, Plane};
 
-use crate::security::Peer;
 use bytes::Bytes;
 use cluster::topology::NodeId;
+use crabcache_common::security::Peer;
 use std::future::Future;
 use std::pin::Pin;
 

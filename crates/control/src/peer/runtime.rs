@@ -1,6 +1,6 @@
 //! The runtime that drives an endpoint. Knows no endpoint.
 
-use crate::clock::ticks::Origin;
+use crabcache_common::clock::ticks::Origin;
 use std::io;
 use std::thread;
 use std::time::Duration;

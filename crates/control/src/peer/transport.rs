@@ -3,8 +3,8 @@
 
 use super::frame::LENGTH_BYTES;
 use crate::limits;
-use crate::logging;
-use crate::security::{Identity, client_config, server_config};
+use crabcache_common::logging;
+use crabcache_common::security::{Identity, client_config, server_config};
 use quinn::congestion::CubicConfig;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{

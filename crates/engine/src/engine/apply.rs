@@ -3,11 +3,11 @@
 
 use super::store::Unit;
 use super::{Engine, Full, Key, Store};
-use crate::command::effect::{Effect, EffectError};
-use crate::command::{Time, Value};
 use bytes::Bytes;
 use cluster::slot::Group;
 use cluster::standby::Upstream;
+use crabcache_protocol::command::effect::{Effect, EffectError};
+use crabcache_protocol::command::{Time, Value};
 
 /// Why no part of a payload was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -57,7 +57,6 @@ impl Engine {
     }
 
     /// The memory of the data that cannot be evicted, also if there is no limit.
-    #[doc(hidden)]
     pub fn unevictable_bytes(&self) -> u64 {
         self.unevictable().map_or(0, |(bytes, _)| bytes)
     }

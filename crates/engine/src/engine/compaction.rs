@@ -104,7 +104,6 @@ impl fmt::Debug for Turnover {
     }
 }
 
-#[doc(hidden)]
 impl Engine {
     /// Performs a step of a pass on one shard, and returns the result if the pass has ended. A
     /// shard that a long command holds is tried again later.

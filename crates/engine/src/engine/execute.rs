@@ -21,9 +21,9 @@ pub(super) use ttl::wanted;
 use super::extents::Editable;
 use super::store::Origin;
 use super::{Full, Item, ItemValue, Key, Store, types};
-use crate::command::effect::Patches;
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::{KeyOp, Metadata, Time, Value};
+use crabcache_protocol::command::effect::Patches;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::{KeyOp, Metadata, Time, Value};
 
 /// Executes `op` on `key` and writes exactly one reply.
 #[inline]

@@ -3,9 +3,9 @@
 //! that nobody has a part of it. Needs no lock.
 
 use super::store::LentLarge;
-use crate::command::Time;
-use crate::command::effect::Effect;
 use crate::limits::LARGE_EXPORT_BYTES;
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::effect::Effect;
 use values::{Edits, Kind, View};
 
 /// A large collection as it was at one moment, and how much of it is described.

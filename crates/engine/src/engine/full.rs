@@ -1,8 +1,8 @@
 //! The error for a write that finds no memory.
 
 use super::{Engine, Store};
-use crate::command::reply::errors::OUT_OF_MEMORY;
 use cluster::database::Database;
+use crabcache_protocol::command::reply::errors::OUT_OF_MEMORY;
 use std::sync::LazyLock;
 
 /// Redis's text, which for a pinned database goes on to name the settings that apply.

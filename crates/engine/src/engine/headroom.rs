@@ -31,20 +31,17 @@ fn working_bytes(limit: u64, usable: u64, used: u64) -> u64 {
 
 impl Engine {
     /// Reports the memory of the machine or container. By default it counts as unlimited.
-    #[doc(hidden)]
     pub fn set_machine_bytes(&self, bytes: u64) {
         self.pool.set_usable(bytes - bytes / MACHINE_SPARE_PART);
     }
 
     /// The data that transactions and scripts which have written may add beyond the overdraft.
-    #[doc(hidden)]
     pub fn headroom_bytes(&self) -> u64 {
         self.pool.headroom()
     }
 
     /// The memory that a transaction or script may use outside the data, for each of its replies,
     /// its log records and its Lua values.
-    #[doc(hidden)]
     #[inline]
     pub fn working_bytes(&self) -> u64 {
         working_bytes(self.pool.limit(), self.pool.usable(), self.pool.charged())

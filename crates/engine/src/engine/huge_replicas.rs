@@ -4,9 +4,9 @@
 
 use super::Engine;
 use super::pool::{NO_LIMIT, Pool};
-use crate::command::Time;
 use crate::limits::{HUGE_KEY_PART, HUGE_REPLICAS_PART, LOAN_ROUNDS_MAX, OVERDRAFT_PART};
 use cluster::database::Database;
+use crabcache_protocol::command::Time;
 use std::cmp::Reverse;
 
 /// The state of the memory that writes have borrowed from huge replicas.
@@ -59,7 +59,6 @@ impl Pool {
 impl Engine {
     /// The keys of database 0 that their primaries should evict for this node. Call it regularly:
     /// it names the same keys until they are gone. Never blocks.
-    #[doc(hidden)]
     pub fn replicas_to_evict(&self) -> Vec<Vec<u8>> {
         let (limit, mut huge) = (self.pool.limit(), Vec::new());
         let dominant = if self.pool.borrowed() > 0 { 0 } else { limit / HUGE_REPLICAS_PART };
@@ -85,7 +84,6 @@ impl Engine {
 
     /// Evicts a key for a node that has its replica, if this node leads it and may evict any key.
     /// Does nothing while a long command holds the shard.
-    #[doc(hidden)]
     pub fn evict_for_replica(&self, name: &[u8], now: Time) {
         let key = self.key(name);
         if let Some(mut guard) = self.try_lock(self.shard_of(&key)) {

@@ -14,8 +14,6 @@ use super::layout::ShardGroups;
 use super::log::{LogPiece, LogShared};
 use super::store::prefetch_to_write;
 use super::walks::Walk;
-use crate::command::Time;
-use crate::command::effect::Effect;
 use crate::limits::{LOG_EXPIRED_MS, LOG_FRAME_BYTES};
 use bytes::Bytes;
 use cluster::record::frame::OpenFrame;
@@ -23,6 +21,8 @@ use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
 use cluster::replication::Mark;
 use cluster::slot::Group;
 use cluster::standby::Upstream;
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::effect::Effect;
 use std::sync::Arc;
 
 /// The log of a shard's groups.

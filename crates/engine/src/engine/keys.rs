@@ -12,10 +12,10 @@ use super::guards::Guards;
 use super::long::{self, Rest};
 use super::store::Origin;
 use super::{Change, Duty, Engine, Full, Key, Prefetcher, Unserved, Waits, log, types};
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::types::SeveralOp;
-use crate::command::{KeysOp, Time};
 use crate::limits::PREFETCHED_KEYS_MIN;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::types::SeveralOp;
+use crabcache_protocol::command::{KeysOp, Time};
 use smallvec::SmallVec;
 use values::{Kind, View};
 

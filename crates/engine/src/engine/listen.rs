@@ -45,7 +45,6 @@ pub(super) type Names = &'static [&'static str];
 impl Change {
     /// A pending entry of a stream may have been idle for as long as a blocked client requires.
     /// There is no keyspace notification for it.
-    #[doc(hidden)]
     pub const CLAIMABLE: Change = Change::Named("");
 
     /// Whether it changes what readers of the key find.

@@ -372,7 +372,6 @@ impl Engine {
     }
 
     /// Undoes [`Engine::set_incomplete`], because the group is loaded again.
-    #[doc(hidden)]
     pub fn set_complete(&self, group: Group) {
         self.with_journal(group, |journal| journal.set_incomplete(group, false));
     }
@@ -422,7 +421,6 @@ impl Engine {
     }
 
     /// Like [`Engine::on_log`], for the thread that writes the log.
-    #[doc(hidden)]
     pub fn on_log_for_writer(&self, nudge: impl Fn() + Send + Sync + 'static) {
         let _ = self.log.writer.set(Nudge(Box::new(nudge)));
     }
@@ -452,7 +450,6 @@ impl Engine {
 impl super::Shard {
     /// Runs a command on one key, and logs its effects as one record if its database needs that.
     #[inline]
-    #[doc(hidden)]
     pub fn logging_whole(&mut self, command: impl FnOnce(&mut Self)) {
         let journal = self.store.journal().filter(|journal| journal.merges_commands);
         let merges = journal.map(Journal::defer_together).is_some();
@@ -464,7 +461,7 @@ impl super::Shard {
 /// Begins a command that locks these shards, whose records go into one frame.
 pub(super) fn defer<'g, 'e: 'g>(
     guards: impl Iterator<Item = &'g mut super::ShardGuard<'e>>,
-    now: crate::command::Time,
+    now: crabcache_protocol::command::Time,
 ) {
     for guard in guards {
         if let Some(journal) = guard.store().journal() {
@@ -498,7 +495,7 @@ pub(super) fn join_deferred<'g, 'e: 'g>(
 /// Begins several commands that belong together, on keys of these shards.
 pub(super) fn begin_together<'g, 'e: 'g>(
     guards: impl Iterator<Item = &'g mut super::ShardGuard<'e>>,
-    now: crate::command::Time,
+    now: crabcache_protocol::command::Time,
 ) {
     for guard in guards {
         if let Some(journal) = guard.store().journal() {

@@ -7,10 +7,11 @@ use super::keys::{Locked, When};
 use super::names::Found;
 use super::repeats::{Repeats, TooManyRepeats};
 use super::{Access, Duty, Engine, Item, ItemValue, Rows, Unserved, Waits, keys, space};
-use crate::command::reply::{Buffering, ReplyWriter, errors};
-use crate::command::{Args, Command, KeysOp, SpaceOp, Time};
-use crate::limits::{LONG_STEP_KEYS_MAX, SHARED_VALUE_BYTES_MIN};
+use crate::limits::LONG_STEP_KEYS_MAX;
 use cluster::group_set::GroupSet;
+use crabcache_protocol::command::reply::{Buffering, ReplyWriter, errors};
+use crabcache_protocol::command::{Args, Command, KeysOp, SpaceOp, Time};
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 
 /// What is left of an answer. A command on a large collection keeps here what it needs to go on,
 /// whatever becomes of the collection meanwhile.

@@ -38,7 +38,6 @@ mod repeats;
 mod replica;
 mod replica_reads;
 mod room;
-#[doc(hidden)]
 pub mod sampling;
 mod served;
 mod share;
@@ -51,38 +50,29 @@ mod walks;
 mod watch;
 
 pub use apply::{ApplyError, Payload, Refused};
-#[doc(hidden)]
 pub use client_memory::{Charge, ClientMemory, ClientTable};
-#[doc(hidden)]
 pub use compaction::Compaction;
 pub use execute::Access;
 pub use extents::BigBuffer;
-#[doc(hidden)]
 pub use glob::Glob;
 pub use glob::glob_match;
-#[doc(hidden)]
 pub use glob::literal_prefix;
 pub use key::{HashSeed, Key};
 pub use keys::When;
 pub use listen::{Change, Listener};
-#[doc(hidden)]
 pub use log::Collect;
 pub use log::LogPiece;
 pub use long::Rest;
 pub use names::Found;
 pub use peek::ShardPeek;
 pub use policy::Policy;
-#[doc(hidden)]
 pub use prefetcher::Prefetcher;
 pub use published::StatsReader;
-#[doc(hidden)]
 pub use queries::{Query, QueryStop};
 pub use replica::{Count, FollowError, Followed};
 pub use room::{Reservation, Room};
 pub use served::{Duty, Unserved};
-#[doc(hidden)]
 pub use standby::{GroupState, StepError};
-#[doc(hidden)]
 pub use store::prefetch;
 pub use store::{Full, Garbage, Item, ItemValue, Role, Store, StoreStats};
 pub use transaction::{
@@ -92,12 +82,12 @@ pub use types::{Rows, Waits};
 pub use walks::{WalkChunk, WalkId, WalkStep};
 pub use watch::Watch;
 
-use crate::command::reply::ReplyWriter;
-use crate::command::{Command, KeyOp, Time};
 use crate::{limits, nonblocking};
 use cluster::database::Database;
 use cluster::record::Seq;
 use cluster::slot::{Group, Slot};
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::{Command, KeyOp, Time};
 use extents::Extents;
 use layout::Layout;
 use log::LogShared;
@@ -256,7 +246,7 @@ impl Engine {
         engine
     }
 
-    /// Allocates a buffer for a value longer than `limits::SHARED_VALUE_BYTES_MIN`, to be filled
+    /// Allocates a buffer for a value longer than `SHARED_VALUE_BYTES_MIN`, to be filled
     /// without a lock. Once frozen, it is stored without copying, while other values are copied
     /// under the lock. `None` if the system has no address space left.
     pub fn buffer(&self, len: usize) -> Option<BigBuffer> {
@@ -349,7 +339,6 @@ impl Engine {
     }
 
     /// The memory of the tables that the node keeps for its clients.
-    #[doc(hidden)]
     pub fn client_memory(&self) -> &Arc<ClientMemory> {
         &self.pool.clients
     }
@@ -570,7 +559,6 @@ impl Shard {
 
     /// Like [`Shard::serves`], but false while the cluster is a standby or hands over to one.
     #[inline]
-    #[doc(hidden)]
     pub fn accepts_writes(&self, group: Group) -> bool {
         self.store.accepts_writes(group)
     }

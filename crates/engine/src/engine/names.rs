@@ -2,9 +2,10 @@
 //! take room from the data, as large values on their way do.
 
 use super::{BigBuffer, Engine, Full};
-use crate::command::Time;
-use crate::command::reply::ReplyWriter;
-use crate::limits::{KEY_BYTES_MAX, NAMES_PIECE_BYTES};
+use crate::limits::NAMES_PIECE_BYTES;
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::limits::KEY_BYTES_MAX;
 use std::collections::VecDeque;
 use std::ops::Deref;
 
@@ -174,9 +175,9 @@ impl Deref for Piece {
 #[cfg(test)]
 mod tests {
     use super::Found;
-    use crate::command::Time;
     use crate::engine::{Engine, EngineOptions, Policy};
     use crate::limits::NAMES_PIECE_BYTES;
+    use crabcache_protocol::command::Time;
 
     #[test]
     fn many_names_take_room_from_the_data_and_give_it_back() {

@@ -27,7 +27,6 @@ impl ShardPeek<'_> {
     }
 
     /// Prefetches the elements with these names, if the key holds a large collection.
-    #[doc(hidden)]
     pub fn prefetch_elements(&self, key: &Key<'_>, names: &[&[u8]]) {
         self.0.store.prefetch_elements(key, names);
     }

@@ -1,7 +1,7 @@
 //! Builds the large collections of a replicated record before its shard is locked, so that the
 //! record is applied at once and still holds the lock only briefly.
 
-use crate::command::effect::Effect;
+use crabcache_protocol::command::effect::Effect;
 use values::{Collection, Hint, Packed};
 
 /// If `effects` begin with an empty collection and the changes that fill it, returns the result and

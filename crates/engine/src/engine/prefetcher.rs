@@ -8,9 +8,9 @@
 //! execute, because a CPU drops prefetches when too many are outstanding.
 
 use super::{Engine, Key, Store, prefetch};
-use crate::limits::BATCH_COMMANDS_MAX;
 use cluster::bits::set_bits;
 use cluster::slot::Group;
+use crabcache_protocol::limits::BATCH_COMMANDS_MAX;
 use smallvec::SmallVec;
 use std::ptr;
 
@@ -161,9 +161,9 @@ impl<'e> Prefetcher<'e> {
 #[cfg(test)]
 mod tests {
     use super::{KEYS_MAX, Prefetcher};
-    use crate::command::reply::ReplyBuilder;
-    use crate::command::{Command, KeyOp, Time, Value};
     use crate::engine::{Engine, EngineOptions};
+    use crabcache_protocol::command::reply::ReplyBuilder;
+    use crabcache_protocol::command::{Command, KeyOp, Time, Value};
 
     #[test]
     fn finds_the_items_and_skips_locked_shards() {

@@ -8,11 +8,11 @@ use super::budget::Use;
 use super::capacity::Unevictable;
 use super::quotas::Demands;
 use super::{Engine, ShardGuard, Store, StoreStats, Transaction};
-use crate::command::Time;
 use crate::limits::SHARD_TRY_LOCK_MS_MAX;
 use cluster::database::Database;
 use cluster::record::{Epoch, Seq};
 use cluster::slot::Group;
+use crabcache_protocol::command::Time;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -145,7 +145,6 @@ impl Engine {
 
     /// Memory of the data, of retained pages and of the tables of clients. Without a memory limit,
     /// that of the data is as of the last maintenance. Locks no shard.
-    #[doc(hidden)]
     pub fn accounted_bytes(&self) -> u64 {
         let retained = self.extents.retained_bytes();
         if self.max_memory().is_some() {
@@ -156,7 +155,6 @@ impl Engine {
     }
 
     /// Memory outside the engine that counts against the limit, without the tables of clients.
-    #[doc(hidden)]
     pub fn overhead_bytes(&self) -> u64 {
         self.pool.overhead().saturating_sub(self.pool.clients.total())
     }
@@ -167,7 +165,6 @@ impl Engine {
     }
 
     /// Memory of search indexes as of the last maintenance. Takes no lock.
-    #[doc(hidden)]
     pub fn search_bytes(&self) -> u64 {
         self.published.iter().map(|shard| shard.search_bytes.load(Ordering::Relaxed)).sum()
     }
@@ -295,10 +292,10 @@ impl StatsReader {
 #[cfg(test)]
 mod tests {
     use super::StatsReader;
-    use crate::command::reply::ReplyBuilder;
-    use crate::command::{Command, KeyOp, Time, Value};
     use crate::engine::{Access, Duty, Engine, EngineOptions, Reach, When};
     use crate::nonblocking::NonBlocking;
+    use crabcache_protocol::command::reply::ReplyBuilder;
+    use crabcache_protocol::command::{Command, KeyOp, Time, Value};
     use std::sync::Arc;
 
     fn engine() -> (Arc<Engine>, StatsReader) {

@@ -1,9 +1,9 @@
 //! Search on a node: defines the indexes of all shards, and takes a query from shard to shard.
 
 use super::{Engine, Shard};
-use crate::command::Time;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
+use crabcache_protocol::command::Time;
 use search::{Definition, Execution, Operation, Partial, Request};
 use std::sync::Arc;
 
@@ -52,7 +52,6 @@ pub enum QueryStop {
 impl Engine {
     /// Replaces the search indexes of all databases. Unchanged ones are kept, and maintenance and
     /// queries build the new ones. Waits for every shard.
-    #[doc(hidden)]
     pub fn set_indexes(&self, definitions: &[(Database, Arc<Definition>)]) {
         for shard in self.all_shards() {
             let database = self.layout.groups(shard).database();
@@ -63,7 +62,6 @@ impl Engine {
     }
 
     /// Begins a query on this handle's database, which may hold up to `bytes_max` of results.
-    #[doc(hidden)]
     pub fn query(
         &self,
         request: &Arc<Request>,

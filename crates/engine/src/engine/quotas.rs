@@ -109,7 +109,6 @@ impl Engine {
     }
 
     /// The free memory that is kept for database 0 while other databases hold data.
-    #[doc(hidden)]
     pub fn reserved_bytes(&self) -> u64 {
         match self.pool.is_shared() {
             true => self.pool.spread_shortfall().max(0).unsigned_abs(),

@@ -7,9 +7,9 @@ use super::pool::{Offer, signed};
 use super::share::{Share, is_due};
 use super::store::{Debt, Source};
 use super::{Engine, ShardGuard};
-use crate::command::Time;
 use crate::limits::{OVERDRAFT_PART, ROOM_STEPS_MAX};
 use cluster::database::Database;
+use crabcache_protocol::command::Time;
 use std::cmp::Reverse;
 
 /// The sources of memory, in the order in which they are used.

@@ -4,10 +4,10 @@
 //! writes or changes anything. The first occurrence of a value is free, so that only a reply which
 //! is much larger than its data is refused.
 
-use crate::command::reply::ReplyWriter;
 use crate::limits::commands::{
     REPEATED_BYTES_PER_ITEM, REPEATED_UNCHECKED_BYTES, REPEATED_VALUE_OVERHEAD_BYTES,
 };
+use crabcache_protocol::command::reply::ReplyWriter;
 use std::collections::HashSet;
 
 /// A reply repeats more bytes than there is memory for.

@@ -6,15 +6,16 @@ use super::apply::apply_one;
 use super::journal::Journal;
 use super::prebuilt::prebuild;
 use super::{ApplyError, Engine, Full, ItemValue, Key, Role, ShardGuard, Store};
-use crate::command::Time;
-use crate::command::effect::Effect;
-use crate::limits::{DIGEST_ITEMS_PER_LOCK, REPLAY_LATE_MS, SHARED_VALUE_BYTES_MIN};
+use crate::limits::{DIGEST_ITEMS_PER_LOCK, REPLAY_LATE_MS};
 use bytes::Bytes;
 use cluster::control::Position;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
 use cluster::replication::{Digest, Digester};
 use cluster::slot::Group;
 use cluster::standby::Upstream;
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::effect::Effect;
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 use smallvec::SmallVec;
 use std::time::Duration;
 use values::{Collection, Large, View};
@@ -77,7 +78,6 @@ impl Engine {
 
     /// The end of the group's log and whether the group lacks items, if it is whole. The outer
     /// `None` means that its shard has stayed locked for `wait`.
-    #[doc(hidden)]
     pub fn replica_state(&self, group: Group, wait: Duration) -> Option<Option<(Position, bool)>> {
         let mut guard = self.lock_soon(self.shard_of_group(group), wait)?;
         let (epoch, seq, _) = position(&mut guard, group);
@@ -164,7 +164,6 @@ impl Engine {
     ///
     /// # Errors
     /// Why the record cannot be applied.
-    #[doc(hidden)]
     pub fn follow_soon(
         &self,
         header: &Header,

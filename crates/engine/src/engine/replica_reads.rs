@@ -9,7 +9,6 @@ use cluster::slot::Group;
 
 impl Engine {
     /// The end of the log of each of these groups that this node serves as primary.
-    #[doc(hidden)]
     pub fn echoes(&self, groups: &GroupSet) -> Vec<Echo> {
         let mut echoes = Vec::new();
         self.visit_by_shard(groups.iter().map(|group| (group, ())), |store, group, ()| {
@@ -21,7 +20,6 @@ impl Engine {
     }
 
     /// The position of each of these groups of which this node has a complete replica.
-    #[doc(hidden)]
     pub fn replica_positions(&self, groups: &GroupSet) -> Vec<(Group, Position)> {
         let mut positions = Vec::new();
         self.visit_by_shard(groups.iter().map(|group| (group, ())), |store, group, ()| {
@@ -34,7 +32,6 @@ impl Engine {
 
     /// Returns the reads in replicas since the last call. From now on they are recorded in the
     /// shards of `groups`, for about `keys_max` keys in all.
-    #[doc(hidden)]
     pub fn take_replica_reads(&self, groups: &GroupSet, keys_max: usize) -> Vec<KeyReads> {
         let mut shards: Vec<usize> = groups.iter().map(|it| self.shard_of_group(it)).collect();
         shards.sort_unstable();
@@ -51,7 +48,6 @@ impl Engine {
     }
 
     /// Counts reads at another node's replicas as accesses, for eviction.
-    #[doc(hidden)]
     pub fn count_reported_reads(&self, reads: &[KeyReads]) {
         self.visit_by_shard(reads.iter().map(|it| (it.group, it)), |store, _, reads| {
             store.count_reported_reads(reads);

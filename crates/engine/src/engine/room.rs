@@ -7,9 +7,9 @@ pub use ahead::Room;
 
 use super::pool::{NO_LIMIT, signed};
 use super::{BigBuffer, Engine};
-use crate::command::{Time, Value};
 use crate::limits::{COPY_LEAVES_PART, RESERVATION_PART, RESERVE_PART};
 use cluster::database::Database;
+use crabcache_protocol::command::{Time, Value};
 
 /// Space for values that a shard is about to store. The shard keeps it until this is dropped,
 /// which locks the shard.
@@ -36,7 +36,6 @@ impl Drop for Reservation<'_> {
 impl Engine {
     /// Like [`Engine::buffer`], but the buffer may contain bytes of earlier values. The caller must
     /// [claim](Engine::claim) each part before its use, and overwrite all of it before freezing.
-    #[doc(hidden)]
     pub fn incoming_buffer(&self, len: usize) -> Option<BigBuffer> {
         self.extents.incoming_buffer(len)
     }

@@ -5,10 +5,10 @@ pub use super::store::{Outcome, Simulation};
 
 use super::execute::type_name;
 use super::{Engine, Key, Policy, Role};
-use crate::command::Time;
 use crate::limits::insight::{PREFIX_BYTES_MAX, WALK_STEP_KEYS};
 use cluster::database::Database;
 use cluster::slot::Group;
+use crabcache_protocol::command::Time;
 
 /// What happened to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -193,7 +193,6 @@ pub enum Progress {
     Done,
 }
 
-#[doc(hidden)]
 impl Engine {
     /// Takes the samples of a database and continues by `plan`. A shard that a long command holds
     /// keeps its samples until the next call.

@@ -2,10 +2,10 @@
 //! asked under the locks that they are carried out under. Knows neither topology nor nodes.
 
 use super::{Access, Engine, Shard};
-use crate::command::reply::ReplyWriter;
-use crate::command::{Command, SpaceOp, Time};
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::{Command, SpaceOp, Time};
 
 /// The role that a node needs for the groups of a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

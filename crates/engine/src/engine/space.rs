@@ -13,11 +13,11 @@ use super::glob::{Glob, TooCostly, literal_prefix};
 use super::long::Rest;
 use super::names::{Found, Names};
 use super::{Engine, Item, Shard, Unserved};
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::{ScanOp, SpaceOp, Time};
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::slot::{Group, SLOTS_PER_GROUP, Slot};
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::{ScanOp, SpaceOp, Time};
 use smallvec::SmallVec;
 
 /// Which groups a question is about; `None`: all.

@@ -6,8 +6,6 @@ use super::pool::signed;
 use super::replica::{Effects, replay_now};
 use super::store::{Unit, added_bytes};
 use super::{Engine, FollowError, Role, Store};
-use crate::command::Time;
-use crate::command::effect::Effect;
 use crate::limits::OVERDRAFT_PART;
 use bytes::Bytes;
 use cluster::control::Position;
@@ -16,6 +14,8 @@ use cluster::mutant::Mutant;
 use cluster::record::{Epoch, GroupTime};
 use cluster::slot::Group;
 use cluster::standby::{self, Pairing, Step, Succession, Upstream};
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::effect::Effect;
 use std::sync::atomic::Ordering;
 
 /// Most steps of cleaning before a record is refused. The next attempt continues the work.
@@ -49,7 +49,6 @@ pub enum StepError {
     Invalid,
 }
 
-#[doc(hidden)]
 impl Engine {
     /// Makes a shard obey the cluster's role in its pair.
     pub fn set_pairing(&self, shard: usize, pairing: Pairing, now: Time) {

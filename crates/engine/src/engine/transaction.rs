@@ -16,13 +16,14 @@ use super::store::Unit;
 use super::{
     Duty, Engine, Key, Reservation, SHARDS_MAX, ShardGuard, Unserved, Watch, execute, log, space,
 };
-use crate::command::reply::ReplyWriter;
-use crate::command::types::{SeveralOp, Take, WaitOp};
-use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp, Stores, Time, Value};
-use crate::limits::{SHARED_VALUE_BYTES_MIN, WORKING_BYTES_MIN, with_forecast_margin};
+use crate::limits::{WORKING_BYTES_MIN, with_forecast_margin};
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::{SeveralOp, Take, WaitOp};
+use crabcache_protocol::command::{Args, Command, KeyOp, KeysOp, SpaceOp, Stores, Time, Value};
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 
 const TOO_MUCH: &str = "OOM the transaction's writes exceed the maximum size of a log record";
 /// The other databases are emptied when the transaction ends, which would delete the key.
@@ -79,7 +80,6 @@ impl<'c> Requirements<'c> {
     }
 
     /// Adds those of a command that stores `arg_bytes` of arguments.
-    #[doc(hidden)]
     pub fn add_storing(&mut self, command: &Command<'c>, arg_bytes: u64) {
         self.commands.push((*command, arg_bytes));
         self.added_bytes += arg_bytes;
@@ -291,7 +291,6 @@ impl<'e> Transaction<'e> {
     ///
     /// # Errors
     /// When one of them has stopped accepting writes here, because of a handover or a switchover.
-    #[doc(hidden)]
     #[inline]
     pub fn complete_flush(&mut self) -> Result<(), Unserved> {
         self.flushes_others.take().map_or(Ok(()), |with_spread| self.flush_others(with_spread))

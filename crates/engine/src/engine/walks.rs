@@ -6,14 +6,14 @@
 use super::export::{Export, export_small};
 use super::journal::Scope;
 use super::{Engine, Item, ItemValue, Key};
-use crate::command::effect::Effect;
-use crate::command::{Metadata, Time};
 use crate::limits::{
     WALK_ADDED_FEW, WALK_ADDED_MAX, WALK_FORWARD_BYTES_MAX, WALK_HELD_PART, WALK_ITEMS_PER_LOCK,
 };
 use bytes::Bytes;
 use cluster::record::{Epoch, GroupTime, Seq};
 use cluster::slot::Group;
+use crabcache_protocol::command::effect::Effect;
+use crabcache_protocol::command::{Metadata, Time};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -289,7 +289,6 @@ impl Engine {
     }
 
     /// Like [`Engine::begin_walk`], for output that leaves this cluster.
-    #[doc(hidden)]
     pub fn begin_walk_of_items(&self, group: Group) -> WalkId {
         let id = self.begin_walk(group);
         self.with_journal(group, |journal| {
@@ -300,7 +299,6 @@ impl Engine {
 
     /// Lets up to `bytes_max` of changes wait for a walk, and keeps their size in `meter`. This is
     /// for callers that slow the writers down.
-    #[doc(hidden)]
     pub fn meter_walk(&self, id: WalkId, bytes_max: u64, meter: Arc<AtomicUsize>) {
         self.with_journal(id.group, |journal| {
             if let Some(walk) = journal.walk(id) {

@@ -96,7 +96,6 @@ impl Engine {
     ///
     /// # Errors
     /// When the node does not have the required role for the group of a key.
-    #[doc(hidden)]
     pub fn extend_watch<'n>(
         &self,
         watch: &mut Watch,
@@ -164,25 +163,21 @@ impl Watch {
     }
 
     /// The database of its keys.
-    #[doc(hidden)]
     pub fn database(&self) -> Database {
         self.database
     }
 
     /// Whether it has this key.
-    #[doc(hidden)]
     pub fn contains(&self, name: &[u8]) -> bool {
         self.keys.contains_key(name)
     }
 
     /// The memory that it is counted with.
-    #[doc(hidden)]
     pub fn bytes(&self) -> usize {
         self.charge.bytes()
     }
 
     /// The memory that a watched key is counted with.
-    #[doc(hidden)]
     pub fn bytes_of(name: &[u8]) -> usize {
         // The allocator rounds a size up by an eighth on average.
         name.len() + name.len() / 8 + WATCHED_KEY_BYTES
@@ -298,9 +293,9 @@ impl Listener for Watches {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::reply::ReplyBuilder;
-    use crate::command::{Command, ExpiryChange, KeyOp, SpaceOp, Time, Value};
     use crate::engine::{Access, Duty, Engine, EngineOptions, Reach, Role, When};
+    use crabcache_protocol::command::reply::ReplyBuilder;
+    use crabcache_protocol::command::{Command, ExpiryChange, KeyOp, SpaceOp, Time, Value};
 
     const START: When = When { now: Time(1000), access: Access::Counted, duty: Duty::Any };
 

@@ -1,7 +1,6 @@
 //! Bounds of commands whose reply or work can be much larger than the data that they read.
 
 use super::GLOB_STEPS_MAX;
-pub use crabcache_protocol::limits::commands::*;
 
 /// Bytes of repeated values in the list that SORT stores on a node without a memory limit.
 pub const REPEATED_BYTES_STORED_MAX: u64 = 4 * 1024 * 1024 * 1024;

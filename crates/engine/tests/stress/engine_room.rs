@@ -5,10 +5,10 @@ mod room_moves;
 
 use bytes::Bytes;
 use crabcache_engine::engine::{Engine, EngineOptions, Full, Policy};
-use crabcache_engine::limits::SHARED_VALUE_BYTES_MIN;
 use crabcache_protocol::command::parse::{self, Action};
 use crabcache_protocol::command::reply::{Reply, ReplyBuilder, errors};
 use crabcache_protocol::command::{Arg, Args, Command, KeyOp, Time, Value};
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 
 const MAX: u64 = 64 << 20;
 /// Much more than a shard has of it.

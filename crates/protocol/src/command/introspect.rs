@@ -347,7 +347,6 @@ fn has_counted_keys(key: &KeySpec, args: Args<'_>) -> bool {
 
 /// Flags of a key in this call. Only words of SET and BITFIELD make a difference; a test compares
 /// this with the table.
-#[doc(hidden)]
 pub fn key_flags(spec: &Spec, key: &KeySpec, args: Args<'_>) -> &'static [KeyFlag] {
     if !key.flags.contains(&KeyFlag::VariableFlags) {
         return key.flags;

@@ -125,7 +125,6 @@ impl<'a> MemcachedOp<'a> {
     }
 
     /// Whether it returns the CAS token in the short form of the meta protocol.
-    #[doc(hidden)]
     pub fn wants_short_token(&self) -> bool {
         self.options.starts_with(SHORT_TOKEN)
     }

@@ -4,7 +4,6 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Bits of the descriptor that belong to the item or record that embeds it.
-#[doc(hidden)]
 pub const OWNER_MASK: u8 = 0x03;
 /// The client flags have 0, 1, 2 or 4 bytes.
 const WIDTH_MASK: u8 = 0x0c;
@@ -53,14 +52,12 @@ impl Metadata {
     /// The same token as the meta protocol shows it: in 32 bits, unless a client has chosen it.
     /// Memcached counts tokens from 1, so clients such as meta-memcache get away with keeping 32
     /// bits. They take a longer token for none, and then store without comparing.
-    #[doc(hidden)]
     pub fn shorten(&self, token: u64) -> u64 {
         let is_generated = self.cas == 0 || self.cas >> 48 == RANDOM_TOKEN >> 48;
         if is_generated { (token & u64::from(u32::MAX)).max(1) } else { token }
     }
 
     /// The first byte of its encoding.
-    #[doc(hidden)]
     pub fn descriptor(&self) -> u8 {
         let width = match self.flags {
             0 => 0,
@@ -76,13 +73,11 @@ impl Metadata {
     }
 
     /// Length of an encoding that begins with this descriptor.
-    #[doc(hidden)]
     pub fn encoded_bytes(descriptor: u8) -> usize {
         1 + flags_bytes(descriptor) + if descriptor & HAS_CAS == 0 { 0 } else { 8 }
     }
 
     /// Writes the encoding to the start of `out`, and returns its length.
-    #[doc(hidden)]
     pub fn write(&self, out: &mut [u8]) -> usize {
         out[0] = self.descriptor();
         let (width, len) = (flags_bytes(out[0]), Metadata::encoded_bytes(out[0]));
@@ -92,7 +87,6 @@ impl Metadata {
     }
 
     /// Reads the encoding at the start of `bytes`; `None` if it is incomplete.
-    #[doc(hidden)]
     pub fn read(bytes: &[u8]) -> Option<Metadata> {
         let descriptor = *bytes.first()?;
         let fields = bytes.get(1..Metadata::encoded_bytes(descriptor))?;
@@ -106,7 +100,6 @@ impl Metadata {
     }
 
     /// Applies [`Metadata::after_change`] to the encoding at the start of `bytes`, in its size.
-    #[doc(hidden)]
     pub fn change_in_place(bytes: &mut [u8]) {
         let descriptor = bytes[0];
         bytes[0] &= !(STALE | CLAIMED);
@@ -120,7 +113,6 @@ fn token_of(bytes: &[u8], seed: u64) -> u64 {
 }
 
 /// A token to store, made from two numbers of which at least one differs each time.
-#[doc(hidden)]
 pub fn random_token(chance: u64, seed: u64) -> u64 {
     RANDOM_TOKEN | xxh3_64_with_seed(&chance.to_le_bytes(), seed) >> 16
 }

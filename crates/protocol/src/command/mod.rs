@@ -3,17 +3,14 @@
 
 mod decimal;
 pub mod effect;
-#[doc(hidden)]
 pub mod error_codes;
 pub mod introspect;
 mod long_double;
 pub mod memcached;
-#[doc(hidden)]
 pub mod metadata;
 pub mod migrate;
 pub mod parse;
 pub mod reply;
-#[doc(hidden)]
 pub mod secrets;
 pub mod session;
 pub mod spec;

@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 
-#[doc(hidden)]
 pub use super::decimal::{fixed_text, with_double_text};
 
 /// Receives replies in order. Each command writes exactly one value: a scalar, or the header of an
@@ -61,7 +60,6 @@ pub trait ReplyWriter {
     /// A pair of such a map; key and value follow.
     fn keyed_pair(&mut self) {}
     /// Whether the client expects RESP3. Some JSON commands then return other values.
-    #[doc(hidden)]
     fn is_resp3(&self) -> bool {
         false
     }

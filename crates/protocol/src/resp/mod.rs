@@ -14,7 +14,6 @@ mod values;
 pub use decode::{DecodeLimits, Decoder, Step};
 pub use encode::{Encoder, Version};
 pub use error::ProtocolError;
-#[doc(hidden)]
 pub use guess::{begins_with_script, has_further_command, likely_key};
 pub use inline::split_line;
 pub use output::{Mark, Output};

@@ -6,7 +6,6 @@ use super::commits::advance_commits;
 use super::messages::Invalid;
 use super::prefetch::prefetched;
 use super::{Host, Link, State, settle};
-use crate::engine::Followed;
 use crate::limits::{INLINE_APPLY_NANOS_MAX, INLINE_SHARD_WAIT, TRICKLE_BYTES_MAX};
 use crate::logging::log;
 use bytes::Bytes;
@@ -17,6 +16,7 @@ use cluster::record::frame::Frame;
 use cluster::record::{Header, Record};
 use cluster::replication::Claim;
 use cluster::slot::Group;
+use crabcache_engine::engine::Followed;
 use std::sync::Arc;
 
 /// The sender of records.

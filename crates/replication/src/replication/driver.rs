@@ -9,7 +9,6 @@ use super::pace::{Pace, Traffic};
 use super::staging::Staging;
 use super::standby::AppliedPairing;
 use super::{Core, Host, Shared};
-use crate::engine::Engine;
 use crate::limits;
 use crate::logging::log;
 use cluster::control::{ControlState, GroupChange, Position};
@@ -21,6 +20,7 @@ use cluster::record::Epoch;
 use cluster::replication::{Digester, Input, Intake, Output, Replication};
 use cluster::slot::Group;
 use cluster::time::Millis;
+use crabcache_engine::engine::Engine;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

@@ -2,14 +2,14 @@
 
 use super::messages::DiscardReply;
 use super::shared::{Shared, State};
-use crate::command::Time;
-use crate::engine::{FollowError, Followed};
 use bytes::Bytes;
 use cluster::message::Message;
 use cluster::record::{Header, Seq};
 use cluster::replication::Commit;
 use cluster::slot::Group;
 use cluster::time::Millis;
+use crabcache_engine::engine::{FollowError, Followed};
+use crabcache_protocol::command::Time;
 use std::ops::DerefMut;
 use std::sync::Arc;
 use std::time::Duration;

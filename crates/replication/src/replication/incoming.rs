@@ -2,8 +2,6 @@
 //! data while memory permits; otherwise the primary decides when the old data may be dropped.
 
 use super::{Driver, Host, Invalid};
-use crate::command::effect::Effect;
-use crate::engine::StatsReader;
 use crate::limits::{CAPACITY_CHECK_MS, DISCARD_WAIT_MS_MAX, STAGED_GROWTH};
 use crate::logging::log;
 use bytes::Bytes;
@@ -14,6 +12,8 @@ use cluster::node::NodeId;
 use cluster::replication::Input;
 use cluster::slot::Group;
 use cluster::time::Millis;
+use crabcache_engine::engine::StatsReader;
+use crabcache_protocol::command::effect::Effect;
 use std::collections::VecDeque;
 
 /// A complete resync that is replacing the old data of its group, part by part.

@@ -1,8 +1,8 @@
 //! Prefetches the keys of the records that a replica is about to apply.
 
-use crate::command::effect::Effect;
-use crate::engine::{Engine, Prefetcher};
 use cluster::record::Record;
+use crabcache_engine::engine::{Engine, Prefetcher};
+use crabcache_protocol::command::effect::Effect;
 
 /// Number of records whose keys are prefetched together.
 const RECORDS_MAX: usize = 32;

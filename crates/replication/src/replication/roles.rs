@@ -2,12 +2,12 @@
 
 use super::messages::note_acked;
 use super::{Driver, Host};
-use crate::engine::Role;
 use crate::logging::log;
 use cluster::control::Position;
 use cluster::record::Epoch;
 use cluster::replication::{Input, Output};
 use cluster::slot::Group;
+use crabcache_engine::engine::Role;
 
 impl<H: Host> Driver<H> {
     /// Makes this node the primary. Without a position, no node has a complete replica.

@@ -2,7 +2,6 @@
 //! engine the cluster's role before any group is served.
 
 use super::{Driver, Host};
-use crate::engine::{Engine, LogPiece};
 use crate::limits::{POPS_GRACE_MS, SHARED_PAYLOAD_BYTES_MIN};
 use bytes::Bytes;
 use cluster::control::Position;
@@ -12,6 +11,7 @@ use cluster::replication::Piece;
 use cluster::slot::Group;
 use cluster::standby::{Backlog, Pairing, Succession};
 use cluster::time::Millis;
+use crabcache_engine::engine::{Engine, LogPiece};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 

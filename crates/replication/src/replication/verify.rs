@@ -3,11 +3,11 @@
 
 use super::walk::NOT_COUNTED;
 use super::{Driver, Host};
-use crate::command::Time;
-use crate::engine::Count;
 use crate::logging::log;
 use cluster::message::ResyncEnd;
 use cluster::replication::Input;
+use crabcache_engine::engine::Count;
+use crabcache_protocol::command::Time;
 
 /// The progress of a [`super::Task::Verify`].
 #[derive(Debug)]

@@ -2,13 +2,13 @@
 //! then their digest.
 
 use super::{Driver, Host, ResyncId};
-use crate::command::Time;
-use crate::engine::{Count, WalkChunk, WalkId, WalkStep};
 use crate::limits::{RESYNC_BATCH_BYTES_MAX, RESYNC_CHUNK_BYTES, RESYNC_COUNT_MS_MAX};
 use cluster::control::Position;
 use cluster::message::ResyncEnd;
 use cluster::record::GroupTime;
 use cluster::replication::Input;
+use crabcache_engine::engine::{Count, WalkChunk, WalkId, WalkStep};
+use crabcache_protocol::command::Time;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -10,14 +10,14 @@ use super::client::{CallError, ClientError, OptionNames, RetryOptions, ServerOpt
 use super::cluster::document::Status;
 use super::completeness::{Evidence, Policy, check_source};
 use super::files::{Output, is_standard, report_on};
-use crate::clock;
-use crate::command::error_codes::ErrorClass;
 use crate::limits::BACKUP_TOLD_MS;
-use crate::wal::backup::{Appendix, BackupError, BackupFacts};
 use clap::Args;
 use cluster::database::{Database, name_databases};
 use cluster::group_set::GroupSet;
 use cluster::slot::{GROUPS, Group};
+use crabcache_common::clock;
+use crabcache_protocol::command::error_codes::ErrorClass;
+use crabcache_wal::wal::backup::{Appendix, BackupError, BackupFacts};
 use download::{Download, Source};
 use sections::{Section, Unsaved};
 use std::fmt;

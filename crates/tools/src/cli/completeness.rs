@@ -4,12 +4,12 @@
 mod lua_syntax;
 
 use super::{Product, SharedCheck};
-use crate::config::plural;
-use crate::vitals::StandbyFacts;
-use crate::wal::backup::{BackupFacts, Contents};
 use cluster::database::{Database, name_databases};
 use cluster::group_set::GroupSet;
 use cluster::slot::{GROUPS, GROUPS_WITH_PINNED, Group};
+use crabcache_common::config::plural;
+use crabcache_common::vitals::StandbyFacts;
+use crabcache_wal::wal::backup::{BackupFacts, Contents};
 
 const FROM_STANDBY: &str =
     "this backup was made from a standby that may have had only part of the data";

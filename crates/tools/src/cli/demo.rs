@@ -13,9 +13,9 @@ use super::cluster::node_file::{NODE_FILE, NewNode, Ports, failed};
 use super::cluster::ports::NodePorts;
 use super::cluster::print;
 use crate::limits::operators::{DEMO_NODES_MAX, DEMO_START_MS_MAX};
-use crate::security::Authority;
 use ::cluster::node::NodeId;
 use clap::{Args, Subcommand};
+use crabcache_common::security::Authority;
 use login::{Login, Observer};
 use nodes::{Ending, Nodes};
 use std::fs;
@@ -415,7 +415,7 @@ fn make(
 
 /// How long the demo waits for its nodes to start.
 fn start_ms_max() -> u64 {
-    crate::clock::timeout_ms("DEMO_START_MS_MAX", DEMO_START_MS_MAX)
+    crabcache_common::clock::timeout_ms("DEMO_START_MS_MAX", DEMO_START_MS_MAX)
 }
 
 #[cfg(test)]

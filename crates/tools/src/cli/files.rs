@@ -2,8 +2,8 @@
 //! `-` means standard input or output.
 
 use super::migrate::MigrateError;
-use crate::folder;
-use crate::wal::backup::{BackupError, unnamed_file};
+use crabcache_common::folder;
+use crabcache_wal::wal::backup::{BackupError, unnamed_file};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, IsTerminal};
 use std::os::fd::{AsFd, AsRawFd};

@@ -3,9 +3,9 @@
 
 use super::client::{Endpoint, Stream, Tls, TlsOptions};
 use super::{Settings, WRONG_USE};
-use crate::config::{Config, Port};
 use crate::limits;
 use clap::Args;
+use crabcache_common::config::{Config, Port};
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;

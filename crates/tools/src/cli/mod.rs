@@ -19,9 +19,9 @@ mod wal;
 pub use backup::{fail, say};
 pub use shell::redis_cli_advice;
 
-use crate::config::redis::Directive;
-use crate::config::{Config, ConfigError};
 use clap::{Args, Subcommand};
+use crabcache_common::config::redis::Directive;
+use crabcache_common::config::{Config, ConfigError};
 use parking_lot::Mutex;
 use std::fmt::Display;
 use std::path::PathBuf;

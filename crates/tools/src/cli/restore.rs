@@ -6,14 +6,14 @@ use super::completeness::{self, Evidence, Policy};
 use super::files::{Output, is_standard, with_input};
 use super::migrate::{FileSource, MigrateError, Outcome, Report, Sink, exit_code};
 use super::{Product, SharedCheck};
-use crate::clock;
-use crate::command::types::streams::PRODUCER_ID_TOO_LONG;
-use crate::wal::backup::{
+use clap::Args;
+use cluster::database::Database;
+use crabcache_common::clock;
+use crabcache_protocol::command::types::streams::PRODUCER_ID_TOO_LONG;
+use crabcache_wal::wal::backup::{
     self, BackupError, DatabaseMap, DirectoryWriter, KeyFile, Renumbering, StoredKey,
     describe_sources, library_name, loses_producers,
 };
-use clap::Args;
-use cluster::database::Database;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

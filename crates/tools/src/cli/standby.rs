@@ -3,10 +3,10 @@
 use super::client::{CallError, ClientLimits, Target};
 use super::cluster::document::read;
 use super::cluster::print;
-use crate::config::{parse_duration, plural};
 use crate::limits::operators::{STANDBY_CALL_MS_MAX, SWITCHOVER_MS, SWITCHOVER_MS_MAX};
-use crate::vitals::StandbyFacts;
 use clap::{Args, Subcommand};
+use crabcache_common::config::{parse_duration, plural};
+use crabcache_common::vitals::StandbyFacts;
 use serde::Deserialize;
 use std::fmt::Write;
 use std::process::ExitCode;

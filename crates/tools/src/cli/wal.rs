@@ -2,12 +2,12 @@
 //! `wal::recovery` does.
 
 use super::WRONG_USE;
-use crate::folder::CONTROL_FOLDER;
-use crate::wal::recovery::inspect::inspect;
-use crate::wal::recovery::repair::{self, Action, Repair, repair};
-use crate::wal::recovery::{Outcome, RecoveryError, group_name};
-use crate::wal::{lock, segment};
 use clap::{Args, Subcommand};
+use crabcache_common::folder::CONTROL_FOLDER;
+use crabcache_wal::wal::recovery::inspect::inspect;
+use crabcache_wal::wal::recovery::repair::{self, Action, Repair, repair};
+use crabcache_wal::wal::recovery::{Outcome, RecoveryError, group_name};
+use crabcache_wal::wal::{lock, segment};
 use std::fmt;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

@@ -9,7 +9,6 @@ use crate::sequence::Sequence;
 
 impl Large {
     /// Applies encoded edits, which were checked. The hint is for the first one.
-    #[doc(hidden)]
     #[inline]
     pub fn apply_all(&mut self, edits: &[u8], mut hint: Hint) {
         match many_puts(self.kind, edits) {

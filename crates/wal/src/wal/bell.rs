@@ -2,7 +2,7 @@
 //! Knows nothing of the log.
 
 use super::gather::Gather;
-use crate::clock::{self, Timer};
+use crabcache_common::clock::{self, Timer};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use parking_lot::{Condvar, Mutex};
@@ -291,7 +291,7 @@ mod tests {
 
     /// Reports a record during a sleep, calls `then`, and checks that the sleep ends early.
     fn sleep_with_record(bell: &Bell, alarm: &mut Alarm, delay: Duration, then: impl FnOnce()) {
-        let began = crate::clock::instant();
+        let began = crabcache_common::clock::instant();
         std::thread::scope(|scope| {
             scope.spawn(|| bell.sleep(alarm, || false, LONG));
             while !bell.wake_after(delay) {
@@ -299,7 +299,7 @@ mod tests {
             }
             then();
         });
-        assert!(crate::clock::instant() - began < LONG);
+        assert!(crabcache_common::clock::instant() - began < LONG);
     }
 
     #[test]

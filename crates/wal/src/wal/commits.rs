@@ -2,11 +2,11 @@
 //! locks, and replies wait for it as they wait for the disk.
 
 use super::bell::{Listener, Rounds};
-use crate::clock;
 use cluster::record::{Epoch, Seq};
 use cluster::replication::Commit;
 use cluster::slot::Group;
 use cluster::time::Millis;
+use crabcache_common::clock;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};

@@ -1,8 +1,8 @@
 //! The file `HISTORY` in the data directory, which records where the data comes from. Each line has
 //! the name of a field of [`Record`] and 16 hexadecimal digits.
 
-use crate::folder;
 use cluster::control::HistoryId;
+use crabcache_common::folder;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;

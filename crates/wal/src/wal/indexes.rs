@@ -7,10 +7,10 @@
 //! CRC-32 of all before it
 //! ```
 
-use crate::config;
 use crate::limits::INDEXES_FILE_BYTES_MAX;
 use cluster::control::{IndexEntry, Indexes, IndexesChange, Source};
 use cluster::database::Database;
+use crabcache_common::config;
 use std::fs::File;
 use std::io::{ErrorKind, Read};
 use std::path::Path;

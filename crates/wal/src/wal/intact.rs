@@ -2,7 +2,7 @@
 //! directory has every record which that run acknowledged. Only then does the node keep its place
 //! in synchronous groups after a restart.
 
-use crate::folder;
+use crabcache_common::folder;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;

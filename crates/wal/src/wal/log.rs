@@ -19,13 +19,13 @@ use super::collect::Collector;
 use super::files::CallCounter;
 use super::lane::Lane;
 use super::snapshotter::Snapshotter;
-use crate::clock;
-use crate::config::{OnError, Wal, WalPolicy};
-use crate::engine::{Collect, Engine};
 use crate::limits;
-use crate::logging;
 use cluster::record::Epoch;
 use cluster::slot::Group;
+use crabcache_common::clock;
+use crabcache_common::config::{OnError, Wal, WalPolicy};
+use crabcache_common::logging;
+use crabcache_engine::engine::{Collect, Engine};
 use parking_lot::{Condvar, Mutex};
 use queue::Queue;
 use stall::StallDetector;
@@ -253,7 +253,6 @@ impl Log {
     }
 
     /// Whether work in the background should wait, so that it does not delay clients.
-    #[doc(hidden)]
     pub fn is_half_full(&self) -> bool {
         (self.fills_part(2) || self.lacks_space()) && self.takes_writes()
     }

@@ -12,11 +12,11 @@ mod file;
 
 use super::files::Files;
 use super::segment::{self, FileKind, number_before};
-use crate::command::Time;
-use crate::engine::{Engine, WalkChunk, WalkId, WalkStep};
 use crate::limits::{SNAPSHOT_FRAME_BYTES, SNAPSHOT_RESTARTS_MAX, SNAPSHOT_TIME_MARGIN_MS};
 use cluster::record::{Epoch, GroupTime, Header, Kind, Salt, Seq};
 use cluster::slot::Group;
+use crabcache_engine::engine::{Engine, WalkChunk, WalkId, WalkStep};
+use crabcache_protocol::command::Time;
 use file::SnapshotFile;
 use std::io;
 use std::ops::ControlFlow;

@@ -5,14 +5,14 @@ mod history;
 
 use super::files::Files;
 use super::snapshot::{self, Host, SnapshotDone, SnapshotError, Target};
-use crate::clock;
-use crate::command::Time;
-use crate::engine::Engine;
 use crate::limits::{SNAPSHOT_PAUSE_MS_MAX, SNAPSHOT_PAUSE_US_MIN};
-use crate::logging;
 use cluster::record::{Epoch, Salt, Seq};
 use cluster::slot::Group;
 use copies::{Copy, CopyClerk};
+use crabcache_common::clock;
+use crabcache_common::logging;
+use crabcache_engine::engine::Engine;
+use crabcache_protocol::command::Time;
 use parking_lot::{Condvar, Mutex};
 use std::fmt;
 use std::io;

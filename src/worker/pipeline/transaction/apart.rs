@@ -4,15 +4,9 @@
 
 use super::Transaction;
 use crate::audit::Via;
-use crate::command::reply::ReplyWriter;
-use crate::command::session::{MessageOp, SessionOp};
-use crate::command::spec::Spec;
-use crate::command::{Args, Command, Value};
 use crate::dispatch::{Plan, Queue, command_index, encoded};
 use crate::limits::{FORWARD_CALL_BYTES_MAX, FORWARD_VALUES_KEYS_MIN};
 use crate::messages::Kind;
-use crate::metrics::CommandIndex;
-use crate::resp::{Forwarding, Scope};
 use crate::worker::pipeline::execute::Batch;
 use crate::worker::pipeline::forwarded::{NO_FORWARDER, concerned};
 use crate::worker::pipeline::pause::Pause;
@@ -22,6 +16,12 @@ use crate::worker::session::{Call, Session};
 use crate::worker::{Audited, Later};
 use bytes::Bytes;
 use cluster::slot::Slot;
+use crabcache_common::metrics::CommandIndex;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::{MessageOp, SessionOp};
+use crabcache_protocol::command::spec::Spec;
+use crabcache_protocol::command::{Args, Command, Value};
+use crabcache_protocol::resp::{Forwarding, Scope};
 use futures_util::{FutureExt, StreamExt, stream};
 
 /// What happens to a command.

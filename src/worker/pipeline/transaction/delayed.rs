@@ -1,10 +1,10 @@
 //! The rest of an EXEC's reply, from the first command that waits for other nodes.
 
-use crate::command::session::{ClientOp, SessionOp};
-use crate::resp::Output;
 use crate::worker::Later;
 use crate::worker::session::Session;
 use bytes::Bytes;
+use crabcache_protocol::command::session::{ClientOp, SessionOp};
+use crabcache_protocol::resp::Output;
 use futures_util::{StreamExt, stream};
 
 /// Whether EXEC waits for the reply to this command. Such a command may therefore reply later even

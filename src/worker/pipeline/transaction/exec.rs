@@ -3,18 +3,18 @@
 
 use super::Transaction;
 use super::delayed::{DelayedReplies, delays_exec};
-use crate::acl::Context;
-use crate::command::reply::ReplyWriter;
-use crate::command::session::SessionOp;
-use crate::command::spec::Spec;
 use crate::dispatch::{
     Admission, Answer, Elsewhere, ExecutedAt, Plan, Queue, Retry, WOULD_WAIT, encoded, exec_aborted,
 };
-use crate::engine::Watch;
-use crate::resp::Output;
 use crate::worker::pipeline::execute::Batch;
 use crate::worker::pipeline::pause::Pause;
 use crate::worker::session::Session;
+use crabcache_common::acl::Context;
+use crabcache_engine::engine::Watch;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::SessionOp;
+use crabcache_protocol::command::spec::Spec;
+use crabcache_protocol::resp::Output;
 
 const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
 

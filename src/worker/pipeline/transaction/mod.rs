@@ -15,19 +15,21 @@ pub(crate) use delayed::delays_exec;
 
 use super::execute::Batch;
 use super::pause::Pause;
-use crate::command::parse::{self, number};
-use crate::command::reply::ReplyWriter;
-use crate::command::session::{ClientOp, ConnectionOp, MessageOp, SessionOp, TransactionOp};
-use crate::command::spec::{self, Flag, Spec};
-use crate::command::{Args, Command};
 use crate::dispatch::{
     DATABASE_IS_FIXED, EXEC, Elsewhere, NOT_IN_CLUSTER, Plan, Queue, Refusal, encoded, exec_aborted,
 };
-use crate::limits::BATCH_COMMANDS_MAX;
-use crate::resp::Scope;
 use crate::worker::session::{LaterRefusal, Session};
 use bytes::Bytes;
 use cluster::slot::{Group, Slot};
+use crabcache_protocol::command::parse::{self, number};
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::{
+    ClientOp, ConnectionOp, MessageOp, SessionOp, TransactionOp,
+};
+use crabcache_protocol::command::spec::{self, Flag, Spec};
+use crabcache_protocol::command::{Args, Command};
+use crabcache_protocol::limits::BATCH_COMMANDS_MAX;
+use crabcache_protocol::resp::Scope;
 use futures_util::FutureExt;
 use std::sync::{Arc, OnceLock};
 use watched::WatchedKeys;

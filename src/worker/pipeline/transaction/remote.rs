@@ -5,13 +5,7 @@
 use super::Transaction;
 use super::watched::WatchedKeys;
 use crate::audit::Via;
-use crate::command::Time;
-use crate::command::parse::{self, Action, Request};
-use crate::command::reply::ReplyWriter;
-use crate::command::session::{RunOp, ScriptOp, SessionOp};
-use crate::command::spec::{self, CommandId, Spec};
 use crate::dispatch::{Queue, outcome_of};
-use crate::resp::{Scope, number, outcomes, value_end, write_command};
 use crate::script::Scripting;
 use crate::worker::pipeline::execute::Batch;
 use crate::worker::pipeline::forwarded::{NO_FORWARDER, REQUEST_BYTES_MAX};
@@ -24,6 +18,12 @@ use bytes::Bytes;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::parse::{self, Action, Request};
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::{RunOp, ScriptOp, SessionOp};
+use crabcache_protocol::command::spec::{self, CommandId, Spec};
+use crabcache_protocol::resp::{Scope, number, outcomes, value_end, write_command};
 use std::sync::Arc;
 
 const TOO_LONG: &str = "ERR transaction is too long to be forwarded";

@@ -1,13 +1,13 @@
 //! The keys that a connection watches, on this node and on others, and their limits. Watching a key
 //! again changes nothing.
 
-use crate::command::Args;
 use crate::dispatch::Buffers;
-use crate::engine::{Charge, ClientMemory, ClientTable, Watch};
 use crate::limits::WATCHED_KEYS_MAX;
 use crate::worker::Shared;
 use crate::worker::clients::Watching;
 use cluster::database::Database;
+use crabcache_engine::engine::{Charge, ClientMemory, ClientTable, Watch};
+use crabcache_protocol::command::Args;
 use std::collections::{BTreeMap, BTreeSet};
 
 const TOO_MANY_KEYS: &str = "ERR too many keys are watched: a connection may watch 65536";

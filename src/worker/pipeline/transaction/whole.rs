@@ -4,13 +4,13 @@
 //! replies.
 
 use super::Transaction;
-use crate::command::reply::ReplyWriter;
-use crate::command::session::{SessionOp, TransactionOp};
 use crate::dispatch::Plan;
 use crate::worker::pipeline::batch::Commands;
 use crate::worker::pipeline::execute::Batch;
 use crate::worker::session::Session;
 use cluster::slot::Slot;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::session::{SessionOp, TransactionOp};
 
 /// What a plan is to a transaction that may arrive whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

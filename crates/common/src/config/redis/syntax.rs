@@ -5,7 +5,7 @@ use super::Directive;
 use super::limits::{FILE_BYTES_MAX, FILES_MAX};
 use crate::config::text::lookalike;
 use crate::config::{ConfigError, Place, Text};
-use crate::engine::glob_match;
+use crabcache_engine::engine::glob_match;
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};

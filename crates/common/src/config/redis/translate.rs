@@ -4,7 +4,7 @@ use super::syntax::Reader;
 use super::unsupported::{self, NO_EFFECT};
 use super::{Directive, Form, Meaning, NAMES, Severity, names, network, permissions, persistence};
 use crate::config::{Config, ConfigError, Key, MaxMemory, Place, WalPolicy, parse_size};
-use crate::limits::VALUE_BYTES_MAX;
+use crabcache_protocol::limits::VALUE_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

@@ -4,11 +4,11 @@ use super::link::{ChannelId, Link, Phase};
 use super::links::earliest;
 use super::stream::{Stream, closed};
 use super::{Driver, Lanes};
-use crate::clock;
 use crate::limits::lanes::CHANNEL_READ_BYTES;
 use crate::peer::PeerError;
 use bytes::Bytes;
 use cluster::topology::NodeId;
+use crabcache_common::clock;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -5,11 +5,11 @@ use super::link::{ChannelId, Recipient};
 use super::links::{Links, Wire, earliest};
 use super::steering::{Port, Strays, lane_of};
 use super::times::Times;
-use crate::clock::{self, Timer};
 use crate::limits::lanes::{
     RECEIVE_BATCH, SEND_SEGMENTS_MAX, SHARED_BUFFER_BYTES, STRAY_PACKETS_MAX, TURN_RECEIVES_MAX,
 };
 use bytes::BytesMut;
+use crabcache_common::clock::{self, Timer};
 use parking_lot::Mutex;
 use quinn::udp::{self, EcnCodepoint, RecvMeta, UdpSocketState};
 use quinn_proto::Transmit;

@@ -5,9 +5,9 @@ use crate::limits::lanes::{FLUSH_SENDS_MAX, SEND_BYTES_MAX};
 use crate::limits::{PEER_HANDSHAKES_MAX, PEER_HANDSHAKES_RETRY, PEER_REDIAL_MS_MIN};
 use crate::peer::transport::Farewell;
 use crate::peer::{Handler, PeerError};
-use crate::security::NodeName;
 use bytes::BytesMut;
 use cluster::topology::NodeId;
+use crabcache_common::security::NodeName;
 use quinn::udp::RecvMeta;
 use quinn_proto::{
     ClientConfig, Connection, ConnectionHandle, DatagramEvent, EcnCodepoint, Endpoint,

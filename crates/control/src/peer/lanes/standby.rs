@@ -2,9 +2,9 @@
 //! nodes would wait for that command, and their connections would time out.
 
 use super::{Driver, Lanes};
-use crate::clock::{self, Timer};
-use crate::free_memory;
 use crate::limits::lanes::{STANDBY_BELL_MS, STANDBY_HURRIED_CHECKS, STANDBY_MS};
+use crabcache_common::clock::{self, Timer};
+use crabcache_common::free_memory;
 use std::io;
 use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};

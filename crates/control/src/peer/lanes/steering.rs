@@ -6,9 +6,9 @@
 //! because some systems refuse the program. Such strays are passed on in user space.
 
 use super::lane::Lane;
-use crate::clock;
 use crate::limits::lanes::STRAY_PACKETS_MAX;
 use bytes::BytesMut;
+use crabcache_common::clock;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use quinn::udp::{RecvMeta, Transmit};

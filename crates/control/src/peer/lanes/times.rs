@@ -93,7 +93,7 @@ impl Times {
 #[cfg(test)]
 mod tests {
     use super::{Duration, Instant, Times};
-    use crate::clock;
+    use crabcache_common::clock;
 
     fn timeline() -> impl Fn(u64) -> Instant {
         let start = clock::instant();

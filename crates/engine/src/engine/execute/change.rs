@@ -1,10 +1,10 @@
 //! Computes the values that APPEND and SETRANGE create. Pure.
 
-use crate::command::KeyOp;
-use crate::command::memcached::{MemcachedOp, Verb};
 use crate::engine::ItemValue;
-use crate::limits::SHARED_VALUE_BYTES_MIN;
 use crate::limits::commands::PATCH_PART;
+use crabcache_protocol::command::KeyOp;
+use crabcache_protocol::command::memcached::{MemcachedOp, Verb};
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 
 /// A change of a part of a value.
 #[derive(Clone, Copy, Debug)]

@@ -3,8 +3,8 @@
 
 use super::number;
 use super::{Full, Held, Item, ItemValue, Target, write_count};
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::{LongDouble, Time, Value};
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::{LongDouble, Time, Value};
 
 /// INCR, DECR, INCRBY, DECRBY.
 pub(super) fn incr_by<W: ReplyWriter>(at: &mut Target<'_>, by: i64, out: &mut W) {

@@ -4,10 +4,11 @@
 use super::super::{Engine, Full, ItemValue, Store};
 use super::change::Change;
 use super::write_value;
-use crate::command::Value;
-use crate::command::reply::ReplyWriter;
-use crate::limits::{SCRATCH_BYTES_MAX, SHARED_VALUE_BYTES_MIN};
+use crate::limits::SCRATCH_BYTES_MAX;
 use bytes::Bytes;
+use crabcache_protocol::command::Value;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 use std::cell::Cell;
 use values::Collection;
 
@@ -140,7 +141,7 @@ impl Drop for Scratch {
 mod tests {
     use super::{Change, Held};
     use crate::engine::{Engine, EngineOptions};
-    use crate::limits::SHARED_VALUE_BYTES_MIN;
+    use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 
     #[test]
     fn two_at_once_do_not_disturb_each_other() {

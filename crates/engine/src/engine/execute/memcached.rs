@@ -3,10 +3,12 @@
 
 use super::change::Change;
 use super::{Full, Held, Item, ItemValue, Target, text, write_value};
-use crate::command::memcached::{Details, MemcachedOp, Options, Status, Verb, deadline, unsigned};
-use crate::command::metadata::random_token;
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::{Metadata, Time, Value};
+use crabcache_protocol::command::memcached::{
+    Details, MemcachedOp, Options, Status, Verb, deadline, unsigned,
+};
+use crabcache_protocol::command::metadata::random_token;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::{Metadata, Time, Value};
 
 /// Why a command has changed nothing.
 enum Failure {

@@ -2,8 +2,8 @@
 
 use super::Target;
 use super::number::parse_integer;
-use crate::command::reply::ReplyWriter;
 use crate::engine::{Item, Policy};
+use crabcache_protocol::command::reply::ReplyWriter;
 use values::{Kind, View};
 
 /// Name of an item's type.

@@ -1,8 +1,8 @@
 //! Commands that write a whole value: SET with its options, SETNX and GETSET; also GETDEL.
 
 use super::{Held, Target, write_count, write_done, write_value};
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::{SetCondition, SetExpiry, SetOp, Value};
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::{SetCondition, SetExpiry, SetOp, Value};
 
 /// SET. Without options, the old value is not read.
 #[inline(always)]

@@ -3,9 +3,9 @@
 
 use super::change::Change;
 use super::{Full, Held, Item, ItemValue, Target, prepared, write_count};
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::{Metadata, Time, Value};
-use crate::limits::SHARED_VALUE_BYTES_MIN;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::{Metadata, Time, Value};
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 
 /// STRLEN.
 pub(super) fn len<W: ReplyWriter>(at: &mut Target<'_>, out: &mut W) {

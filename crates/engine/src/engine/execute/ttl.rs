@@ -2,8 +2,8 @@
 //! passed deletes the key, which counts as success.
 
 use super::{Held, Item, Target, write_count, write_value};
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::{ExpireCondition, ExpiryChange, Time};
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::{ExpireCondition, ExpiryChange, Time};
 
 /// EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT: 1 if the deadline was set, 0 if the condition was false or
 /// the key is missing.
@@ -81,7 +81,7 @@ pub(super) fn get_ex<W: ReplyWriter>(at: &mut Target<'_>, change: ExpiryChange, 
 #[cfg(test)]
 mod tests {
     use super::wanted;
-    use crate::command::{ExpireCondition, Time};
+    use crabcache_protocol::command::{ExpireCondition, Time};
 
     #[test]
     fn conditions() {

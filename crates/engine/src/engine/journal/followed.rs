@@ -2,13 +2,13 @@
 //! begin or end of epochs and copies. Also the walks that receive changes.
 
 use super::{Journal, Mode};
-use crate::command::effect::Effect;
 use crate::engine::journal::Scope;
 use crate::engine::walks::{Walk, WalkId};
 use crate::limits::LOG_SPLICE_BYTES_MIN;
 use bytes::Bytes;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
 use cluster::slot::Group;
+use crabcache_protocol::command::effect::Effect;
 
 impl Journal {
     /// Sets whether another node's primary writes the records of a group.

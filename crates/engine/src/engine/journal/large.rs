@@ -3,10 +3,10 @@
 use super::together::RECORD_BYTES_MAX;
 use super::together::Size;
 use super::{Deferred, Journal, Mode, Scope};
-use crate::command::effect::Effect;
 use crate::engine::export::Export;
 use crate::engine::store::Origin;
 use cluster::record::Kind;
+use crabcache_protocol::command::effect::Effect;
 
 impl Journal {
     /// Records that the key at `position` has received a collection, perhaps that of `origin`.

@@ -2,8 +2,8 @@
 //! A walk may not have reached that data yet, so it receives the plain effect.
 
 use super::{Journal, Mode, Scope};
-use crate::command::effect::Effect;
 use crate::limits::SHORT_EFFECT_SAVING_BYTES_MIN;
+use crabcache_protocol::command::effect::Effect;
 
 impl Journal {
     /// Records `short` if that is possible and saves enough, and otherwise `plain`. Both must

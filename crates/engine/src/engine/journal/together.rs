@@ -2,10 +2,10 @@
 //! has the log can see a part of them.
 
 use super::{Deferred, Journal, Scope};
-use crate::command::effect::Effect;
 use bytes::Bytes;
 use cluster::record::Header;
 use cluster::record::frame::BODY_BYTES_MAX;
+use crabcache_protocol::command::effect::Effect;
 
 /// A record with more bytes gets no further effect. A frame contains something beside the record.
 pub(in crate::engine) const RECORD_BYTES_MAX: usize = BODY_BYTES_MAX - 1024;

@@ -1,11 +1,11 @@
 //! Keeps each group's position in the log of another cluster, and records its changes.
 
 use super::{Journal, Mode, Scope};
-use crate::command::effect::Effect;
 use bytes::Bytes;
 use cluster::record::{GroupTime, Kind};
 use cluster::slot::Group;
 use cluster::standby::Upstream;
+use crabcache_protocol::command::effect::Effect;
 use std::sync::atomic::Ordering;
 
 impl Journal {

@@ -2,10 +2,10 @@
 //! without.
 
 use super::{Held, Locked, When};
-use crate::command::LcsOp;
-use crate::command::reply::ReplyWriter;
 use crate::engine::{Engine, Unserved};
 use crate::limits::LCS_CELLS_MAX;
+use crabcache_protocol::command::LcsOp;
+use crabcache_protocol::command::reply::ReplyWriter;
 
 const TOO_LARGE: &str =
     "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len";

@@ -2,11 +2,11 @@
 //! are locked, in steps. Before the first key is set, it is certain that all of them fit.
 
 use super::{Locked, When};
-use crate::command::reply::ReplyWriter;
-use crate::command::{Args, SetCondition, SetExpiry, Time, Value};
 use crate::engine::store::{Needs, SeveralRoom};
 use crate::engine::{Engine, Full, Reservation, ShardGuard, Unserved};
-use crate::limits::SHARED_VALUE_BYTES_MIN;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::{Args, SetCondition, SetExpiry, Time, Value};
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 
 /// Under which condition keys are set, and what happens to their deadlines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

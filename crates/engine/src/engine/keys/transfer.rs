@@ -1,9 +1,9 @@
 //! MOVE and COPY with DB, whose two keys may be in different databases.
 
 use super::{Locked, SAME_OBJECT, copy, rename_key};
-use crate::command::TransferOp;
-use crate::command::reply::ReplyWriter;
 use crate::engine::{Engine, Key};
+use crabcache_protocol::command::TransferOp;
+use crabcache_protocol::command::reply::ReplyWriter;
 
 /// The source and the destination.
 pub(super) fn keys<'k>(engine: &Engine, op: &TransferOp<'k>) -> [Key<'k>; 2] {

@@ -59,12 +59,12 @@ impl LogPiece {
 #[cfg(test)]
 mod tests {
     use super::{Flows, LOG_MERGED_BYTES_MAX, LOG_SMALL_PIECE_BYTES_MAX, LogPiece};
-    use crate::command::reply::ReplyBuilder;
-    use crate::command::{Command, KeyOp, Time, Value};
     use crate::engine::{Engine, EngineOptions};
     use cluster::database::Database;
     use cluster::record::Salt;
     use cluster::replication::{Mark, Piece};
+    use crabcache_protocol::command::reply::ReplyBuilder;
+    use crabcache_protocol::command::{Command, KeyOp, Time, Value};
 
     /// The pieces of one SET for each of these value sizes, with one shard for each flow.
     fn recorded(sizes: impl Iterator<Item = (Database, usize)>) -> Vec<LogPiece> {

@@ -8,7 +8,6 @@ use parking_lot::{Mutex, MutexGuard};
 use std::sync::atomic::Ordering;
 
 /// Whether a thread that collects records may wait for locks.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Collect {
     /// It waits for other collectors, and for a few milliseconds for a shard.
@@ -44,7 +43,6 @@ impl Engine {
 
     /// Like [`Engine::take_ready_log`], but combines the small pieces of several shards, and
     /// returns the held shards that it had to leave out.
-    #[doc(hidden)]
     pub fn collect_log(
         &self,
         mode: Collect,

@@ -2,11 +2,12 @@
 //! values that APPEND or SETRANGE cannot change in place.
 
 use super::Reservation;
-use crate::command::{KeyOp, Stores, Time, Value};
 use crate::engine::execute::{Change, Held, prepared};
 use crate::engine::extents::Editable;
 use crate::engine::{Engine, Full, ItemValue, Key, ShardGuard};
-use crate::limits::{CHANGE_AHEAD_BYTES_MIN, SHARED_VALUE_BYTES_MIN};
+use crate::limits::CHANGE_AHEAD_BYTES_MIN;
+use crabcache_protocol::command::{KeyOp, Stores, Time, Value};
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 
 /// Space for the value of a command, reserved until this is dropped.
 #[must_use = "to be dropped when the command is done"]

@@ -1,9 +1,9 @@
 //! FLUSHDB and FLUSHALL. Databases are emptied one after another.
 
 use super::{Within, parts};
-use crate::command::Time;
 use crate::engine::{Duty, Engine, Unserved, log};
 use cluster::database::Database;
+use crabcache_protocol::command::Time;
 
 /// Empties a database, or those of its groups that are covered.
 pub(super) fn database(

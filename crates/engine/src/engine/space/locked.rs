@@ -2,12 +2,12 @@
 //! serves all keys.
 
 use super::{Cursor, scan};
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::{SpaceOp, Time};
 use crate::engine::glob::{Glob, literal_prefix};
 use crate::engine::names::Names;
 use crate::engine::{Shard, ShardGuard};
 use cluster::database::Database;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::{SpaceOp, Time};
 
 /// Executes `op` on the shards of a database and writes its whole reply.
 pub(in crate::engine) fn execute_locked<W: ReplyWriter>(

@@ -2,11 +2,11 @@
 //! other commands run in between.
 
 use super::super::{Duty, Engine, Role, Shard, Unserved, log};
-use crate::command::Time;
-use crate::command::reply::ReplyWriter;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::reply::ReplyWriter;
 
 /// Checks that the node is primary of a group. A handover in progress does not matter, since the
 /// content is still valid.

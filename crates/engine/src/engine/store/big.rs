@@ -1,8 +1,8 @@
 //! Large values: reference-counted buffers outside of the segments. Knows no keys.
 
-use crate::command::effect::Patches;
 use crate::engine::extents::{Editable, Extents};
 use bytes::Bytes;
+use crabcache_protocol::command::effect::Patches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -5,8 +5,8 @@ use super::Store;
 use super::index::SlotRef;
 use super::item::Draft;
 use super::segments::{Region, SegmentRef};
-use crate::command::Time;
 use crate::limits::{REPLICA_EXPIRY_MS, UPKEEP_BLOCKS_MAX, UPKEEP_ITEMS_MAX, WEIGH_SEGMENTS_MAX};
+use crabcache_protocol::command::Time;
 
 /// Percentage of dead and expired bytes in all segments above which cleaning starts.
 const CLEAN_ABOVE: u64 = 8;

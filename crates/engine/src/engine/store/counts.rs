@@ -2,8 +2,8 @@
 //! write. Here the item only has a mark, which it loses when it is changed or moved.
 
 use super::{Item, ItemValue, Key, Store, item};
-use crate::command::Time;
 use crate::limits::SKETCH_COUNTS_KEPT;
+use crabcache_protocol::command::Time;
 
 impl Store {
     /// What `count` returns for the item of a key. It is not called if the item is a small string
@@ -41,9 +41,9 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::effect::Patches;
-    use crate::command::{Time, Value};
     use crate::engine::{Engine, EngineOptions, Item, Store};
+    use crabcache_protocol::command::effect::Patches;
+    use crabcache_protocol::command::{Time, Value};
 
     #[test]
     fn a_count_is_remembered_until_the_string_changes() {

@@ -2,7 +2,7 @@
 
 use super::item::Draft;
 use super::{Full, Key, Store};
-use crate::command::Time;
+use crabcache_protocol::command::Time;
 
 impl Store {
     /// Changes the deadline of an item, and returns whether it exists.

@@ -4,12 +4,12 @@
 use super::item::{self, Draft, Outside};
 use super::padding::{pad, resize_run, run_of};
 use super::{Full, Key, LentLarge, Operation, SlotRef, Store};
-use crate::command::Time;
-use crate::command::effect::Effect;
 use crate::engine::Change;
 use crate::engine::export::{Export, export_small};
 use crate::engine::journal::Scope;
 use crate::limits::LARGE_AT_ONCE_BYTES_MAX;
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::effect::Effect;
 use values::{
     Collection, Edit, Edits, Hint, Kind, Large, Packed, decode, each_edit, edit_run, stream,
 };

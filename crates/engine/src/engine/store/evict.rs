@@ -9,8 +9,8 @@ use super::index::SlotRef;
 use super::room::SPARE_BLOCKS;
 use super::segments::{Region, SegmentRef};
 use super::{Change, Key, Operation, Policy, Store};
-use crate::command::Time;
 use crate::limits::{PINNED_PASSES_MAX, SECOND_CHANCES_MAX};
+use crabcache_protocol::command::Time;
 
 /// Percentage of the limit on items above which requests are counted.
 pub(super) const TRACKING_FROM: u64 = 80;

@@ -2,9 +2,9 @@
 //! entry of a stream. Knows no command.
 
 use super::{Key, Store};
-use crate::command::Time;
 use crate::engine::Change;
 use crate::limits::{REPLICA_EXPIRY_MS, UPKEEP_ITEMS_MAX};
+use crabcache_protocol::command::Time;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use values::{Edit, Edits, Kind, View, each_edit, field};
@@ -206,7 +206,7 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::FieldDeadlines;
-    use crate::command::Time;
+    use crabcache_protocol::command::Time;
 
     #[test]
     fn the_earliest_comes_first_and_what_is_gone_does_not() {

@@ -4,11 +4,11 @@
 use super::room::SPARE_BLOCKS;
 use super::segments::Region;
 use super::{Full, Store};
-use crate::command::Time;
 use crate::engine::pool::{NO_LIMIT, Offer, Pool, signed};
 use crate::engine::share::Share;
 use crate::limits::{DEFERRED_EVICTION_PART, OVERDRAFT_PART, RESERVE_PART, TRACKING_FREE_PART};
 use cluster::database::Database;
+use crabcache_protocol::command::Time;
 use std::sync::Arc;
 
 /// Blocks beyond its use that a shard keeps, so that it does not take and return them in turns.

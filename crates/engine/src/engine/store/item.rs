@@ -1,8 +1,8 @@
 //! The bytes of an item in a segment: `flags | key_len varint | key | value_len varint | value |
 //! [metadata] | [deadline]`, packed. Knows neither segments nor index.
 
-use crate::command::metadata::OWNER_MASK;
-use crate::command::{Metadata, Time};
+use crabcache_protocol::command::metadata::OWNER_MASK;
+use crabcache_protocol::command::{Metadata, Time};
 use values::Kind;
 
 /// The item is dead: overwritten, deleted or moved. Set in place.
@@ -474,15 +474,16 @@ fn put(out: &mut [u8], mut at: usize, bytes: &[u8]) -> usize {
 
 /// Longest key or value that fits the three-byte lengths used here.
 const FIELD_BYTES_MAX: usize = (1 << 21) - 1;
-const _: () = assert!(crate::limits::KEY_BYTES_MAX <= FIELD_BYTES_MAX);
-const _: () = assert!(crate::limits::SHARED_VALUE_BYTES_MIN <= FIELD_BYTES_MAX);
-const _: () = assert!(crate::limits::SHARED_VALUE_BYTES_MIN < 1 << 15, "fits the trailer");
+const _: () = assert!(crabcache_protocol::limits::KEY_BYTES_MAX <= FIELD_BYTES_MAX);
+const _: () = assert!(crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN <= FIELD_BYTES_MAX);
+const _: () =
+    assert!(crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN < 1 << 15, "fits the trailer");
 const _: () = assert!((Kind::Stream as u8) < COUNTED >> KIND_SHIFT);
 
 #[cfg(test)]
 mod tests {
     use super::{DEADLINE_EPOCH_MS, Draft, has_key, kill, overwrite, parse};
-    use crate::command::{Metadata, Time};
+    use crabcache_protocol::command::{Metadata, Time};
 
     #[test]
     fn what_is_written_is_read() {

@@ -1,12 +1,12 @@
 //! Reports changes of the store to the log. Does not know how they are encoded.
 
 use super::Store;
-use crate::command::effect::Effect;
-use crate::command::{Metadata, Time};
 use crate::engine::journal::{Journal, Scope};
 use crate::engine::{Change, Key};
 use cluster::slot::Group;
 use cluster::standby::Upstream;
+use crabcache_protocol::command::effect::Effect;
+use crabcache_protocol::command::{Metadata, Time};
 
 impl Store {
     /// Sets or removes the log.

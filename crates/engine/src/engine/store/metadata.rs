@@ -1,7 +1,7 @@
 //! Reads and writes strings with the [`Metadata`] of memcached clients.
 
 use super::{Full, Item, Key, Store, item};
-use crate::command::{Metadata, Time, Value};
+use crabcache_protocol::command::{Metadata, Time, Value};
 
 impl Store {
     /// Like [`Store::get`], with the item's metadata.

@@ -2,12 +2,12 @@
 
 use super::item::{self, Draft};
 use super::{Full, Key, Operation, Store};
-use crate::command::effect::{Effect, Patches};
-use crate::command::{Metadata, Time, Value};
 use crate::engine::extents::Editable;
 use crate::engine::journal::Scope;
 use crate::engine::{Change, ItemValue};
 use crate::limits::commands::STRING_SPARE_PART;
+use crabcache_protocol::command::effect::{Effect, Patches};
+use crabcache_protocol::command::{Metadata, Time, Value};
 
 impl Store {
     /// Patches the string of a key, if it has one. The deadline and the client flags stay.

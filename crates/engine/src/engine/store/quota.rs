@@ -1,7 +1,7 @@
 //! Adapts a shard to the size of its database: its quota, and being empty.
 
 use super::Store;
-use crate::command::Time;
+use crabcache_protocol::command::Time;
 
 /// An empty pinned database returns its memory after this long. A queue is often empty for moments.
 const EMPTY_MS: u64 = 1000;

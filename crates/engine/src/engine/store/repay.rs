@@ -3,7 +3,7 @@
 
 use super::Store;
 use super::room::{Eviction, SHRINK_STEPS, SPARE_BLOCKS};
-use crate::command::Time;
+use crabcache_protocol::command::Time;
 
 /// How a shard obtains the memory that it returns, from the cheapest way to the most expensive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

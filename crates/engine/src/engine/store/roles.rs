@@ -7,11 +7,11 @@ use super::evict::Hand;
 use super::room::SPARE_BLOCKS;
 use super::segments::Region;
 use super::{Full, Store};
-use crate::command::Time;
 use crate::engine::store::item::Draft;
 use crate::limits::{ROLE_CHANGE_MS, ROLE_ITEMS_MAX};
 use cluster::slot::Group;
 use cluster::standby::{self, Pairing};
+use crabcache_protocol::command::Time;
 
 /// A promoted group's items are moved one by one if they are at most this part of the replicas, …
 const SMALL_GROUP_PART: u64 = 8;

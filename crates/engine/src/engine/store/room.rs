@@ -6,9 +6,9 @@ use super::grant::Unit;
 use super::item::Draft;
 use super::segments::Region;
 use super::{Full, Store};
-use crate::command::Time;
 use crate::engine::pool::signed;
 use crate::limits::{COMPACT_LEAVES_MAX, LARGE_PARTS_PER_STEP, RESERVE_PART, STEP_ITEMS_MAX};
+use crabcache_protocol::command::Time;
 
 /// Blocks that a shard keeps free, so that no write has to wait for a whole segment.
 pub(super) const SPARE_BLOCKS: u64 = 2;
@@ -36,7 +36,6 @@ const RESERVE_ITEMS_MIN: u64 = 2;
 
 impl super::StoreStats {
     /// The memory in use once all dead bytes are freed whose cleaning comes before eviction.
-    #[doc(hidden)]
     pub fn bytes_after_cleaning(&self) -> u64 {
         let tolerated = self.live_bytes * DEAD_SHARE_MAX / (100 - DEAD_SHARE_MAX);
         self.used_bytes.saturating_sub(self.dead_bytes.saturating_sub(tolerated))

@@ -4,12 +4,12 @@
 use super::index::Word;
 use super::segments::Region;
 use super::{Key, Role, Store};
-use crate::command::Time;
 use crate::engine::sampling::{Batch, Event, Operation, Plan, TrafficSample, Usage, rank};
 use crate::limits::insight::{
     SHARD_BUFFER_MIN, SHARD_SAMPLES_MAX, TRAFFIC_INTERVAL, TRAFFIC_SAMPLES_MAX,
 };
 use cluster::slot::Group;
+use crabcache_protocol::command::Time;
 
 /// A new event can be merged with one of this many previous ones, so that hot keys need no space.
 const MERGE_DISTANCE: usize = 8;

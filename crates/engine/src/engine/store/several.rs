@@ -5,9 +5,9 @@ use super::item::Draft;
 use super::room::Eviction;
 use super::segments::Region;
 use super::{Full, Key, Store};
-use crate::command::{Time, Value};
 use crate::engine::pool::signed;
 use crate::limits::ROOM_STEPS_MAX;
+use crabcache_protocol::command::{Time, Value};
 use std::collections::{HashMap, HashSet};
 
 /// Result of making space for several items.

@@ -3,12 +3,12 @@
 
 use super::item::Draft;
 use super::{Full, ItemValue, Key, Operation, Origin, Store};
-use crate::command::effect::{Effect, FieldNames, Splices};
-use crate::command::{Metadata, Time, Value};
 use crate::engine::Change;
 use crate::engine::execute::Held;
 use crate::engine::journal::Scope;
 use crate::limits::SHORT_EFFECT_SAVING_BYTES_MIN;
+use crabcache_protocol::command::effect::{Effect, FieldNames, Splices};
+use crabcache_protocol::command::{Metadata, Time, Value};
 use values::{Edit, Edits, Field, Kind, decode, field};
 
 impl Store {

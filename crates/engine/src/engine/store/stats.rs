@@ -2,12 +2,12 @@
 
 use super::Store;
 use super::admission::Admission;
-use crate::command::Time;
 use crate::engine::budget::Use;
 use crate::engine::division::Demand;
 use crate::engine::quotas::Demands;
 use crate::limits::scale::LOAD_SAMPLE_ITEMS;
 use cluster::slot::Group;
+use crabcache_protocol::command::Time;
 
 /// Statistics of a store. Totals count since its creation.
 #[derive(Clone, Copy, Debug, Default)]

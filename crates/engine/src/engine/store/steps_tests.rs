@@ -2,9 +2,9 @@
 
 use super::tests::{Rng, store};
 use super::{Full, Store};
-use crate::command::{Time, Value};
 use crate::engine::{HashSeed, Key, Policy};
 use crate::limits::STEP_ITEMS_MAX;
+use crabcache_protocol::command::{Time, Value};
 use values::{Edits, Field, Kind};
 
 const BOUND: u64 = 16 * 1024 * 1024;

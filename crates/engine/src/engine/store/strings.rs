@@ -2,9 +2,9 @@
 
 use super::item::{self, Draft};
 use super::{Full, Key, Operation, Store};
-use crate::command::{Metadata, Time, Value};
 use crate::engine::extents::BigBuffer;
-use crate::limits::SHARED_VALUE_BYTES_MIN;
+use crabcache_protocol::command::{Metadata, Time, Value};
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 
 impl Store {
     /// Stores an item, replacing one of that name. A command whose deadline has passed removes the

@@ -1,9 +1,9 @@
 //! The store against a plain map, under every policy, with bounds and deadlines.
 
 use super::{Full, Role, SharedParts, Store};
-use crate::command::{Time, Value};
 use crate::engine::{EngineOptions, HashSeed, Key, Policy};
 use cluster::slot::Group;
+use crabcache_protocol::command::{Time, Value};
 use std::collections::BTreeMap;
 
 pub(super) struct Rng(pub(super) u64);

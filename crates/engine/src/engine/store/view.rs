@@ -4,9 +4,9 @@ use super::index::Word;
 use super::item::{Outside, Raw};
 use super::padding::run_of;
 use super::{Key, Store};
-use crate::command::Time;
 use bytes::Bytes;
 use cluster::database::Database;
+use crabcache_protocol::command::Time;
 use values::View;
 
 /// An item under the lock. Dead and expired ones are never returned.

@@ -4,8 +4,8 @@
 use super::Store;
 use super::evict::Hand;
 use super::segments::Segments;
-use crate::command::Time;
 use crate::limits::SECOND_CHANCES_MAX;
+use crabcache_protocol::command::Time;
 
 impl Store {
     /// Bytes and number of the items that these policies may evict.

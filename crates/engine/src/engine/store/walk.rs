@@ -2,9 +2,9 @@
 
 use super::index::Word;
 use super::{Item, Key, Store, item, prefetch};
-use crate::command::{Metadata, Time};
 use crate::engine::key;
 use cluster::slot::Group;
+use crabcache_protocol::command::{Metadata, Time};
 use smallvec::SmallVec;
 use std::ops::Range;
 
@@ -197,8 +197,8 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::{Time, Value};
     use crate::engine::{Engine, EngineOptions};
+    use crabcache_protocol::command::{Time, Value};
 
     #[test]
     fn steps_of_any_size_visit_each_live_name_with_the_prefix_once() {

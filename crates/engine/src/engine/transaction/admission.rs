@@ -2,10 +2,10 @@
 //! overdraw, so that it does not stop halfway on a full node.
 
 use super::{ReplyLimit, Requirements, TOO_MUCH, Transaction};
-use crate::command::reply::errors::LONG_TRANSACTION;
 use crate::engine::journal::RECORD_BYTES_MAX;
 use crate::engine::pool::signed;
 use crate::engine::store::Unit;
+use crabcache_protocol::command::reply::errors::LONG_TRANSACTION;
 
 /// A rough forecast is good enough if it needs at most this part of the available memory.
 const PLENTY_PART: i64 = 4;
@@ -109,7 +109,6 @@ impl Transaction<'_> {
     ///
     /// # Errors
     /// The text of the error, if there is no space for its replies, its data or its log records.
-    #[doc(hidden)]
     pub fn admit_planned(
         &mut self,
         needs: &Requirements<'_>,
@@ -173,7 +172,6 @@ impl Transaction<'_> {
 
     /// [`Engine::working_bytes`](super::Engine::working_bytes) when it was first needed, so that it
     /// does not shrink while the transaction runs.
-    #[doc(hidden)]
     #[inline]
     pub fn working_bytes(&mut self) -> u64 {
         *self.working_bytes.get_or_insert_with(|| self.engine.working_bytes())

@@ -1,15 +1,17 @@
 //! Classifies commands by what they return and store beyond the size of their arguments. A new
 //! command that can return or copy stored data needs an entry here.
 
-use crate::command::types::json::{JsonCommand, JsonOp, SeveralJson, may_match_several};
-use crate::command::types::streams::{AutoClaimOp, ReadOp};
-use crate::command::types::{
+use crate::limits::DOCUMENT_RESULT_BYTES;
+use crabcache_protocol::command::types::json::{
+    JsonCommand, JsonOp, SeveralJson, may_match_several,
+};
+use crabcache_protocol::command::types::streams::{AutoClaimOp, ReadOp};
+use crabcache_protocol::command::types::{
     BitsOp, Combine, ConditionalOp, FieldOp, GeoOp, HashOp, ListsOp, RestoreOp, SerialisedOp,
     SetsOp, SeveralLists, SeveralOp, SeveralSets, SeveralSorted, SeveralStreams, SketchesOp,
     SortedOp, StreamCommand, StreamOp, Take, TypedOp, WaitOp, field_op,
 };
-use crate::command::{Args, Command, KeyOp, KeysOp, SetOp, SpaceOp};
-use crate::limits::DOCUMENT_RESULT_BYTES;
+use crabcache_protocol::command::{Args, Command, KeyOp, KeysOp, SetOp, SpaceOp};
 use std::collections::HashSet;
 use values::stream::{Id, Stream};
 

@@ -1,9 +1,9 @@
 //! Predicts the layers that a transaction adds to Bloom filters, assuming that all items are new.
 
-use crate::command::types::TypedOp;
-use crate::command::types::bloom::BloomOp;
-use crate::command::{Command, KeyOp, KeysOp};
 use crate::engine::types::bloom::Layer;
+use crabcache_protocol::command::types::TypedOp;
+use crabcache_protocol::command::types::bloom::BloomOp;
+use crabcache_protocol::command::{Command, KeyOp, KeysOp};
 use std::collections::BTreeMap;
 
 /// Whether an operation can create a filter or add a layer to one.

@@ -6,12 +6,12 @@
 use super::costs::{self, ANY, Returned, Stored};
 use super::filters::{self, Filters, Restored};
 use super::{Requirements, Transaction};
-use crate::command::reply::ReplyWriter;
-use crate::command::types::{Combine, SerialisedOp, TypedOp};
-use crate::command::{Command, KeyOp};
 use crate::engine::store::Unit;
 use crate::engine::{Access, ItemValue, Key, types};
 use bytes::Bytes;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::{Combine, SerialisedOp, TypedOp};
+use crabcache_protocol::command::{Command, KeyOp};
 use smallvec::{SmallVec, smallvec};
 use std::collections::BTreeMap;
 use values::Large;
@@ -26,7 +26,6 @@ const RESTORED_FACTOR: u64 = 128;
 const SKETCH_BYTES: u64 = 12 * 1024 + 16;
 
 /// The memory that the replies of a transaction may take.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct ReplyLimit {
     /// The most bytes.
@@ -75,7 +74,6 @@ struct Forecaster<'t, 'e, 'c> {
 impl Transaction<'_> {
     /// A rough upper bound of the stored data in a reply, if earlier commands add `added_bytes`.
     /// It is `u64::MAX` for a command that only [`Transaction::admit_planned`] can judge.
-    #[doc(hidden)]
     #[inline]
     pub fn reply_bytes_max(&mut self, key: &Key<'_>, op: &KeyOp<'_>, added_bytes: u64) -> u64 {
         match *op {

@@ -1,13 +1,14 @@
 //! What a transaction does, what it may use, and what its log looks like.
 
 use super::{Outside, Reach, TOO_MUCH};
-use crate::command::reply::{Reply, ReplyBuilder, errors};
-use crate::command::{Arg, Args, Command, KeyOp, KeysOp, SpaceOp, Time, Value};
 use crate::engine::{Access, Duty, Engine, EngineOptions, LogPiece, Policy, Role, Unserved, When};
-use crate::limits::{SHARED_VALUE_BYTES_MIN, with_forecast_margin};
+use crate::limits::with_forecast_margin;
 use cluster::database::Database;
 use cluster::record::Salt;
 use cluster::record::frame::Frame;
+use crabcache_protocol::command::reply::{Reply, ReplyBuilder, errors};
+use crabcache_protocol::command::{Arg, Args, Command, KeyOp, KeysOp, SpaceOp, Time, Value};
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 
 const WHEN: When = When { now: Time(1000), access: Access::Counted, duty: Duty::Any };
 

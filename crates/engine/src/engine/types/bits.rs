@@ -2,12 +2,14 @@
 
 use super::vector::vectorised;
 use super::{Done, Refusal, bitwise};
-use crate::command::Args;
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::types::{BitRange, BitsOp, BitwiseOp, FieldAt, FieldOp, Overflow, field_op};
 use crate::engine::Item;
 use crate::engine::execute::{Held, Target};
 use crate::engine::keys::Locked;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::types::{
+    BitRange, BitsOp, BitwiseOp, FieldAt, FieldOp, Overflow, field_op,
+};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

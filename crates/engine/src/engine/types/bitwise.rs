@@ -1,7 +1,7 @@
 //! Combines strings bit by bit, for BITOP. Pure.
 
 use super::vector::vectorised;
-use crate::command::types::BitwiseOp;
+use crabcache_protocol::command::types::BitwiseOp;
 
 /// The result is built in blocks that stay in the processor's first cache.
 const BLOCK_BYTES: usize = 4096;

@@ -1,10 +1,10 @@
 //! Writes that depend on the present value of a string.
 
 use super::{Done, Refusal};
-use crate::command::reply::ReplyWriter;
-use crate::command::types::{Compare, ConditionalOp};
-use crate::command::{SetExpiry, Value};
 use crate::engine::execute::{Held, Target};
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::{Compare, ConditionalOp};
+use crabcache_protocol::command::{SetExpiry, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Executes `op` and writes its reply.

@@ -4,11 +4,11 @@
 use super::Done;
 use super::random::Dice;
 use super::rows::{Row, Rows};
-use crate::command::reply::{Buffering, ReplyWriter};
 use crate::engine::execute::Target;
 use crate::engine::repeats::Repeats;
 use crate::engine::store::LentLarge;
 use crate::limits::LONG_STEP_ELEMENTS_MAX;
+use crabcache_protocol::command::reply::{Buffering, ReplyWriter};
 use values::{Collection, Kind, View, field, member};
 
 /// How elements are chosen and written.

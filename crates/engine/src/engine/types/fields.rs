@@ -3,12 +3,12 @@
 use super::Done;
 use super::hashes::{live, live_for, write_values};
 use super::lookup::NameMap;
-use crate::command::Time;
-use crate::command::reply::ReplyWriter;
-use crate::command::types::FieldExpiry;
-use crate::command::{Args, ExpireCondition};
 use crate::engine::execute::{Target, wanted};
 use crate::engine::listen::Names;
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::FieldExpiry;
+use crabcache_protocol::command::{Args, ExpireCondition};
 use values::{Edits, Field, Kind, View};
 
 const NO_FIELD: i64 = -2;

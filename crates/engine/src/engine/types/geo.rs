@@ -4,12 +4,12 @@ use super::globe::{Area, Position};
 use super::lookup::NameMap;
 use super::sorted_several::collected;
 use super::{Done, Refusal};
-use crate::command::Args;
-use crate::command::parse::number::float;
-use crate::command::reply::{ReplyWriter, fixed_text};
-use crate::command::types::{Centre, GeoOp, Search, SearchArgs, Shape};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::parse::number::float;
+use crabcache_protocol::command::reply::{ReplyWriter, fixed_text};
+use crabcache_protocol::command::types::{Centre, GeoOp, Search, SearchArgs, Shape};
 use values::{Edits, Kind, View, member};
 
 /// Executes `op` and writes its reply.

@@ -1,7 +1,7 @@
 //! Positions as interleaved cells of 52 bits, and distances between them, with Redis's constants.
 //! Pure.
 
-use crate::command::types::{LATITUDE_MAX, LONGITUDE_MAX};
+use crabcache_protocol::command::types::{LATITUDE_MAX, LONGITUDE_MAX};
 use std::ops::RangeInclusive;
 
 /// Bits of each coordinate.

@@ -5,11 +5,11 @@ use super::random::Dice;
 use super::rows::Row;
 use super::scan::scan;
 use super::{Done, Given, Refusal, fields};
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::types::HashOp;
-use crate::command::{Args, LongDouble, Time};
 use crate::engine::execute::{Target, parse_integer};
 use crate::engine::repeats::Repeats;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::types::HashOp;
+use crabcache_protocol::command::{Args, LongDouble, Time};
 use values::{Edits, Field, Kind, View, field};
 
 /// Executes `op` and writes its reply.

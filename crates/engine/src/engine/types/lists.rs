@@ -2,11 +2,11 @@
 
 use super::rows::Row;
 use super::{Done, Refusal};
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::types::{End, FindOp, ListsOp, SeveralLists};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
 use crate::engine::listen::Names;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::types::{End, FindOp, ListsOp, SeveralLists};
 use smallvec::SmallVec;
 use std::ops::Range;
 use values::{Edits, Kind, View};
@@ -77,7 +77,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &ListsOp<'_>, out: &mut dyn Reply
 }
 
 /// Arguments from the last to the first.
-struct Backwards<'a>(crate::command::Args<'a>, usize);
+struct Backwards<'a>(crabcache_protocol::command::Args<'a>, usize);
 
 impl<'a> Iterator for Backwards<'a> {
     type Item = &'a [u8];

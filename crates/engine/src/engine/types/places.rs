@@ -1,8 +1,8 @@
 //! Finds parts of sorted sets. Pure.
 
 use super::lists;
-use crate::command::parse::number::integer;
-use crate::command::types::{Between, By, LexBound, RangeOp, lex_bound, score_bound};
+use crabcache_protocol::command::parse::number::integer;
+use crabcache_protocol::command::types::{Between, By, LexBound, RangeOp, lex_bound, score_bound};
 use std::ops::Range;
 use values::{View, member, score_bytes};
 

@@ -3,11 +3,11 @@
 
 use super::draws::Draws;
 use super::streams::Entries;
-use crate::command::Time;
-use crate::command::reply::ReplyWriter;
 use crate::engine::execute::Target;
 use crate::engine::store::LentLarge;
 use crate::limits::LONG_STEP_ELEMENTS_MAX;
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::reply::ReplyWriter;
 use std::ops::Range;
 use values::{View, field, member};
 

@@ -2,10 +2,10 @@
 
 use super::rows::Row;
 use super::{Done, Refusal};
-use crate::command::Time;
-use crate::command::reply::{ReplyWriter, errors, with_double_text};
-use crate::command::types::ElementScan;
 use crate::engine::glob::Glob;
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::reply::{ReplyWriter, errors, with_double_text};
+use crabcache_protocol::command::types::ElementScan;
 use values::{View, field, member};
 
 /// Writes the next elements and their cursor.

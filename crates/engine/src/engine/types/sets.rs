@@ -6,10 +6,10 @@ use super::random::Dice;
 use super::rows::Row;
 use super::scan::scan;
 use super::{Done, Given};
-use crate::command::reply::ReplyWriter;
-use crate::command::types::{Combine, SetsOp, SeveralSets};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::{Combine, SetsOp, SeveralSets};
 use values::{Collection, Edits, Kind, View};
 
 /// Executes `op` and writes its reply.

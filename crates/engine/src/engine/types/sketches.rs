@@ -2,11 +2,11 @@
 
 use super::sketch::{Invalid, Sketch, add_dense, add_sparse, check, is_dense};
 use super::{Done, Refusal};
-use crate::command::Value;
-use crate::command::reply::ReplyWriter;
-use crate::command::types::{SketchAdd, SketchesOp};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
+use crabcache_protocol::command::Value;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::{SketchAdd, SketchesOp};
 
 impl From<Invalid> for Refusal {
     fn from(invalid: Invalid) -> Refusal {

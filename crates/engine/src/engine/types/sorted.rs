@@ -7,12 +7,12 @@ use super::random::Dice;
 use super::rows::Row;
 use super::scan::scan;
 use super::{Done, Given, Refusal};
-use crate::command::Args;
-use crate::command::parse::number::float;
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::types::{AddHow, RangeOp, SortedOp};
 use crate::engine::execute::Target;
 use crate::engine::listen::Names;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::parse::number::float;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::types::{AddHow, RangeOp, SortedOp};
 use values::{Edits, Kind, View, member};
 
 /// Executes `op` and writes its reply.

@@ -3,11 +3,11 @@
 use super::lookup::{Finder, NameHasher, NameMap, common, difference, name, union_len};
 use super::places::{limited, places_between};
 use super::{Done, Refusal, sorted};
-use crate::command::Args;
-use crate::command::parse::number::float;
-use crate::command::reply::ReplyWriter;
-use crate::command::types::{Aggregate, Combine, SeveralSorted};
 use crate::engine::keys::Locked;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::parse::number::float;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::{Aggregate, Combine, SeveralSorted};
 use values::{Collection, Edits, Hint, Kind, View, member};
 
 /// Executes `op` and writes its reply.

@@ -2,12 +2,12 @@
 
 use super::lookup::name;
 use super::{Done, Refusal};
-use crate::command::parse::number::float;
-use crate::command::reply::ReplyWriter;
-use crate::command::types::SortOp;
 use crate::engine::keys::Locked;
 use crate::engine::repeats::Repeats;
 use crate::limits::commands::REPEATED_BYTES_STORED_MAX;
+use crabcache_protocol::command::parse::number::float;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::SortOp;
 use std::cmp::Ordering;
 use std::ops::Range;
 use values::{Collection, Kind, View};

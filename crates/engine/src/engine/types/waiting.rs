@@ -1,9 +1,9 @@
 //! Commands that wait for elements: take some if there are any, or report that there are none.
 
 use super::{Done, Refusal, lists, sorted, sorted_several};
-use crate::command::reply::ReplyWriter;
-use crate::command::types::{SeveralLists, Take, WaitOp};
 use crate::engine::keys::Locked;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::{SeveralLists, Take, WaitOp};
 use values::{Edits, Kind, member};
 
 /// A command found nothing and has no reply yet. It is executed again when one of its keys has

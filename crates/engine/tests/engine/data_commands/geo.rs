@@ -2,8 +2,8 @@
 
 use super::{START, check, engine};
 use crate::engine_ops::{run, run_by, words};
-use crabcache_engine::limits::POLYGON_VERTICES_MAX;
 use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::limits::POLYGON_VERTICES_MAX;
 use crabcache_protocol::resp::{Encoder, Output, Version};
 
 const SICILY: &str = "GEOADD g 13.361389 38.115556 p 15.087269 37.502669 c 0 0 z";

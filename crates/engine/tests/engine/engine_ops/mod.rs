@@ -7,10 +7,10 @@ pub mod model;
 
 use bytes::Bytes;
 use crabcache_engine::engine::{Engine, Item, Store};
-use crabcache_engine::limits::SHARED_VALUE_BYTES_MIN;
 use crabcache_protocol::command::parse::{self, Action, Request};
 use crabcache_protocol::command::reply::{Reply, ReplyBuilder, ReplyWriter};
 use crabcache_protocol::command::{Arg, Args, Command, Time};
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 
 /// A command, its name first, in lower case as are its options.
 pub type Words = Vec<Vec<u8>>;

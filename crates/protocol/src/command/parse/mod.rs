@@ -168,7 +168,6 @@ pub fn wrong_subcommand(args: Args<'_>) -> String {
 const PREVIEW_BYTES_MAX: usize = 128;
 
 /// The error for a command that does not exist.
-#[doc(hidden)]
 pub fn unknown_command(args: Args<'_>) -> String {
     let name = preview(args.get(0), PREVIEW_BYTES_MAX);
     if ["sync", "psync", "replconf"].iter().any(|known| name.eq_ignore_ascii_case(known)) {

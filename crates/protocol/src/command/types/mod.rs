@@ -1,13 +1,11 @@
 //! Operations on collections, one file a family: the enum, and the parsers that make it.
 
 pub(in crate::command) mod bits;
-#[doc(hidden)]
 pub mod bloom;
 pub(in crate::command) mod conditional;
 pub(in crate::command) mod field_expiry;
 pub(in crate::command) mod geo;
 pub(in crate::command) mod hashes;
-#[doc(hidden)]
 pub mod json;
 pub(in crate::command) mod lists;
 pub(in crate::command) mod serialised;
@@ -63,10 +61,8 @@ pub enum TypedOp<'a> {
     /// A whole value of any type.
     Serialised(SerialisedOp<'a>),
     /// A JSON document.
-    #[doc(hidden)]
     Json(json::JsonOp<'a>),
     /// A Bloom filter.
-    #[doc(hidden)]
     Bloom(bloom::BloomOp<'a>),
 }
 
@@ -92,7 +88,6 @@ pub enum SeveralOp<'a> {
     /// Streams.
     Streams(SeveralStreams<'a>),
     /// JSON documents.
-    #[doc(hidden)]
     Json(json::SeveralJson<'a>),
 }
 

@@ -7,10 +7,10 @@ use crate::cli::client::{Client, ClientLimits, Target, call_within_rate};
 use crate::cli::cluster::document::{self, Status};
 use crate::cli::cluster::wait::pause;
 use crate::cli::completeness::{Evidence, Policy, Recovery, check_source};
-use crate::clock;
 use crate::limits::operators::{BACKUP_PAUSE_MS, BACKUP_RETRY_MS_MAX};
-use crate::vitals::StandbyFacts;
-use crate::wal::backup::{Appendix, BackupFacts, BackupWriter};
+use crabcache_common::clock;
+use crabcache_common::vitals::StandbyFacts;
+use crabcache_wal::wal::backup::{Appendix, BackupFacts, BackupWriter};
 use std::io::Write;
 use std::path::Path;
 

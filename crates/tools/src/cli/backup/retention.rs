@@ -1,9 +1,9 @@
 //! `backup --keep`: names the backups in a directory, and deletes the oldest.
 
 use crate::cli::files::Output;
-use crate::clock;
-use crate::wal::backup::{BackupError, BackupFacts, verify};
-use crate::wal::segment::{FileKind, Header};
+use crabcache_common::clock;
+use crabcache_wal::wal::backup::{BackupError, BackupFacts, verify};
+use crabcache_wal::wal::segment::{FileKind, Header};
 use std::cmp::Reverse;
 use std::fs::{self, DirBuilder, DirEntry, File};
 use std::num::NonZeroUsize;

@@ -4,10 +4,10 @@
 use super::{BackupFailure, is_single_node};
 use crate::cli::client::{Client, ClientError, Reply, call_within_rate, check_release};
 use crate::cli::cluster::document::{self, Settings};
-use crate::limits::BACKUP_APPENDIX_BYTES_MAX;
-use crate::wal::backup::Appendix;
-use crate::wal::indexes;
 use clap::ValueEnum;
+use crabcache_wal::limits::BACKUP_APPENDIX_BYTES_MAX;
+use crabcache_wal::wal::backup::Appendix;
+use crabcache_wal::wal::indexes;
 use std::fmt;
 
 /// What a backup holds besides keys.

@@ -6,12 +6,12 @@ use super::download::Download;
 use crate::cli::client::{CallError, Client, ClientError, ClientLimits, Target};
 use crate::cli::cluster::document::{self, Node, Status};
 use crate::cli::cluster::wait::pause;
-use crate::clock;
 use crate::limits::operators::{
     BACKUP_PAUSE_MS, BACKUP_RETRY_MS_MAX, BACKUP_SILENCE_MS_MIN, TRANSFER_CALL_MS_MAX,
 };
-use crate::wal::recovery::group_name;
 use cluster::slot::{Group, SLOTS_PER_GROUP};
+use crabcache_common::clock;
+use crabcache_wal::wal::recovery::group_name;
 use std::collections::BTreeMap;
 
 /// The nodes of the cluster, and the open connections to them.

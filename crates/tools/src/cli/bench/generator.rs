@@ -9,8 +9,8 @@ use super::tally::{Gauge, Tally};
 use super::watchdog::Watchdog;
 use super::workload::Workload;
 use crate::cli::client::Stream;
-use crate::clock::monotonic_nanos;
 use crate::limits::BENCH_READ_BYTES;
+use crabcache_common::clock::monotonic_nanos;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -11,11 +11,11 @@ use super::trace::Format;
 use super::wire::Protocol;
 use super::workload::{Plan, Shape, Span};
 use crate::cli::client::{ConnectOptions, Endpoint, OptionNames, Url};
-use crate::config::without_brackets;
 use crate::limits::{
     BENCH_CONNECTIONS_MAX, BENCH_KEYS_MAX, BENCH_PIPELINE_MAX, BENCH_THREADS_MAX, BENCH_WINDOW_MAX,
-    KEY_BYTES_MAX, VALUE_BYTES_MAX,
 };
+use crabcache_common::config::without_brackets;
+use crabcache_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use std::path::PathBuf;
 
 const CONNECTIONS: usize = 50;

@@ -14,8 +14,9 @@ use super::trace::{Access, Format, Trace, TraceError};
 use super::watchdog::Watchdog;
 use super::wire::{Encoder, Kind, Outcome, Protocol};
 use super::workload::Span;
-use crate::clock::monotonic_nanos;
-use crate::limits::{BENCH_READ_BYTES, VALUE_BYTES_MAX};
+use crate::limits::BENCH_READ_BYTES;
+use crabcache_common::clock::monotonic_nanos;
+use crabcache_protocol::limits::VALUE_BYTES_MAX;
 use std::collections::HashSet;
 use std::path::PathBuf;
 

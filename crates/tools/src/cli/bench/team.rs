@@ -10,7 +10,7 @@ use super::progress::{INTERVAL_NANOS, Progress};
 use super::tally::{Gauge, Tally};
 use super::wire::Protocol;
 use super::workload::{Plan, Shape, Workload};
-use crate::clock::monotonic_nanos;
+use crabcache_common::clock::monotonic_nanos;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};

@@ -1,7 +1,7 @@
 //! Explains failed connections and logins, and names the options that help. Pure.
 
 use super::options::OptionNames;
-use crate::security::CertificateDefect;
+use crabcache_common::security::CertificateDefect;
 use rustls::{AlertDescription, CertificateError, Error};
 use std::io;
 

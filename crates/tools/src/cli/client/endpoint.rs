@@ -4,7 +4,7 @@
 use super::options::{ConnectOptions, OptionNames};
 use super::tls::Tls;
 use super::url::{Url, is_socket_path};
-use crate::config::Text;
+use crabcache_common::config::Text;
 use std::fmt;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -57,7 +57,7 @@ impl Endpoint {
         let variable = || {
             let value =
                 std::env::var(names.password_variable).ok().filter(|_| names.reads_login)?;
-            Some(crate::config::password_in_variable(&value).into())
+            Some(crabcache_common::config::password_in_variable(&value).into())
         };
         // Like redis-cli, take the only word before the `@` as the password if there is no other.
         let password = password.or_else(variable).or_else(|| user.take());

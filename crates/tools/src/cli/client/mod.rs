@@ -19,8 +19,8 @@ mod target;
 mod tls;
 mod url;
 
-pub(super) use crate::command::error_codes::ends_connection;
 pub(super) use advice::{Explained, without_auth_arguments};
+pub(super) use crabcache_protocol::command::error_codes::ends_connection;
 pub(super) use endpoint::Endpoint;
 pub(super) use frame::{Frame, ListKind, read as read_frame};
 pub(super) use options::{ConnectOptions, OptionNames, TlsOptions};
@@ -37,7 +37,7 @@ use crate::limits::operators::{
     ADMIN_CALL_MS_MAX, ADMIN_REPLY_BYTES_MAX, CLIENT_OUT_BYTES_MAX, PROBE_CALL_MS_MAX,
     TRANSFER_CALL_MS_MAX, TRANSFER_REPLY_BYTES_MAX,
 };
-use crate::resp::write_command;
+use crabcache_protocol::resp::write_command;
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Decides which server certificates the command line accepts: those that it was given, for
 //! `--server-cert` and `healthcheck`, and those that a CA has signed.
 
-use crate::security::{CertificateDefect, crypto_provider, is_signed_by, public_key};
+use crabcache_common::security::{CertificateDefect, crypto_provider, is_signed_by, public_key};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};

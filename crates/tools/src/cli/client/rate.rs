@@ -2,9 +2,9 @@
 
 use super::{Client, ClientError, Frame, ListKind, Reply};
 use crate::cli::cluster::wait::pause;
-use crate::clock;
-use crate::command::error_codes::{ErrorClass, retry_after_ms};
 use crate::limits::operators::{MIGRATE_PAUSE_MS, MIGRATE_THROTTLED_MS_MAX};
+use crabcache_common::clock;
+use crabcache_protocol::command::error_codes::{ErrorClass, retry_after_ms};
 
 /// Sends a command until no rate limit refuses it. Fails if that takes too long.
 pub(in crate::cli) fn call_within_rate(

@@ -1,10 +1,10 @@
 //! `--retry-for`: repeats a command that runs unattended while its node is starting or unreachable.
 
 use crate::cli::cluster::wait::pause;
-use crate::clock;
-use crate::config::parse_duration;
 use crate::limits::operators::RETRY_PAUSE_MS;
 use clap::Args;
+use crabcache_common::clock;
+use crabcache_common::config::parse_duration;
 use std::fmt::Display;
 use std::time::Duration;
 

@@ -5,9 +5,9 @@ use super::{
     Client, ClientError, ClientLimits, ConnectOptions, Endpoint, Explained, OptionNames, Tls,
     TlsOptions, Url,
 };
-use crate::command::error_codes::ErrorClass;
-use crate::config::Secret;
 use clap::Args;
+use crabcache_common::config::Secret;
+use crabcache_protocol::command::error_codes::ErrorClass;
 use std::io;
 use std::path::Path;
 use std::sync::OnceLock;

@@ -3,8 +3,10 @@
 use super::advice::Explained;
 use super::options::{OptionNames, TlsOptions};
 use super::pinned::{Authorities, PinnedVerifier};
-use crate::config::without_brackets;
-use crate::security::{PemFile, SecurityError, TrustedCas, crypto_provider, outgoing_config};
+use crabcache_common::config::without_brackets;
+use crabcache_common::security::{
+    PemFile, SecurityError, TrustedCas, crypto_provider, outgoing_config,
+};
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;

@@ -2,9 +2,9 @@
 
 use super::document::{Move, Status};
 use crate::cli::client::CallError;
-use crate::clock;
 use crate::limits::operators::ADMIN_BLOCKED_MS_MAX;
-use crate::vitals::{Finding, REPLICAS_DO_NOT_FIT};
+use crabcache_common::clock;
+use crabcache_common::vitals::{Finding, REPLICAS_DO_NOT_FIT};
 
 /// Follows whether a change waits for memory.
 #[derive(Default)]

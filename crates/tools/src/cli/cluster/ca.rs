@@ -5,11 +5,11 @@ mod renew;
 mod rotate;
 mod rotate_tls;
 
-use crate::security::{
-    Authority, CA_CERT, CA_KEY, Identity, NODE_CERT, NODE_KEY, SecurityError, is_written,
-};
 use ::cluster::topology::NodeId;
 use clap::Subcommand;
+use crabcache_common::security::{
+    Authority, CA_CERT, CA_KEY, Identity, NODE_CERT, NODE_KEY, SecurityError, is_written,
+};
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};

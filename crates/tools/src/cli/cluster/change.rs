@@ -7,12 +7,12 @@ use super::show;
 use super::wait::{Progress, Watch, pause};
 use super::{CallResult, Waiting, print};
 use crate::cli::client::{CallError, Target};
-use crate::clock;
-use crate::config::{parse_duration, plural};
 use crate::limits::operators::{ADMIN_ASKS_MAX, ADMIN_LINE_MS, ADMIN_POLL_MS};
 use ::cluster::control::Settings as ClusterSettings;
 use clap::Args;
 use cluster::database::PINNED_DATABASES;
+use crabcache_common::clock;
+use crabcache_common::config::{parse_duration, plural};
 use std::time::Duration;
 
 /// A node, and how to wait for it.

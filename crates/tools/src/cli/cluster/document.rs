@@ -2,9 +2,11 @@
 //! terminal.
 
 use crate::cli::client::{CallError, ClientError, Reply, Target, USE_OWN_BINARY};
-use crate::config::{host_of, is_local_listener, is_replicated_listener};
-use crate::vitals::{Finding, Groups, NodeUsage, StandbyFacts, SwapReport, SyncFacts, headline};
 use cluster::features::OLDEST_PEER_RELEASE;
+use crabcache_common::config::{host_of, is_local_listener, is_replicated_listener};
+use crabcache_common::vitals::{
+    Finding, Groups, NodeUsage, StandbyFacts, SwapReport, SyncFacts, headline,
+};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -19,7 +21,6 @@ pub(in crate::cli) struct Status {
     history: Option<String>,
     pub(in crate::cli) version: u64,
     pub(in crate::cli) asked: Option<u64>,
-    pub(in crate::cli) leader: Option<u64>,
     pub(in crate::cli) lease: bool,
     pub(in crate::cli) trouble: Option<String>,
     pub(in crate::cli) replication_factor: u32,

@@ -12,12 +12,12 @@ use super::site::{ADMIN_ENV, DEPLOY, HAPROXY, Inventory, PACKAGE_SETTINGS, PROME
 use super::tls_ca::{Profile, TLS_CA_CERT, TLS_CA_KEY, TlsCa, copy_ca};
 use super::{CallResult, other, print, refuse, shell_path};
 use crate::cli::client::CallError;
-use crate::config::shared::{self, Values};
-use crate::config::{Config, Scope, host_and_port};
-use crate::folder;
-use crate::security::Authority;
 use ::cluster::node::NodeId;
 use clap::Args;
+use crabcache_common::config::shared::{self, Values};
+use crabcache_common::config::{Config, Scope, host_and_port};
+use crabcache_common::folder;
+use crabcache_common::security::Authority;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::fs::{self, DirBuilder};

@@ -4,14 +4,14 @@ use super::other;
 use super::ports::NodePorts;
 use super::tls_ca::{Issued, SERVER_CERT, SERVER_KEY, TlsCa};
 use crate::cli::client::CallError;
-use crate::config::shared::StoredCopy;
-use crate::config::{Config, KEYS, Setting, Text, replace_file};
-use crate::folder;
-use crate::security::{
+use ::cluster::node::NodeId;
+use crabcache_common::config::shared::StoredCopy;
+use crabcache_common::config::{Config, KEYS, Setting, Text, replace_file};
+use crabcache_common::folder;
+use crabcache_common::security::{
     Authority, CA_CERT, Identity, JOIN_TOKEN, JoinToken, NODE_CERT, NODE_KEY, NodeName, is_written,
     replace_keeping_owner,
 };
-use ::cluster::node::NodeId;
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 use std::fs::DirBuilder;
@@ -385,8 +385,8 @@ pub(in crate::cli) fn failed(path: &Path, error: &io::Error) -> CallError {
 #[cfg(test)]
 mod tests {
     use super::{IDENTITY, LOGINS, NewNode, NodePorts, Ports, WRITTEN_PATHS, difference};
-    use crate::config::{Config, Key, Secret};
     use ::cluster::node::NodeId;
+    use crabcache_common::config::{Config, Key, Secret};
     use std::net::Ipv4Addr;
 
     #[test]

@@ -7,9 +7,9 @@ use super::node_file::{NODE_FILE, read_text, update};
 use super::site::{ADMIN_ENV, Site, nodes_of};
 use super::{CallResult, other, refuse, shell_path};
 use crate::cli::client::{CallError, Target};
-use crate::clock;
-use crate::security::JoinToken;
 use clap::{Args, ValueEnum};
+use crabcache_common::clock;
+use crabcache_common::security::JoinToken;
 use ring::digest::{SHA256, digest};
 use std::path::{Path, PathBuf};
 

@@ -4,7 +4,7 @@
 use super::document::Status;
 use super::node_file::Ports;
 use crate::cli::client::CallError;
-use crate::config::{host_of, without_brackets};
+use crabcache_common::config::{host_of, without_brackets};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Address and ports of a node.

@@ -5,10 +5,10 @@ use super::document::{Move, Node, Plan, Status, read};
 use super::ports::is_local;
 use super::{print, usage};
 use crate::cli::client::{CallError, Target};
-use crate::config::plural;
-use crate::limits::CLOCKS_APART_MS_MAX;
-use crate::vitals::{Finding, Level};
 use cluster::database::{Database, name_databases};
+use crabcache_common::config::plural;
+use crabcache_common::limits::CLOCKS_APART_MS_MAX;
+use crabcache_common::vitals::{Finding, Level};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -372,7 +372,8 @@ pub(super) fn plan(plan: &Plan, status: &Status) -> String {
 fn swaps(plan: &Plan) -> String {
     let list = |nodes: &[u64]| nodes.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
     let rows = plan.swaps.iter().cloned().map(|swap| {
-        let age = swap.started_ms.map(|at| crate::clock::now().0.saturating_sub(at) / 60_000);
+        let age =
+            swap.started_ms.map(|at| crabcache_common::clock::now().0.saturating_sub(at) / 60_000);
         let when = age.map_or("advised".into(), |minutes| format!("{minutes} min ago"));
         vec![when, swap.hot_slots, list(&swap.from), list(&swap.to), swap.cold_slots, swap.reason]
     });
@@ -410,7 +411,7 @@ pub(in crate::cli) fn table(head: &[(&str, Side)], rows: &[Vec<String>], text: &
 #[cfg(test)]
 mod tests {
     use super::{Status, read, text};
-    use crate::vitals::{ClusterFacts, Groups, Member};
+    use crabcache_common::vitals::{ClusterFacts, Groups, Member};
     use serde_json::{Value, json};
 
     /// Replaces some fields of an object.

@@ -5,9 +5,9 @@ use super::node_file::{read_text, update};
 use super::ports::{host, is_local};
 use super::{CallResult, other};
 use crate::cli::client::CallError;
-use crate::clock;
-use crate::security::PemFile;
 use clap::Args;
+use crabcache_common::clock;
+use crabcache_common::security::PemFile;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,

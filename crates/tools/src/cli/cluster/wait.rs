@@ -4,10 +4,10 @@
 use super::Waiting;
 use super::document::Status;
 use crate::cli::client::{CallError, Target};
-use crate::clock;
 use crate::limits::operators::{
     ADMIN_LINE_MS, ADMIN_POLL_MS, ADMIN_PROGRESS_MS, ADMIN_SILENT_MS_MAX,
 };
+use crabcache_common::clock;
 use std::io::{IsTerminal, Write};
 use std::thread;
 use std::time::Duration;

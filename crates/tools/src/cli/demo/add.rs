@@ -9,8 +9,8 @@ use crate::cli::cluster::document::Status;
 use crate::cli::cluster::node_file::NODE_FILE;
 use crate::cli::cluster::print;
 use crate::limits::operators::DEMO_NODES_MAX;
-use crate::security::Authority;
 use ::cluster::node::NodeId;
+use crabcache_common::security::Authority;
 use std::fs;
 use std::path::Path;
 

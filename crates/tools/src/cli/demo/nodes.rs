@@ -5,10 +5,10 @@ use crate::cli::client::{CallError, Target};
 use crate::cli::cluster::document::Status;
 use crate::cli::cluster::node_file::{Ports, failed};
 use crate::cli::cluster::{print, shell_word};
-use crate::clock;
 use crate::limits::operators::{
     DEMO_LOG_LINES_TOLD, DEMO_LOOK_ROUNDS, DEMO_POLL_MS, DEMO_STOP_MS_MAX,
 };
+use crabcache_common::clock;
 use std::cell::RefCell;
 use std::fs::File;
 use std::io;

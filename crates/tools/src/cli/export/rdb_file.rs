@@ -3,9 +3,9 @@
 use crate::cli::files::Output;
 use crate::cli::migrate::{MigrateError, Outcome, Report, Sink};
 use crate::cli::{Product, SharedCheck};
-use crate::clock;
-use crate::wal::backup::{BackupError, StoredKey};
 use clap::ValueEnum;
+use crabcache_common::clock;
+use crabcache_wal::wal::backup::{BackupError, StoredKey};
 use rdb::Value;
 use std::fs::File;
 use std::io::{self, BufWriter};

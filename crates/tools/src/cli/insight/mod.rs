@@ -6,11 +6,11 @@ use super::client::{CallError, Target};
 use super::cluster::document::read;
 use super::cluster::wait::pause;
 use super::{fail, say};
-use crate::clock;
-use crate::insight::document::Document;
 use crate::limits::operators::{INSIGHT_POLL_MS, INSIGHT_WAIT_MS_MAX};
 use clap::{Args, value_parser};
 use cluster::database::PINNED_DATABASES;
+use crabcache_common::clock;
+use crabcache_common::insight::document::Document;
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 

@@ -2,8 +2,8 @@
 
 use crate::cli::cluster::show::Side::{Left, Right};
 use crate::cli::cluster::show::table;
-use crate::insight::OtherMemory;
-use crate::insight::document::{
+use crabcache_common::insight::OtherMemory;
+use crabcache_common::insight::document::{
     CurvePoint, DatabaseSection, Document, HitCurve, KeyUsage, MissingNode, MissingReason,
     PrefixUsage,
 };

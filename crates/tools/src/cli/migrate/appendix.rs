@@ -7,8 +7,8 @@ use super::server::Server;
 use super::target::Target;
 use crate::cli::client::{ClientError, Reply};
 use crate::cli::cluster::document::{self, Settings, Wished};
-use crate::wal::backup::{Appendix, quoted};
 use clap::Args;
+use crabcache_wal::wal::backup::{Appendix, quoted};
 use std::collections::BTreeMap;
 
 /// What to import besides keys and function libraries.

@@ -15,10 +15,10 @@ use super::verify::Sample;
 use super::{MigrateError, MigrateOptions, metadata, producers};
 use crate::cli::client::Reply;
 use crate::cli::cluster::wait::pause;
-use crate::clock;
-use crate::command::Metadata;
 use crate::limits::operators::{MIGRATE_LARGE_TRIES_MAX, MIGRATE_PAUSE_MS, MIGRATE_TRIES_MAX};
-use crate::wal::backup::StoredKey;
+use crabcache_common::clock;
+use crabcache_protocol::command::Metadata;
+use crabcache_wal::wal::backup::StoredKey;
 
 /// A key with its estimated size.
 type SizedKey = (Vec<u8>, u64);

@@ -3,8 +3,8 @@
 use super::MigrateError;
 use super::progress::Meter;
 use super::report::Report;
-use crate::engine::glob_match;
-use crate::wal::backup::{KeyFile, StoredKey};
+use crabcache_engine::engine::glob_match;
+use crabcache_wal::wal::backup::{KeyFile, StoredKey};
 use std::collections::BTreeMap;
 
 /// A target of whole keys: a running server, a data directory or a file. It counts every key and

@@ -5,11 +5,11 @@ use super::MigrateError;
 use super::loader::Loader;
 use super::server::{Server, Side};
 use crate::cli::client::Reply;
-use crate::resp::split_command;
-use crate::wal::backup::{DatabaseMap, quoted};
-use crate::wal::indexes::decode;
 use cluster::control::{IndexEntry, Indexes};
 use cluster::database::DATABASES;
+use crabcache_protocol::resp::split_command;
+use crabcache_wal::wal::backup::{DatabaseMap, quoted};
+use crabcache_wal::wal::indexes::decode;
 use std::collections::BTreeMap;
 
 /// The line that names indexes which are not transferred, given with their databases.

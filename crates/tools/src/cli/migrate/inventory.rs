@@ -10,9 +10,9 @@ use super::{MigrateError, MigrateOptions, overlap};
 use crate::cli::SharedCheck;
 use crate::cli::client::Reply;
 use crate::cli::completeness::Evidence;
-use crate::limits::IMPORT_DATABASES_MAX;
-use crate::wal::backup::{DatabaseMap, describe_size, describe_sources, library_name};
 use cluster::database::DATABASES;
+use crabcache_wal::limits::IMPORT_DATABASES_MAX;
+use crabcache_wal::wal::backup::{DatabaseMap, describe_size, describe_sources, library_name};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A database to copy, by the numbers that SELECT takes on each side.

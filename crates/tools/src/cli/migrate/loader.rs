@@ -10,12 +10,12 @@ use super::{MigrateError, key_hash, metadata, producers};
 use crate::cli::SharedCheck;
 use crate::cli::client::{Reply, throttled_ms};
 use crate::cli::cluster::wait::pause;
-use crate::command::Metadata;
-use crate::command::memcached::Status;
 use crate::limits::operators::{
     LOAD_BATCH_BYTES_MAX, LOAD_BATCH_COMMANDS_MAX, MIGRATE_PAUSE_MS, MIGRATE_TRIES_MAX,
 };
-use crate::wal::backup::{SpillMap, StoredKey, library_name};
+use crabcache_protocol::command::Metadata;
+use crabcache_protocol::command::memcached::Status;
+use crabcache_wal::wal::backup::{SpillMap, StoredKey, library_name};
 use std::borrow::Cow;
 
 const NO_METADATA: &str = "the target has its value, but cannot store its memcached flags";

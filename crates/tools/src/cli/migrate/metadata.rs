@@ -4,8 +4,10 @@ use super::MigrateError;
 use super::outcome::Outcome;
 use super::server::Server;
 use crate::cli::client::Reply;
-use crate::command::Metadata;
-use crate::command::memcached::{Details, IMPORT_CLAIMED, IMPORT_PREFIX, IMPORT_STALE};
+use crabcache_protocol::command::Metadata;
+use crabcache_protocol::command::memcached::{
+    Details, IMPORT_CLAIMED, IMPORT_PREFIX, IMPORT_STALE,
+};
 
 /// The metadata of these strings, given as names and values, or why it is unknown.
 pub(super) fn read(

@@ -38,9 +38,9 @@ pub(super) use report::{Report, exit_code};
 
 use super::SharedCheck;
 use super::client::ConnectOptions;
-use crate::wal::backup::{BackupError, DatabaseMap, MapError, Renumbering};
 use clap::Args;
 use copy::Copier;
+use crabcache_wal::wal::backup::{BackupError, DatabaseMap, MapError, Renumbering};
 use endpoint::SourceOptions;
 use evictions::Evictions;
 use inventory::{Plan, Route};

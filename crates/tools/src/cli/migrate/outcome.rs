@@ -3,7 +3,7 @@
 use super::MigrateError;
 use super::server::Side;
 use crate::cli::client::{ClientError, Reply};
-use crate::command::error_codes::{ErrorClass, code_of};
+use crabcache_protocol::command::error_codes::{ErrorClass, code_of};
 
 /// The result of migrating one key.
 #[derive(Clone, Debug, PartialEq, Eq)]

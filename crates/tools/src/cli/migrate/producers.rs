@@ -8,8 +8,8 @@ use super::report::Report;
 use super::target::Target;
 use crate::cli::client::Reply;
 use crate::cli::completeness::Evidence;
-use crate::command::types::streams::PRODUCER_ID_TOO_LONG;
-use crate::wal::backup::{StoredKey, has_long_producer_id, idempotence_of};
+use crabcache_protocol::command::types::streams::PRODUCER_ID_TOO_LONG;
+use crabcache_wal::wal::backup::{StoredKey, has_long_producer_id, idempotence_of};
 use rdb::Idempotence;
 
 const UNUSED_SETTINGS: &str =

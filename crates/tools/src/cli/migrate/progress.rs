@@ -2,8 +2,8 @@
 
 use crate::cli::backup::pace;
 use crate::cli::cluster::wait::Line;
-use crate::clock;
 use crate::limits::operators::{LOAD_BATCH_COMMANDS_MAX, MIGRATE_BUDGET_BYTES_MIN};
+use crabcache_common::clock;
 
 const BAR_CHARS: u64 = 20;
 

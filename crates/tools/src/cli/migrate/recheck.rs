@@ -14,9 +14,9 @@ use super::server::Server;
 use super::source::{Node, Source};
 use super::verify::{is_same, last_field_deadline};
 use crate::cli::client::Reply;
-use crate::clock;
 use crate::limits::operators::MIGRATE_TTL_TOLERANCE_MS;
-use crate::wal::backup::unnamed_file;
+use crabcache_common::clock;
+use crabcache_wal::wal::backup::unnamed_file;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek, Write};
 

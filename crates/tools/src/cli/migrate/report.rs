@@ -7,7 +7,7 @@ use crate::cli::backup::say;
 use crate::cli::completeness::{Evidence, Policy, check_library, check_source};
 use crate::cli::{Product, SharedCheck, WRONG_USE};
 use crate::limits::operators::{MIGRATE_FAILED_KEYS_MAX, MIGRATE_FULL_MAX};
-use crate::wal::backup::{Omissions, StoredKey, library_name, quoted};
+use crabcache_wal::wal::backup::{Omissions, StoredKey, library_name, quoted};
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::process::ExitCode;

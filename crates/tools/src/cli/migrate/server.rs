@@ -10,8 +10,8 @@ use crate::cli::client::{
 };
 use crate::cli::cluster::document::Status;
 use crate::cli::cluster::wait::pause;
-use crate::clock;
 use crate::limits::operators::{MIGRATE_PAUSE_MS, MIGRATE_TRIES_MAX};
+use crabcache_common::clock;
 use std::collections::BTreeMap;
 use std::fmt;
 

@@ -8,11 +8,11 @@ use super::server::{Info, Server, Side};
 use super::source::{describe, slot_map};
 use crate::cli::Product;
 use crate::cli::client::{Endpoint, Reply};
-use crate::clock;
 use crate::limits::operators::{MIGRATE_CLOCK_TOLERANCE_MS, MIGRATE_REPLICA_WAIT_MS};
-use crate::limits::{VALUE_BYTES_MAX, VALUE_BYTES_MAX_RELAXED};
-use crate::wal::backup::DatabaseMap;
 use cluster::database::{Database, Numbering};
+use crabcache_common::clock;
+use crabcache_protocol::limits::{VALUE_BYTES_MAX, VALUE_BYTES_MAX_RELAXED};
+use crabcache_wal::wal::backup::DatabaseMap;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 

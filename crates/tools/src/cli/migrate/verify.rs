@@ -11,8 +11,8 @@ use super::server::Server;
 use super::source::{Node, Scan, Source};
 use super::{MigrateError, MigrateOptions};
 use crate::cli::client::Reply;
-use crate::clock;
 use crate::limits::operators::{MIGRATE_EXPIRY_MARGIN_MS, MIGRATE_SAMPLE_KEYS, MIGRATE_SCAN_KEYS};
+use crabcache_common::clock;
 use std::collections::BTreeMap;
 
 pub(super) const LOST: &str = "the target has evicted or lost it";

@@ -12,9 +12,9 @@ use super::source::Source;
 use crate::cli::client::Endpoint;
 use crate::cli::cluster::document::{Node, Status};
 use crate::cli::completeness::Evidence;
-use crate::command::session::SessionOp;
-use crate::command::spec::{Flag, Spec, lookup_full};
-use crate::config::plural;
+use crabcache_common::config::plural;
+use crabcache_protocol::command::session::SessionOp;
+use crabcache_protocol::command::spec::{Flag, Spec, lookup_full};
 use std::collections::BTreeMap;
 use std::thread;
 

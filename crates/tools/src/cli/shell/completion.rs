@@ -1,8 +1,8 @@
 //! Completion, argument hints and help at the prompt, all from the command table.
 
 use super::request::Request;
-use crate::command::spec::docs::{Kind, syntax};
-use crate::command::spec::{self, Argument, Spec};
+use crabcache_protocol::command::spec::docs::{Kind, syntax};
+use crabcache_protocol::command::spec::{self, Argument, Spec};
 use rustyline::completion::Completer;
 use rustyline::highlight::Highlighter;
 use rustyline::hint::{Hint, Hinter};

@@ -1,8 +1,8 @@
 //! The file with the commands of earlier prompts, one per line. Without a usable file, the prompt
 //! works all the same.
 
-use crate::folder::private_file;
 use crate::limits::{SHELL_HISTORY_LINE_BYTES_MAX, SHELL_HISTORY_LINES_MAX};
+use crabcache_common::folder::private_file;
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;

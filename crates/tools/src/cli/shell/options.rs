@@ -4,8 +4,8 @@ use super::password;
 use crate::cli::client::{
     ConnectOptions, Endpoint, OptionNames, Url, address_or_default, is_socket_path,
 };
-use crate::config::without_brackets;
 use clap::{ArgAction, ArgGroup, Args};
+use crabcache_common::config::without_brackets;
 use std::ffi::OsString;
 use std::fs;
 use std::net::SocketAddr;

@@ -1,9 +1,9 @@
 //! A command that the user gave, and what the command table knows about it.
 
-use crate::command::secrets::redacted;
-use crate::command::spec::{self, Spec};
-use crate::command::{Arg, Args};
-use crate::resp::split_line;
+use crabcache_protocol::command::secrets::redacted;
+use crabcache_protocol::command::spec::{self, Spec};
+use crabcache_protocol::command::{Arg, Args};
+use crabcache_protocol::resp::split_line;
 
 /// A command with its arguments.
 #[derive(Clone)]

@@ -9,8 +9,8 @@ use crate::cli::client::{
     CallError, Client, ClientError, ClientLimits, Endpoint, Frame, ListKind, Url,
     exchange_within_rate,
 };
-use crate::config::without_brackets;
 use crate::limits::SHELL_REDIRECTS_MAX;
+use crabcache_common::config::without_brackets;
 use std::io;
 
 const PINNED: &str = "crabcache: a transaction cannot move to another node. End it, run a command \

@@ -1,8 +1,8 @@
 //! Counts the keys of a group in bounded memory, although a backup may write a key several times.
 
-use crate::command::Time;
-use crate::command::effect::Effect;
 use crate::limits::BACKUP_COUNTED_KEYS_MAX;
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::effect::Effect;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 

@@ -3,13 +3,13 @@
 use super::count::KeyCount;
 use super::write::INCOMPLETE_SOURCE;
 use super::{Appendix, BackupError};
-use crate::command::effect::Effect;
 use crate::limits::{BACKUP_APPENDIX_BYTES_MAX, RECOVERY_PROGRESS_BYTES, SNAPSHOT_TIME_MARGIN_MS};
 use crate::wal::recovery::stream::{End, FrameStream};
 use crate::wal::segment::{self, FileKind, HEADER_BYTES, Header, HeaderError};
 use cluster::group_set::GroupSet;
 use cluster::record::{GroupTime, Meaning, Record, Seq};
 use cluster::slot::{GROUPS, GROUPS_WITH_PINNED, Group};
+use crabcache_protocol::command::effect::Effect;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;

@@ -2,13 +2,13 @@
 //! backup before it makes anything, and all of the snapshot before that gets its name.
 
 use super::{BackupError, BackupFacts, RESTORING, verify};
-use crate::folder;
 use crate::wal::history::Record;
 use crate::wal::indexes;
 use crate::wal::lock;
 use crate::wal::segment::{self, FileKind, HEADER_BYTES};
 use crate::wal::snapshot;
 use cluster::control::{HistoryId, fingerprint};
+use crabcache_common::folder;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};

@@ -2,8 +2,6 @@
 //! provides the time. Knows no file.
 
 use super::Appendix;
-use crate::command::Time;
-use crate::engine::{Engine, WalkChunk, WalkId, WalkStep};
 use crate::limits;
 use crate::wal::segment::{self, FileKind, HEADER_BYTES};
 use crate::wal::snapshot::chunk;
@@ -12,6 +10,8 @@ use cluster::control::HistoryId;
 use cluster::record::frame::{HEAD_BYTES, OpenFrame, seal};
 use cluster::record::{Epoch, GroupTime, Header, Kind, Salt, Seq};
 use cluster::slot::Group;
+use crabcache_engine::engine::{Engine, WalkChunk, WalkId, WalkStep};
+use crabcache_protocol::command::Time;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! The system's files: past the page cache where the file system takes that, else through it.
 
 use super::{Files, Listed, LogFile, ReadFile};
-use crate::folder;
 use crate::limits::WAL_BLOCK_BYTES;
+use crabcache_common::folder;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;

@@ -2,13 +2,13 @@
 
 use super::pool::Pool;
 use super::{Buffer, Lane, LaneError, LaneOptions, NowMs, Salts, Segment};
-use crate::config::machine;
 use crate::limits::sync::WAL_FILL_STEP_BYTES;
 use crate::wal::budget::Budget;
 use crate::wal::files::{AlignedBytes, Files, LogFile};
 use crate::wal::segment::{HEADER_BYTES, Header};
 use cluster::record::Salt;
 use cluster::record::frame::stamp;
+use crabcache_common::config::machine;
 use std::io;
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
 //! Counters of the log for metrics.
 
-use crate::limits::{LOG_LATENCY_GROUPING, WAL_SYNC_SLOW_MS};
-use crate::metrics::Recorder;
+use crate::limits::WAL_SYNC_SLOW_MS;
+use crabcache_common::limits::LOG_LATENCY_GROUPING;
+use crabcache_common::metrics::Recorder;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Counters for metrics and INFO.

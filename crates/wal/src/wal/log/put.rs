@@ -1,7 +1,7 @@
 //! Writes pieces of the log to the lane as frames.
 
-use crate::engine::LogPiece;
 use crate::wal::lane::{Lane, LaneError};
+use crabcache_engine::engine::LogPiece;
 
 /// Passes the frames of a piece to the lane and returns their size.
 pub(super) fn put(lane: &mut Lane, piece: &LogPiece) -> Result<u64, LaneError> {

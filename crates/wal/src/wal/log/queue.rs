@@ -1,9 +1,9 @@
 //! The records between the shards and the disk. Any thread may collect them, and nothing here waits
 //! for the disk or for a shard that a long command holds.
 
-use crate::engine::{Collect, Engine, LogPiece};
 use crate::limits::{WAL_PIECE_OVERHEAD_BYTES, WAL_PIECES_KEPT_MAX};
 use cluster::replication::Piece;
+use crabcache_engine::engine::{Collect, Engine, LogPiece};
 use parking_lot::Mutex;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -2,11 +2,11 @@
 //! and stops writers while the log would take the space of that snapshot.
 
 use super::Log;
-use crate::config::machine;
 use crate::limits::{SNAPSHOT_RETRY_DOUBLINGS_MAX, SNAPSHOT_RETRY_MS};
 use crate::wal::budget::Budget;
 use crate::wal::lane::Lane;
-use crate::{clock, logging};
+use crabcache_common::config::machine;
+use crabcache_common::{clock, logging};
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
 

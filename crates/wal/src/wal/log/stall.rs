@@ -4,7 +4,7 @@
 use super::Log;
 use crate::limits::{WAL_STALL_RECOVERY_MS, WAL_STALL_STEP_MS_MAX};
 use crate::wal::files::Files;
-use crate::{clock, logging};
+use crabcache_common::{clock, logging};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

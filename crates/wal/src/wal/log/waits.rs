@@ -2,9 +2,10 @@
 //! that writes nor the callers.
 
 use super::{Log, LogState};
-use crate::{clock, limits};
+use crate::limits;
 use cluster::record::{Epoch, Seq};
 use cluster::slot::Group;
+use crabcache_common::clock;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

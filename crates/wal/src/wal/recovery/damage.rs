@@ -1,10 +1,10 @@
 //! Describes data that recovery could not read, always with file and offset, and the effect on
 //! groups. Only the wording is here; the decisions are in `outcome`.
 
-use crate::folder;
 use crate::limits::RECOVERY_READ_BYTES;
 use cluster::record::frame::FrameError;
 use cluster::slot::Group;
+use crabcache_common::folder;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};

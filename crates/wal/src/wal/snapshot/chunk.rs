@@ -1,8 +1,8 @@
 //! Splits the result of a walk between effects, so that frames stay short however large the values
 //! are. Pure.
 
-use crate::command::effect::Effect;
-use crate::engine::WalkChunk;
+use crabcache_engine::engine::WalkChunk;
+use crabcache_protocol::command::effect::Effect;
 
 /// The payloads in which `chunk` is written, each as a list of parts: at most `bytes_max` bytes,
 /// unless it is a single effect. Every second part is a large value. Empty chunks have none.
@@ -76,10 +76,10 @@ impl Boundary {
 #[cfg(test)]
 mod tests {
     use super::split;
-    use crate::command::Time;
-    use crate::command::effect::Effect;
-    use crate::engine::WalkChunk;
     use bytes::Bytes;
+    use crabcache_engine::engine::WalkChunk;
+    use crabcache_protocol::command::Time;
+    use crabcache_protocol::command::effect::Effect;
 
     /// Builds a chunk in which every fourth value is large and stored separately, and some expire.
     fn chunk(effects: usize) -> WalkChunk {

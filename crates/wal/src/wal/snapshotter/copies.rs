@@ -3,12 +3,12 @@
 //! so that it does not wait for a snapshot of all groups.
 
 use super::{Desk, Snapshotter, SnapshotterOptions, write};
-use crate::clock;
-use crate::command::Time;
-use crate::logging;
 use crate::wal::snapshot::Host;
 use cluster::record::{Epoch, Seq};
 use cluster::slot::Group;
+use crabcache_common::clock;
+use crabcache_common::logging;
+use crabcache_protocol::command::Time;
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::ControlFlow;

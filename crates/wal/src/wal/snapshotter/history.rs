@@ -1,10 +1,10 @@
 //! Keeps replaced snapshots for `crabcache import`, in a directory that recovery does not read.
 
 use super::SnapshotterOptions;
-use crate::config::machine;
 use crate::limits::SNAPSHOT_LOG_BYTES_MIN;
-use crate::logging;
 use crate::wal::snapshot;
+use crabcache_common::config::machine;
+use crabcache_common::logging;
 use std::io;
 use std::path::PathBuf;
 

@@ -4,10 +4,10 @@
 //! current. No step runs while a node loads its data, so an index never takes memory that the data
 //! needs at a restart.
 
-use crate::command::Time;
 use crate::engine::pool::signed;
 use crate::engine::{Full, Key, Store};
 use crate::limits::{INDEX_BUILD_BYTES_MAX, INDEX_DOCUMENT_WORK_BYTES, INDEX_NAME_WORK_BYTES};
+use crabcache_protocol::command::Time;
 
 /// How far a build has come.
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! Presents hashes and JSON documents in the form that search indexes read.
 
-use crate::command::Time;
+use crabcache_protocol::command::Time;
 use search::{Content, HashFields, Source};
 use values::{Kind, View};
 

@@ -6,12 +6,12 @@ mod content;
 mod query;
 
 use super::{Full, Key, Store};
-use crate::command::Time;
 use crate::engine::compaction::TurnoverMeter;
 use crate::limits::STEP_ITEMS_MAX;
 use build::Build;
 use cluster::slot::Group;
 use content::{source_of, with_content};
+use crabcache_protocol::command::Time;
 use search::{Definition, Index};
 use std::fmt;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! Runs the steps of a query on a shard's search index.
 
 use super::content::with_content;
-use crate::command::Time;
 use crate::engine::{Full, Query, QueryStop, Store};
 use crate::limits::INDEX_DROP_BYTES_MAX;
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
+use crabcache_protocol::command::Time;
 use search::{Content, Operation};
 
 /// The items of a locked shard, as a query sees them.

@@ -1,6 +1,6 @@
 //! Classes of items by their time to live. Contains numbers only.
 
-use crate::command::Time;
+use crabcache_protocol::command::Time;
 
 /// A class of items with similar time to live. Class 0 has no deadline, class 1 up to 1.024
 /// seconds, and each further class doubles the range.

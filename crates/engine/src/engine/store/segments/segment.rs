@@ -3,7 +3,7 @@
 use super::super::arena::Block;
 use super::class::Class;
 use super::regions::Region;
-use crate::command::Time;
+use crabcache_protocol::command::Time;
 
 /// Bins for items of shorter classes. The last one spans half of the time between the opening of
 /// the segment and the shortest deadline of its class, and each earlier one half as much.

@@ -1,10 +1,10 @@
 //! The table of sampled keys. All miniatures share it, since they mostly hold the same keys.
 
-use crate::command::Time;
 use crate::engine::sampling::Event;
 use crate::engine::store::segments::Region;
 use crate::limits::insight::{MINIATURE_KEYS, SIMULATED_KEYS_FACTOR, SIZES};
 use cluster::slot::Group;
+use crabcache_protocol::command::Time;
 use std::ops::{Index, IndexMut};
 
 /// The position of an entry.

@@ -5,10 +5,10 @@
 mod entries;
 mod miniature;
 
-use crate::command::Time;
 use crate::engine::Policy;
 use crate::engine::sampling::{Batch, Event, Operation, Plan, rank};
 use crate::limits::insight::{EVENTS_MAX, MINIATURE_KEYS, SIMULATED_KEYS_FACTOR, SIZES};
+use crabcache_protocol::command::Time;
 use entries::{Entries, Entry, Id};
 use miniature::Miniature;
 

@@ -4,9 +4,9 @@
 //! order of [`Layer::header`], and then its bits. Files and replicas depend on this layout. Sizes
 //! and bit positions equal those of RedisBloom, so that filters can move in both directions.
 
-use crate::command::types::bloom::FilterOptions;
 use crate::engine::types::sketch::{MURMUR_MULTIPLIER, murmur};
 use crate::limits::{BLOOM_HASHES_MAX, BLOOM_LAYERS_MAX};
+use crabcache_protocol::command::types::bloom::FilterOptions;
 use rdb::{Bloom, BloomLayer};
 use smallvec::SmallVec;
 use std::f64::consts::LN_2;

@@ -7,11 +7,11 @@ mod filter;
 pub(in crate::engine) use filter::{Layer, from_rdb, to_rdb};
 
 use super::{Done, Refusal};
-use crate::command::Args;
-use crate::command::reply::ReplyWriter;
-use crate::command::types::bloom::{BloomOp, FilterOptions, PROPERTIES};
 use crate::engine::execute::Target;
 use crate::limits::{BLOOM_PROBES_MAX, BLOOM_UNCHECKED_BYTES};
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::bloom::{BloomOp, FilterOptions, PROPERTIES};
 use draft::{Bounds, Draft};
 use filter::{ItemHash, Layers};
 use smallvec::SmallVec;

@@ -1,12 +1,12 @@
 //! JSON.GET and JSON.MGET, which return JSON text.
 
 use super::{Failure, reply_bytes_max, with_dollar};
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::types::json::JsonOp;
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
 use crate::engine::types::Given;
 use crate::limits::DOCUMENTS_REPLY_BYTES_MAX;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::types::json::JsonOp;
 use json::{Budget, Document, Path, Style};
 use smallvec::SmallVec;
 use std::borrow::Cow;

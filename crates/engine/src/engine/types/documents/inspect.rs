@@ -1,12 +1,12 @@
 //! The commands that describe the values at a path: their types, lengths, names and sizes.
 
 use super::{Failure, NO_KEY, check_reply, integer, with_dollar, write_len, write_number};
-use crate::command::reply::ReplyWriter;
-use crate::command::types::json::JsonCommand::{
+use crate::engine::execute::Target;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::json::JsonCommand::{
     self, ArrayIndex, ArrayLen, Memory, ObjectKeys, ObjectLen, Resp, StringLen,
 };
-use crate::command::types::json::JsonOp;
-use crate::engine::execute::Target;
+use crabcache_protocol::command::types::json::JsonOp;
 use json::{Budget, Document, Node, Path, Type, Value};
 use values::Kind;
 

@@ -10,13 +10,14 @@ mod modify;
 mod set;
 
 use super::{Done, Refusal};
-use crate::command::parse::number;
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::types::json::{JsonCommand, JsonOp, SeveralJson};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
+use crate::limits::DOCUMENT_RESULT_BYTES;
 use crate::limits::commands::REPEATED_UNCHECKED_BYTES;
-use crate::limits::{DOCUMENT_RESULT_BYTES, VALUE_BYTES_MAX_RELAXED};
+use crabcache_protocol::command::parse::number;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::types::json::{JsonCommand, JsonOp, SeveralJson};
+use crabcache_protocol::limits::VALUE_BYTES_MAX_RELAXED;
 use json::{Budget, Document, Editor, Node, Number, Path, Splices, Type};
 use values::{Edits, Kind, View};
 

@@ -3,10 +3,10 @@
 use super::{
     Failure, NO_KEY, apply, check_reply, integer, plan, with_dollar, write_len, write_number,
 };
-use crate::command::Args;
-use crate::command::reply::ReplyWriter;
-use crate::command::types::json::{JsonCommand, JsonOp};
 use crate::engine::execute::Target;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::json::{JsonCommand, JsonOp};
 use json::{Arithmetic, Budget, Document, Editor, Node, Number, Path, Type, Value};
 use values::Kind;
 

@@ -1,14 +1,14 @@
 //! JSON.SET, JSON.MERGE and JSON.MSET, which store whole documents or values at a path.
 
 use super::{Failure, apply, plan};
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::types::json::{JsonCommand, JsonOp};
-use crate::command::{Args, SetCondition};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
 use crate::engine::types::lookup::NameMap;
 use crate::engine::types::{Done, Refusal};
 use crate::limits::RESTORE_MEMORY_MIN;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::types::json::{JsonCommand, JsonOp};
+use crabcache_protocol::command::{Args, SetCondition};
 use json::{Budget, Document, Path, Splices, Value};
 use values::{Collection, Edits, Kind};
 

@@ -2,9 +2,9 @@
 //! it will when stored.
 
 use super::{is_live, streams};
-use crate::command::Time;
 use crate::engine::types::bloom;
 use crate::limits::{RESTORE_MEMORY_MAX, RESTORE_STEP_BYTES};
+use crabcache_protocol::command::Time;
 use rdb::{Error, Part};
 use values::{Collection, Edits, Field, Hint, Kind};
 
@@ -127,7 +127,7 @@ impl Builder {
 #[cfg(test)]
 mod tests {
     use super::{Built, build};
-    use crate::command::Time;
+    use crabcache_protocol::command::Time;
     use rdb::{Error, Value, dump};
 
     fn numbers(count: usize) -> Vec<Vec<u8>> {
@@ -137,20 +137,20 @@ mod tests {
     #[test]
     fn limit_applies_to_the_stored_size() {
         let payload = dump(&Value::Set(numbers(50_000)));
-        let Ok(Built::Collection(set)) = build(&payload, 1 << 20, 1, Time(1), true) else {
+        let Ok(Built::Collection(set)) = build(&payload, 1 << 20, 1, Time(1)) else {
             panic!("50,000 numbers take less than 1 MiB")
         };
         assert_eq!(set.view().len(), 50_000);
-        assert!(matches!(build(&payload, 1 << 17, 1, Time(1), true), Err(Error::TooLarge)));
+        assert!(matches!(build(&payload, 1 << 17, 1, Time(1)), Err(Error::TooLarge)));
     }
 
     #[test]
     fn duplicates_are_refused_except_in_lists() {
         for count in [2, 20_000] {
             let members = [numbers(count), numbers(1)].concat();
-            let set = build(&dump(&Value::Set(members.clone())), 1 << 20, 1, Time(1), true);
+            let set = build(&dump(&Value::Set(members.clone())), 1 << 20, 1, Time(1));
             assert!(matches!(set, Err(Error::Data(_))));
-            let list = build(&dump(&Value::List(members.clone())), 1 << 20, 1, Time(1), true);
+            let list = build(&dump(&Value::List(members.clone())), 1 << 20, 1, Time(1));
             let Ok(Built::Collection(list)) = list else { panic!("a list may repeat elements") };
             assert!(list.view().iter().eq(members.iter().map(Vec::as_slice)));
         }

@@ -4,14 +4,14 @@ mod build;
 mod streams;
 
 use super::{Done, Refusal, bloom};
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::types::{RestoreOp, SerialisedOp};
-use crate::command::{Time, Value};
 use crate::engine::Store;
 use crate::engine::execute::Target;
 use crate::limits::{RESTORE_MEMORY_MAX, RESTORE_MEMORY_MIN};
 use build::{Built, build};
 use bytes::Bytes;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::types::{RestoreOp, SerialisedOp};
+use crabcache_protocol::command::{Time, Value};
 use rdb::Error;
 use values::{Field, Kind, Large, View};
 

@@ -1,7 +1,7 @@
 //! Between streams in memory and those of `rdb`.
 
-use crate::command::Time;
-use crate::limits::PRODUCER_ID_BYTES_MAX;
+use crabcache_protocol::command::Time;
+use crabcache_protocol::limits::PRODUCER_ID_BYTES_MAX;
 use rdb::{Consumer, Entry, Group, Pending, Producer, StreamId};
 use values::Edits;
 use values::stream::{

@@ -3,11 +3,11 @@
 use super::entries::{write_found, write_id};
 use super::groups::no_key_or_group;
 use super::{Outcome, look, report_consumer};
-use crate::command::Args;
-use crate::command::reply::ReplyWriter;
-use crate::command::types::streams::{AutoClaimOp, ClaimOp};
 use crate::engine::execute::Target;
 use crate::engine::repeats::Repeats;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::streams::{AutoClaimOp, ClaimOp};
 use std::collections::BTreeMap;
 use values::stream::{Delivery, Group, Id, Stream};
 use values::{Edits, Kind};

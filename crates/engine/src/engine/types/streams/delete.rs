@@ -1,10 +1,10 @@
 //! XDEL, XDELEX and XACKDEL.
 
 use super::{Outcome, change_if_any, look, unique};
-use crate::command::Args;
-use crate::command::reply::ReplyWriter;
-use crate::command::types::streams::{DeleteOp, References, ids};
 use crate::engine::execute::Target;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::streams::{DeleteOp, References, ids};
 use std::collections::{BTreeMap, BTreeSet};
 use values::stream::{Id, Stream};
 use values::{Edits, Kind};

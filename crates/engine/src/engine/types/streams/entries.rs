@@ -1,8 +1,8 @@
 //! Replies with entries. Long ones are written in steps: what is left keeps the streams as they
 //! were when the command was executed.
 
-use crate::command::reply::ReplyWriter;
 use crate::limits::LONG_STEP_ELEMENTS_MAX;
+use crabcache_protocol::command::reply::ReplyWriter;
 use std::collections::VecDeque;
 use values::stream::{Entry, Id, Stream};
 

@@ -2,11 +2,11 @@
 
 use super::entries::write_id;
 use super::{Failure, Outcome, change_if_any, get, look, unique};
-use crate::command::Args;
-use crate::command::reply::ReplyWriter;
-use crate::command::types::streams::{GroupOp, PendingOp, ids};
 use crate::engine::execute::Target;
 use crate::engine::repeats::Repeats;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::streams::{GroupOp, PendingOp, ids};
 use values::stream::{Consumer, Counters, Delivery, Group, Id, Stream};
 use values::{Edits, Kind};
 

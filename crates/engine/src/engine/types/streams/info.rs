@@ -3,12 +3,12 @@
 use super::entries::{write_entry, write_id};
 use super::groups::no_group;
 use super::{Outcome, get, look};
-use crate::command::Args;
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::types::streams::full_count;
 use crate::engine::execute::Target;
 use crate::engine::repeats::{Repeats, TooManyRepeats};
 use crate::limits::PRODUCERS_EXAMINED_MAX;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::types::streams::full_count;
 use values::stream::{Entry, Group, Id, Stream};
 
 pub(super) fn stream(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {

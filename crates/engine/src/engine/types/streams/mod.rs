@@ -13,14 +13,16 @@ pub(in crate::engine) use entries::Entries;
 pub(super) use read::read;
 
 use super::{Done, Refusal};
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::types::streams::{AddOp, CountersOp, NewId, RangeOp, References, TrimOp};
-use crate::command::types::{StreamCommand, StreamOp};
-use crate::command::{Args, Time};
 use crate::engine::Change;
 use crate::engine::execute::Target;
 use crate::engine::listen::Names;
 use crate::engine::repeats::TooManyRepeats;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::types::streams::{
+    AddOp, CountersOp, NewId, RangeOp, References, TrimOp,
+};
+use crabcache_protocol::command::types::{StreamCommand, StreamOp};
+use crabcache_protocol::command::{Args, Time};
 use entries::{Selected, Source, write_id};
 use std::borrow::Cow;
 use values::stream::{Counters, Id, Keep, NewFields, Stream};

@@ -2,17 +2,17 @@
 
 use super::entries::write_id;
 use super::{Outcome, append, look};
-use crate::command::Args;
-use crate::command::reply::{ReplyWriter, errors};
-use crate::command::types::streams::{
-    self, AddOp, PRODUCER_ID_TOO_LONG, ProducerOption, References,
-};
 use crate::engine::execute::Target;
 use crate::engine::types::{Done, Refusal};
 use crate::limits::{
-    PRODUCER_ID_BYTES_MAX, PRODUCER_MESSAGES_FORGOTTEN_MAX, PRODUCER_MESSAGES_RECLAIMED_MAX,
-    PRODUCER_RECLAIM_ROUNDS_MAX,
+    PRODUCER_MESSAGES_FORGOTTEN_MAX, PRODUCER_MESSAGES_RECLAIMED_MAX, PRODUCER_RECLAIM_ROUNDS_MAX,
 };
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::{ReplyWriter, errors};
+use crabcache_protocol::command::types::streams::{
+    self, AddOp, PRODUCER_ID_TOO_LONG, ProducerOption, References,
+};
+use crabcache_protocol::limits::PRODUCER_ID_BYTES_MAX;
 use values::stream::{Id, Idempotence, Stream};
 use values::{Edits, Kind};
 

@@ -2,13 +2,13 @@
 
 use super::entries::{Claimed, Entries, Selected, Source, write_key};
 use super::{Done, Failure, Outcome, finish, look, of, report_consumer};
-use crate::command::Time;
-use crate::command::reply::ReplyWriter;
-use crate::command::types::SeveralStreams;
-use crate::command::types::streams::{ReadOp, id};
 use crate::engine::keys::Locked;
 use crate::engine::repeats::TooManyRepeats;
 use crate::engine::types::{Refusal, Rows, Waits};
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::SeveralStreams;
+use crabcache_protocol::command::types::streams::{ReadOp, id};
 use smallvec::SmallVec;
 use std::collections::{HashMap, VecDeque};
 use values::stream::{Delivery, Group, Id, Stream};

@@ -1,10 +1,10 @@
 //! XTRIM, and the trimming of XADD.
 
 use super::{Failure, Outcome, look};
-use crate::command::Args;
-use crate::command::reply::ReplyWriter;
-use crate::command::types::streams::{References, TrimOp};
 use crate::engine::execute::Target;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::types::streams::{References, TrimOp};
 use values::stream::{Id, Keep, Stream};
 use values::{Edits, Kind};
 

@@ -9,7 +9,6 @@ use values::stream::Retention;
 use xxhash_rust::xxh3::Xxh3Default;
 
 /// The reply to a producer ID above [`PRODUCER_ID_BYTES_MAX`].
-#[doc(hidden)]
 pub const PRODUCER_ID_TOO_LONG: &str = "ERR producer ID must be at most 256 bytes";
 const _: () = assert!(PRODUCER_ID_BYTES_MAX == 256, "the reply names the limit");
 

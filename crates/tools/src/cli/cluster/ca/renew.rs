@@ -7,9 +7,9 @@ use crate::cli::cluster::tls_ca::{
     Profile, SERVER_CERT, SERVER_KEY, TLS_CA_KEY, TlsCa, has_generated_certificate,
 };
 use crate::cli::cluster::{CallResult, other, refuse};
-use crate::security::{Authority, NODE_CERT};
 use ::cluster::node::NodeId;
 use clap::Args;
+use crabcache_common::security::{Authority, NODE_CERT};
 use std::path::{Path, PathBuf};
 
 /// The directories of the authorities and of the nodes.

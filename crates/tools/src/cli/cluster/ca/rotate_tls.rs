@@ -10,9 +10,9 @@ use crate::cli::cluster::tls_ca::{SERVER_CERT, TLS_CA_CERT, TLS_CA_KEY, TlsCa, c
 use crate::cli::cluster::wait::pause;
 use crate::cli::cluster::{CallResult, other, refuse};
 use crate::limits::operators::ADMIN_LINE_MS;
-use crate::security::Authority;
-use crate::{clock, folder};
 use clap::{Args, ValueEnum};
+use crabcache_common::security::Authority;
+use crabcache_common::{clock, folder};
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 

@@ -3,7 +3,7 @@
 use crate::cli::cluster::password::User;
 use crate::cli::cluster::tls_ca::TLS_CA_CERT;
 use crate::cli::cluster::{shell_path, shell_word};
-use crate::config::{Config, Port, host_and_port};
+use crabcache_common::config::{Config, Port, host_and_port};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;

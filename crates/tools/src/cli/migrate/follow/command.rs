@@ -1,8 +1,8 @@
 //! Interprets a command of the replication stream: its keys, and its effect on their TTLs. Pure.
 
-use crate::command::parse::number;
-use crate::wal::backup::{self, replayable};
 use bytes::Bytes;
+use crabcache_protocol::command::parse::number;
+use crabcache_wal::wal::backup::{self, replayable};
 
 /// What a command of the stream means for the target.
 #[derive(Debug, PartialEq, Eq)]

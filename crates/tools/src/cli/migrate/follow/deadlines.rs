@@ -4,8 +4,8 @@
 //! found on the source. These times show which commands that can be.
 
 use super::ledger::{Key, hash_of};
-use crate::limits::RESTORE_MEMORY_MAX;
-use crate::wal::backup::SpillMap;
+use crabcache_engine::limits::RESTORE_MEMORY_MAX;
+use crabcache_wal::wal::backup::SpillMap;
 use std::cell::OnceCell;
 use std::io;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

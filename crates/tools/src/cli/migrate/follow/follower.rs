@@ -17,12 +17,12 @@ use crate::cli::migrate::source::is_resharding;
 use crate::cli::migrate::target::Target;
 use crate::cli::migrate::verify::{LOST, find_missing_keys};
 use crate::cli::migrate::{MigrateError, Report, producers};
-use crate::clock;
 use crate::limits::operators::{
     FOLLOW_CHECK_MS, FOLLOW_EVICTIONS_MS, FOLLOW_FULL_COPIES_MAX, FOLLOW_OUTAGE_MS_MAX,
     FOLLOW_QUIET_MS, FOLLOW_SAMPLES_MAX, FOLLOW_SENTINEL_MS, FOLLOW_STALE_KEYS_MAX, FOLLOW_TICK_MS,
     MIGRATE_CLOCK_TOLERANCE_MS, MIGRATE_PAUSE_MS, MIGRATE_REPLICA_WAIT_MS,
 };
+use crabcache_common::clock;
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;

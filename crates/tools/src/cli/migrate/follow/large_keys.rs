@@ -5,7 +5,7 @@
 use super::command::Write;
 use super::ledger::{Key, hash_of};
 use crate::limits::operators::{FOLLOW_GROWING_KEYS_MAX, FOLLOW_LARGE_KEY_BYTES};
-use crate::wal::backup::SpillMap;
+use crabcache_wal::wal::backup::SpillMap;
 use std::collections::HashMap;
 
 #[derive(Default)]

@@ -4,14 +4,14 @@
 use crate::cli::client::{ClientError, Stream};
 use crate::cli::migrate::MigrateError;
 use crate::cli::migrate::server::{Server, Side};
-use crate::clock;
-use crate::limits::RESTORE_MEMORY_MAX;
 use crate::limits::operators::{
     CLIENT_LINE_BYTES_MAX, FOLLOW_COMMAND_BYTES_MAX, FOLLOW_SILENCE_MS_MAX, FOLLOW_TICK_MS,
 };
-use crate::resp::{split_command, value_end, write_command};
-use crate::wal::backup::{StoredKey, quoted};
 use bytes::{Buf, Bytes, BytesMut};
+use crabcache_common::clock;
+use crabcache_engine::limits::RESTORE_MEMORY_MAX;
+use crabcache_protocol::resp::{split_command, value_end, write_command};
+use crabcache_wal::wal::backup::{StoredKey, quoted};
 use std::io::{self, ErrorKind, Read, Write};
 use std::time::Duration;
 

@@ -13,13 +13,13 @@ use crate::cli::migrate::loader::Loader;
 use crate::cli::migrate::outcome::Outcome;
 use crate::cli::migrate::producers;
 use crate::cli::migrate::server::Side;
-use crate::limits::IMPORT_REASONS_MAX;
 use crate::limits::operators::{
     FOLLOW_COMMAND_BYTES_MAX, FOLLOW_STALE_KEYS_MAX, MIGRATE_CLOCK_TOLERANCE_MS,
 };
-use crate::wal::backup::{Evaluator, StoredKey, library_name, quoted, raw_library_name};
 use bytes::Bytes;
 use cluster::slot::Slot;
+use crabcache_wal::limits::IMPORT_REASONS_MAX;
+use crabcache_wal::wal::backup::{Evaluator, StoredKey, library_name, quoted, raw_library_name};
 use std::collections::{BTreeMap, BTreeSet};
 
 const CROSSES_SLOTS: &str = "its keys are in different slots; see --map 0=16";

@@ -27,10 +27,10 @@ use super::{MigrateError, MigrateOptions, Report, endpoint, indexes, overlap};
 use crate::cli::SharedCheck;
 use crate::cli::backup::say;
 use crate::cli::client::Endpoint;
-use crate::clock;
 use crate::limits::operators::{
     FOLLOW_CHECK_MS, FOLLOW_FINISH_MS_MAX, FOLLOW_OUTAGE_MS_MAX, FOLLOW_SETTLE_MS, FOLLOW_TICK_MS,
 };
+use crabcache_common::clock;
 use follower::{Follower, History};
 use losses::Losses;
 use min_replicas::MinReplicas;

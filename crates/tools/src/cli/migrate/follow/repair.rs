@@ -11,14 +11,14 @@ use crate::cli::migrate::large::{CHANGED, LargeCopy};
 use crate::cli::migrate::outcome::Outcome;
 use crate::cli::migrate::progress::Meter;
 use crate::cli::migrate::server::{Server, Side};
-use crate::clock;
-use crate::command::Metadata;
-use crate::command::error_codes::ErrorClass;
 use crate::limits::operators::{
     FOLLOW_LARGE_KEY_BYTES, FOLLOW_THROTTLED_REPAIR_KEYS, MIGRATE_BUDGET_BYTES_MIN,
     MIGRATE_SCAN_KEYS,
 };
-use crate::wal::backup::StoredKey;
+use crabcache_common::clock;
+use crabcache_protocol::command::Metadata;
+use crabcache_protocol::command::error_codes::ErrorClass;
+use crabcache_wal::wal::backup::StoredKey;
 use std::ops::RangeInclusive;
 
 /// Repairs one page of the keys that are due.

@@ -9,8 +9,8 @@ use super::repair::{deadline_in, stored_key};
 use crate::cli::client::{Reply, throttled_ms};
 use crate::cli::migrate::MigrateError;
 use crate::limits::operators::{FOLLOW_EXPIRY_PROBE_MS, MIGRATE_CLOCK_TOLERANCE_MS};
-use crate::wal::backup::StoredKey;
 use bytes::Bytes;
+use crabcache_wal::wal::backup::StoredKey;
 use std::collections::{BTreeSet, HashMap};
 
 /// What the first steps of commands have read, by the offsets of the commands.

@@ -10,8 +10,8 @@ use crate::cli::migrate::server::Side;
 use crate::cli::migrate::source::Scan;
 use crate::cli::migrate::target::Offer;
 use crate::cli::migrate::{MigrateError, MigrateOptions};
-use crate::engine::glob_match;
-use crate::wal::backup::{DatabaseMap, quoted};
+use crabcache_engine::engine::glob_match;
+use crabcache_wal::wal::backup::{DatabaseMap, quoted};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
 //! The status line of `migrate --follow`, and the events printed above it.
 
 use crate::cli::cluster::wait::Line;
-use crate::clock;
-use crate::limits::IMPORT_REASONS_MAX;
+use crabcache_common::clock;
+use crabcache_wal::limits::IMPORT_REASONS_MAX;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::fmt;

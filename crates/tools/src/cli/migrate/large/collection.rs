@@ -7,8 +7,8 @@ use crate::cli::migrate::budget::Window;
 use crate::cli::migrate::outcome::{KeyError, Outcome};
 use crate::cli::migrate::server::Side;
 use crate::cli::migrate::source::scan_page;
-use crate::clock;
 use crate::limits::operators::MIGRATE_BUDGET_BYTES_MAX;
+use crabcache_common::clock;
 
 /// Time allowed for the checks that follow the last piece.
 const FINAL_CHECKS_MS: u64 = 1000;

@@ -8,8 +8,8 @@ use crate::cli::migrate::outcome::{KeyError, Outcome};
 use crate::cli::migrate::progress::Meter;
 use crate::cli::migrate::server::Server;
 use crate::cli::migrate::source::scan_page;
-use crate::clock;
 use crate::limits::operators::{MIGRATE_PIECE_ELEMENTS_MAX, MIGRATE_TTL_TOLERANCE_MS};
+use crabcache_common::clock;
 use rdb::StreamId;
 
 const SOURCE: usize = 0;

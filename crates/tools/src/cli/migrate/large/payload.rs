@@ -6,11 +6,11 @@ use super::staging::Staging;
 use super::stream::{id_text, without_entries};
 use crate::cli::migrate::outcome::{KeyError, Outcome};
 use crate::cli::migrate::target::Target;
-use crate::limits::RESTORE_MEMORY_MAX;
 use crate::limits::operators::{
     LOAD_BATCH_BYTES_MAX, LOAD_BATCH_COMMANDS_MAX, LOAD_COMMAND_BYTES_MAX,
     MIGRATE_PIECE_ELEMENTS_MAX,
 };
+use crabcache_engine::limits::RESTORE_MEMORY_MAX;
 use rdb::{Part, Stream};
 
 /// Builds the collection under a temporary name, and then gives it `name`.

@@ -10,7 +10,7 @@ use crate::cli::migrate::budget::Window;
 use crate::cli::migrate::outcome::{KeyError, Outcome};
 use crate::cli::migrate::producers;
 use crate::limits::operators::{MIGRATE_PENDING_RESTORED_MAX, MIGRATE_PIECE_ELEMENTS_MAX};
-use crate::wal::backup::idempotence_of;
+use crabcache_wal::wal::backup::idempotence_of;
 use rdb::{Consumer, Group, Idempotence, Pending, Stream, StreamId, Value};
 use std::collections::BTreeMap;
 

@@ -1,14 +1,15 @@
 //! An engine that serves no clients, in which an import converts values and runs commands.
 
-use crate::clock;
-use crate::command::parse::{Action, parse};
-use crate::command::reply::{Reply, ReplyBuilder};
-use crate::command::types::{RestoreOp, SerialisedOp, TypedOp};
-use crate::command::{Arg, Args, Command, KeyOp, Metadata, Time};
-use crate::engine::{Engine, EngineOptions, Policy};
-use crate::limits::{IMPORT_UPKEEP_COMMANDS, KEY_BYTES_MAX, VALUE_BYTES_MAX_RELAXED};
+use crate::limits::IMPORT_UPKEEP_COMMANDS;
 use crate::wal::backup::StoredKey;
 use bytes::Bytes;
+use crabcache_common::clock;
+use crabcache_engine::engine::{Engine, EngineOptions, Policy};
+use crabcache_protocol::command::parse::{Action, parse};
+use crabcache_protocol::command::reply::{Reply, ReplyBuilder};
+use crabcache_protocol::command::types::{RestoreOp, SerialisedOp, TypedOp};
+use crabcache_protocol::command::{Arg, Args, Command, KeyOp, Metadata, Time};
+use crabcache_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX_RELAXED};
 use std::cell::Cell;
 
 /// The two times of an import.

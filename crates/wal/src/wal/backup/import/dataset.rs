@@ -5,10 +5,11 @@ use super::database::Clocks;
 use super::journal::Change;
 use super::keyspace::Keyspace;
 use super::stream_commands::replayable;
-use crate::command::Time;
-use crate::limits::{IMPORT_DATABASES_MAX, RESTORE_MEMORY_MIN};
+use crate::limits::IMPORT_DATABASES_MAX;
 use crate::wal::backup::quoted;
 use bytes::Bytes;
+use crabcache_engine::limits::RESTORE_MEMORY_MIN;
+use crabcache_protocol::command::Time;
 use rdb::Item;
 use std::collections::BTreeMap;
 

@@ -3,8 +3,6 @@
 
 use super::database::{Clocks, Database};
 use super::sorter::Sorter;
-use crate::command::Time;
-use crate::engine::{WalkChunk, WalkStep};
 use crate::limits::SNAPSHOT_FRAME_BYTES;
 use crate::wal::backup::read::scan;
 use crate::wal::backup::restore::{NUMBER, check_place, fill};
@@ -12,13 +10,15 @@ use crate::wal::backup::{BackupError, BackupFacts, end_marker};
 use crate::wal::history::Record;
 use crate::wal::segment::{self, FileKind, HEADER_BYTES};
 use crate::wal::snapshot::chunk;
-use crate::{clock, folder};
 use bytes::{Buf, Bytes};
 use cluster::control::fingerprint;
 use cluster::database::Database as DatabaseId;
 use cluster::record::frame::FrameWriter;
 use cluster::record::{Header, Kind, Salt};
 use cluster::slot::{GROUPS, Group, Slot};
+use crabcache_common::{clock, folder};
+use crabcache_engine::engine::{WalkChunk, WalkStep};
+use crabcache_protocol::command::Time;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Seek, Write};
 use std::path::{Path, PathBuf};

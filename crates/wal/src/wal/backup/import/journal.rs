@@ -1,8 +1,8 @@
 //! Keeps a list of changes for each key, in temporary files.
 
 use super::spill::{SpillBuffer, SpillMap};
-use crate::command::Time;
 use bytes::{Buf, BufMut, Bytes};
+use crabcache_protocol::command::Time;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 

@@ -10,14 +10,14 @@
 use super::database::{Clocks, Database};
 use super::journal::{Change, Entry, Journal};
 use super::producers::loses_producers;
-use crate::command::reply::Reply;
-use crate::command::types::streams::PRODUCER_ID_TOO_LONG;
-use crate::command::{Arg, Args, Metadata, Time, spec};
 use crate::limits::{
     IMPORT_RELOADS_MAX, IMPORT_RESIDENT_BYTES_MAX, IMPORT_RESIDENT_KEYS_MAX, IMPORT_UPKEEP_BYTES,
 };
 use crate::wal::backup::{Omissions, StoredKey, quoted};
 use bytes::Bytes;
+use crabcache_protocol::command::reply::Reply;
+use crabcache_protocol::command::types::streams::PRODUCER_ID_TOO_LONG;
+use crabcache_protocol::command::{Arg, Args, Metadata, Time, spec};
 use std::collections::HashMap;
 use std::io;
 

@@ -2,10 +2,10 @@
 
 use super::dataset::Dataset;
 use super::files::{self, Files, Format, GZIP_TRUNCATED, Progress, TRUNCATED_KIND};
-use crate::command::Time;
-use crate::limits::RESTORE_MEMORY_MAX;
 use crate::wal::backup::{BackupError, quoted};
 use bytes::Bytes;
+use crabcache_engine::limits::RESTORE_MEMORY_MAX;
+use crabcache_protocol::command::Time;
 use rdb::{Item, Reader, VERSION_VALKEY};
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;

@@ -1,6 +1,7 @@
 //! Finds the idempotent producers in the payload of a stream, and whether a node can keep them.
 
-use crate::limits::{PRODUCER_ID_BYTES_MAX, RESTORE_MEMORY_MAX};
+use crabcache_engine::limits::RESTORE_MEMORY_MAX;
+use crabcache_protocol::limits::PRODUCER_ID_BYTES_MAX;
 use rdb::{Idempotence, Part};
 
 /// The producers and settings in the payload of a stream, unless there are none to lose.

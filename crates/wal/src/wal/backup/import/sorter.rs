@@ -1,7 +1,7 @@
 //! Sorts records into numbered buckets, in a temporary file once they exceed a fixed size.
 
-use crate::clock;
 use crate::limits::IMPORT_SORT_BYTES_MAX;
+use crabcache_common::clock;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};

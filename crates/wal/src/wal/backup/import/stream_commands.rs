@@ -1,8 +1,8 @@
 //! Translates the XADD and XTRIM that Redis replicates into commands that a client may send.
 
-use crate::command::types::streams::ProducerOption;
-use crate::command::{Arg, Args};
 use bytes::Bytes;
+use crabcache_protocol::command::types::streams::ProducerOption;
+use crabcache_protocol::command::{Arg, Args};
 
 /// The commands with the effect of an XADD or XTRIM from a replication stream or an append-only
 /// file.
