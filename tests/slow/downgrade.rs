@@ -8,7 +8,7 @@ mod after_upgrade {
     use std::fs;
     use std::path::{Path, PathBuf};
     use std::process::Command;
-    use testkit::import::Connection;
+    use testkit::import::{Connection, run, start_node};
     use testkit::nodes::{Nodes, check_answered};
     use testkit::replies::Reply;
     use testkit::{Node, binary, dataset, eventually, require_some, variable};
@@ -71,6 +71,24 @@ mod after_upgrade {
         run_documented(SINGLE_NODE, 1, dir.path(), 0);
         let node = start_single_node(&previous, dir.path());
         dataset::verify(&mut node.connect(), DATABASES, KEYS);
+    }
+
+    #[test]
+    fn scheduled_backup_with_the_previous_binary_works_after_the_upgrade() {
+        let Some(previous) = previous_release() else { return };
+        let dir = tempfile::tempdir().expect("a directory");
+        fs::write(dir.path().join("users.acl"), "").expect("a file");
+        let (node, file) = (start_single_node(&binary(), dir.path()), dir.path().join("all.crab"));
+        dataset::write(&mut node.connect(), DATABASES, KEYS);
+        Connection::to(&node.address().to_string()).run(["JSON.SET document $ 1"]);
+        let mut backup = Command::new(previous);
+        backup.args(["backup", "--address", &node.address().to_string(), "--to"]).arg(&file);
+        let output = backup.output().expect("it runs");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+        let (target, address, _) = start_node(&[]);
+        run(&format!("import {} --users --address {address}", file.display())).expect(0, &[]);
+        dataset::verify(&mut target.connect(), DATABASES, KEYS);
     }
 
     #[test]

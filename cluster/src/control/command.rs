@@ -147,28 +147,6 @@ impl ControlCommand {
             Self::Form { .. } | Self::FormExtended(..) | Self::Found(_) | Self::FoundIndexed(..)
         )
     }
-
-    /// Whether only nodes that speak [`crate::features::SYNC_PROTOCOL`] can decode it.
-    pub fn is_extended(&self) -> bool {
-        matches!(
-            self,
-            Self::Stopped(_)
-                | Self::FormExtended(..)
-                | Self::SettingsExtended(..)
-                | Self::Weight(..)
-        )
-    }
-
-    /// Whether only nodes that support pinned databases can decode it.
-    pub fn mentions_databases(&self) -> bool {
-        match self {
-            ControlCommand::Change(changes) => changes.iter().any(|one| one.group.is_pinned()),
-            other => matches!(
-                other,
-                ControlCommand::CreateDatabases(_) | ControlCommand::PlaceDatabase { .. }
-            ),
-        }
-    }
 }
 
 /// Why a node may join.

@@ -164,7 +164,13 @@ fn databases_are_created_once_the_last_node_is_upgraded() {
     let mut world = World::form_at(3, 2, DATABASES_PROTOCOL - 1);
     assert!(world.state.groups().eq(World::form(3, 2).state.groups()), "the same slots");
     for number in 1..=3 {
-        assert!(!world.planned().iter().any(ControlCommand::mentions_databases));
+        assert!(!world.planned().iter().any(|command| match command {
+            ControlCommand::Change(changes) => changes.iter().any(|one| one.group.is_pinned()),
+            other => matches!(
+                other,
+                ControlCommand::CreateDatabases(_) | ControlCommand::PlaceDatabase { .. }
+            ),
+        }));
         let create = ControlCommand::CreateDatabases(vec![node(1)]);
         assert_eq!(world.state.apply(&create), Outcome::Rejected(Rejection::Protocol));
         let change =

@@ -345,17 +345,15 @@ fn a_backup_is_whole_though_groups_are_given_up_meanwhile() {
     }
     drop(stream);
     let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(&file, &bytes).expect("written");
+    let mut out = file.as_file();
+    let mut writer = BackupWriter::new(&mut out, file.path(), Appendix::default());
+    writer.begin_part(&bytes).expect("valid frames");
+    let written = writer.finish().expect("all groups");
     let facts = verify(file.path(), &mut |_| ()).expect("a whole backup");
+    assert_eq!(facts, written);
     let is_left = |key: &&Vec<u8>| engine.is_whole(Slot::of(key).group());
     let left = items(&engine, Time(START_MS)).keys().filter(is_left).count() as u64;
     assert!(facts.groups == 1040 && (left..5000).contains(&facts.items), "{left}, {facts:?}");
-
-    let mut copy = Vec::new();
-    let mut writer = BackupWriter::new(&mut copy, file.path(), Appendix::default());
-    writer.begin_part(&bytes).expect("valid frames");
-    assert_eq!(writer.finish().expect("all groups"), facts);
-    assert!(copy == bytes, "the writer replaces the node's end marker and appendix");
     assert!(no_walk_is_left(&engine));
 }
 

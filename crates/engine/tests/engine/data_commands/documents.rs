@@ -64,7 +64,7 @@ fn each_value_changes_once_and_assignments_see_earlier_ones() {
 }
 
 #[test]
-fn records_reproduce_documents_of_any_size_and_reveal_the_newer_format() {
+fn records_reproduce_documents_of_any_size() {
     let options = EngineOptions::default();
     let (primary, replica, loaded) = (logging(&options), logging(&options), Engine::new(&options));
     Group::all().for_each(|group| replica.become_replica(group));

@@ -72,8 +72,8 @@ impl<'a> BackupWriter<'a> {
         self.append(&bytes[HEADER_BYTES..])
     }
 
-    /// Adds whole frames. A node's end marker and its empty appendix are left out, since only
-    /// [`BackupWriter::finish`] may make the file look complete.
+    /// Adds whole frames. A node's end marker is left out, since only [`BackupWriter::finish`] may
+    /// make the file look complete.
     ///
     /// # Errors
     /// When they are invalid or cannot be written.
@@ -87,9 +87,6 @@ impl<'a> BackupWriter<'a> {
     fn verify(&mut self, frames: &[u8]) -> Result<usize, BackupError> {
         let (salt, mut at, mut last) = (self.header()?.salt, 0, 0);
         while at < frames.len() {
-            if self.content.closed && frames[at..] == Appendix::default().encode() {
-                break;
-            }
             let frame = Frame::read(&frames[at..], salt);
             let frame = frame.map_err(|_| self.invalid("a frame is corrupt"))?;
             for record in frame.records() {

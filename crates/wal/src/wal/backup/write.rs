@@ -1,7 +1,6 @@
 //! Produces the bytes of a backup on request, by walking one group after the other. The caller
 //! provides the time. Knows no file.
 
-use super::Appendix;
 use crate::limits;
 use crate::wal::segment::{self, FileKind, HEADER_BYTES};
 use crate::wal::snapshot::chunk;
@@ -229,12 +228,9 @@ impl BackupStream {
         self.chunk.bytes.shrink_to(2 * limits::SNAPSHOT_FRAME_BYTES);
     }
 
-    /// Writes the last frame and an empty appendix, which make the output a valid file.
+    /// Writes the last frame. The tool that receives the stream adds the appendix.
     fn close(&mut self) {
         self.out.end_marker(self.offset + self.out.bytes as u64, GroupTime(0), self.salt);
-        let appendix = Appendix::default().encode();
-        self.out.open.extend_from_slice(&appendix);
-        self.out.bytes += appendix.len();
         self.finished = true;
     }
 
