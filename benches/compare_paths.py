@@ -30,7 +30,6 @@ from compare_report import Table
 from compare_servers import (
     FORWARD_OFFSET,
     OURS,
-    OURS_BASELINE,
     STANDALONE_OFFSET,
     Server,
 )
@@ -201,8 +200,7 @@ def count_events(
     allocation_event: Callable[[str], str | None],
 ) -> None:
     """Counts system calls, and the allocations of a server whose name has an event for them."""
-    # Tracing slows an earlier release so much that it may drop connections.
-    if system_calls and target.name != OURS_BASELINE:
+    if system_calls:
         count(report.system_calls, row, target, load, system_calls)
         count(report.allocations, row, target, load, allocation_event(target.name))
 

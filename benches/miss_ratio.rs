@@ -5,8 +5,9 @@ mod common;
 
 use cluster::slot::Group;
 use common::{Cell, EPOCH, Options, Report, Table};
-use crabcache_common::insight::{self, Collector, Insight, SCALES, Tally};
+use crabcache_common::insight::{self, Collector, Insight, Tally};
 use crabcache_engine::engine::{Change, Engine, EngineOptions, Key, Listener, Policy, Store};
+use crabcache_engine::limits::insight::SCALES;
 use crabcache_protocol::command::{Time, Value};
 use crabcache_tools::cli::bench::Trace;
 use std::collections::HashSet;

@@ -8,7 +8,7 @@ use crabcache_protocol::command::reply::errors::NO_DATABASE;
 use crabcache_protocol::command::spec::{self, CommandId, Spec};
 use crabcache_protocol::command::{Args, Command, KeysOp, SpaceOp};
 
-/// The error for a pinned database while the cluster has a node that does not know them.
+/// The error for a pinned database in a stored cluster that has not created them yet.
 pub const NOT_UPGRADED: &str =
     "ERR databases other than 0 are available once all nodes are upgraded";
 /// The error for SELECT of another database inside a transaction or script.

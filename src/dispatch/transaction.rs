@@ -255,7 +255,7 @@ impl Dispatch<'_> {
                     if self.resolve_databases(&mut command).is_ok() {
                         let sizes = args.iter().map(|arg| (arg.len() + ARG_OVERHEAD_BYTES) as u64);
                         let adds = spec.flags.contains(Flag::DenyOom);
-                        needs.add_storing(&command, if adds { sizes.sum() } else { 0 });
+                        needs.add(&command, if adds { sizes.sum() } else { 0 });
                     }
                 }
                 (Action::Session(SessionOp::Run(op)), Some(worker)) => {

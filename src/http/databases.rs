@@ -2,9 +2,10 @@
 
 use super::families::Families;
 use cluster::database::Database;
-use crabcache_common::insight::{Counts, SCALES, Totals};
+use crabcache_common::insight::{Counts, Totals};
 use crabcache_common::metrics::{Failure, Outcomes, Reading};
 use crabcache_engine::engine::StoreStats;
+use crabcache_engine::limits::insight::SCALES;
 use prometheus::proto::MetricType;
 
 type Number<T> = fn(&T) -> u64;

@@ -243,7 +243,7 @@ impl Connection {
         let reply = self.call(&[b"STANDBY", b"STATE", version.as_bytes(), tag.as_bytes()]).await;
         let reply = reply.map_err(|error| match error {
             LinkError::Refused(at, text) if text.starts_with("unknown command") => {
-                LinkError::Refused(at, "it is not a CrabCache release with standby clusters".into())
+                LinkError::Refused(at, "it is not a CrabCache cluster".into())
             }
             error => error,
         })?;

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use testkit::import::{Connection, Run, migrate, noise};
+use testkit::import::{Run, migrate, noise};
 use testkit::nodes::Nodes;
 use testkit::replies::Reply;
 use testkit::{Node, Running, binary, crabcache, dataset};

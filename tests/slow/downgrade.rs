@@ -8,7 +8,7 @@ mod after_upgrade {
     use std::fs;
     use std::path::{Path, PathBuf};
     use std::process::Command;
-    use testkit::import::{Connection, run, start_node};
+    use testkit::import::{Connection, Run, start_node};
     use testkit::nodes::{Nodes, check_answered};
     use testkit::replies::Reply;
     use testkit::{Node, binary, dataset, eventually, require_some, variable};
@@ -87,7 +87,8 @@ mod after_upgrade {
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 
         let (target, address, _) = start_node(&[]);
-        run(&format!("import {} --users --address {address}", file.display())).expect(0, &[]);
+        let file = file.display().to_string();
+        Run::of(&["import", &file, "--users", "--address", &address]).expect(0, &[]);
         dataset::verify(&mut target.connect(), DATABASES, KEYS);
     }
 

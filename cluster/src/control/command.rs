@@ -133,7 +133,7 @@ impl ControlCommand {
 
     /// The command that replaces the settings, in the oldest form that can hold them.
     pub fn settings(settings: Settings, at: Option<u64>) -> Self {
-        let (extended, settings) = (settings.extended, Settings { reserved: 1, ..settings });
+        let extended = settings.extended;
         match settings.are_extended() {
             true => ControlCommand::SettingsExtended(settings, extended, at),
             false => ControlCommand::Settings { settings, at },

@@ -67,7 +67,7 @@ impl ControlState {
         let target = self.check_target(target)?;
         for group in Database::pinned().filter_map(Database::group) {
             let mut target = target.clone();
-            // Otherwise older nodes may be applying this too, and they use the whole target.
+            // Otherwise the entry may be a stored one, which must replay with the whole target.
             if !self.settings.synchronous().is_empty() {
                 target.truncate(self.settings.factor_of(group.database()));
             }

@@ -37,7 +37,7 @@ pub fn place(
 
 impl ControlState {
     /// Like [`place`], but if all nodes have a zone, keeping each group in two zones ranks above
-    /// equal shares. That waits for the protocol, since all nodes must form a cluster alike.
+    /// equal shares. That depends on the protocol, so that a stored log replays alike.
     pub fn place(&self, current: &[Vec<NodeId>], nodes: &[Candidate]) -> Vec<Vec<NodeId>> {
         let mut map = Map::new(current, nodes, &self.settings);
         map.spans_zones = self.protocol >= RECOVERY_PROTOCOL

@@ -62,7 +62,7 @@ pub struct Settings {
     pub replication: Replication,
     /// Desired replicas of each group, including the primary; at most one per node.
     pub factor: u8,
-    /// Part of the stored format. Older nodes require 1 to `factor`.
+    /// Unused, but part of the stored format.
     pub reserved: u8,
     /// How long a lease granted to a primary lasts, by the grantor's clock.
     pub lease_ms: u32,

@@ -60,8 +60,7 @@ pub struct HeartbeatAck {
     pub applied_index: u64,
 }
 
-/// The sender's wall time, sent every few seconds, since expiry depends on it. Nodes
-/// that do not know this message ignore it.
+/// The sender's wall time, sent every few seconds, since expiry depends on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WallClock {
     /// The sender.

@@ -110,7 +110,7 @@ pub enum Message<'a> {
     },
     /// Follows records that a client or a handover waits for, so that their `Ack` is not delayed.
     AckRequest,
-    /// A node's report about its own faults. Nodes that do not know this message ignore it.
+    /// A node's report about its own faults.
     Impairment(Member, Impairment),
     /// All in-sync replicas have these records, so the receiver need not keep them for a failover.
     Replicated(Vec<Acked>),

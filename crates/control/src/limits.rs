@@ -129,8 +129,6 @@ pub const RECOVERY_MS_MAX: u64 = 5000;
 pub const RECOVERY_READS_MAX: u32 = 50;
 
 const _: () = assert!(3 * RAFT_HEARTBEAT_MS / 2 < RAFT_LEASE_MS);
-const _: () =
-    assert!(3 * RAFT_HEARTBEAT_MS < 500, "nodes of 0.1 follow a leader silent for so long");
 const _: () = assert!(RAFT_LEASE_MS < RAFT_UNLED_MS && RAFT_UNLED_MS < RAFT_SILENCE_MS);
 const _: () = assert!(CONTROL_CALL_MS_MAX < RAFT_CALL_MS_MAX);
 const _: () = assert!(RAFT_SNAPSHOT_CHUNK_BYTES < CONTROL_MESSAGE_BYTES_MAX as u64);

@@ -498,10 +498,8 @@ impl Nodes {
     /// Whether a node says that every group has its primary and its copies, and nothing moves.
     pub fn is_well(&self, number: u16) -> bool {
         self.status(number).is_some_and(|status| {
-            let is_zero = |name: &str| {
-                // A cluster that an early release has stored may have no pinned groups yet.
-                status["groups"][name] == 0 && status["pinned_groups"][name].as_u64() <= Some(0)
-            };
+            let is_zero =
+                |name: &str| status["groups"][name] == 0 && status["pinned_groups"][name] == 0;
             status["cluster"].is_string()
                 && status["lease"] == true
                 && ["without_primary", "under_replicated", "moving"].into_iter().all(is_zero)

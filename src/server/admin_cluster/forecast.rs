@@ -5,7 +5,8 @@ use super::memory::{NodeMemory, emptied_node};
 use cluster::control::ControlState;
 use cluster::database::Database;
 use cluster::node::NodeId;
-use crabcache_common::insight::{Curve, SCALES};
+use crabcache_common::insight::Curve;
+use crabcache_engine::limits::insight::SCALES;
 use std::collections::BTreeMap;
 
 /// A clause to append to the description of a request. `None` if the request empties no node, or

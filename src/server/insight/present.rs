@@ -8,10 +8,9 @@ use crabcache_common::insight::document::{
     CurvePoint, DatabaseSection, Document, HitCurve, KeyUsage, MissingNode, MissingReason,
     PrefixUsage, Usage,
 };
-use crabcache_common::insight::{
-    Counts, Curve, DatabaseReport, Example, LargeKey, Report, SCALES, Tally,
-};
+use crabcache_common::insight::{Counts, Curve, DatabaseReport, Example, LargeKey, Report, Tally};
 use crabcache_engine::limits::insight::EXAMPLE_REVEALED_BYTES_MAX;
+use crabcache_engine::limits::insight::SCALES;
 
 const NO_CURVE: &str = "No estimate for other sizes: it needs a memory limit of at least 2 MiB \
                         and the policy allkeys-tinylfu, allkeys-lfu or allkeys-lru.";

@@ -45,7 +45,7 @@ impl Wait<'_> {
                 })
             }
             SeveralOp::Streams(op) => {
-                let (read, claim) = ReadOp::parse_with_claim(op.args, op.by_group).ok()?;
+                let (read, claim) = ReadOp::parse(op.args, op.by_group).ok()?;
                 let len = read.keys.len();
                 let is_end = |i: &usize| read.ids.get(*i) == b"$";
                 let ends =

@@ -1,4 +1,4 @@
-//! Tests of one node that take much CPU time, because they fill its memory or disk, or keep it busy.
+//! Tests of one node that take much CPU time: they fill its memory or disk, or keep it busy.
 
 mod answers;
 mod atomicity;

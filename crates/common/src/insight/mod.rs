@@ -18,7 +18,6 @@ mod walk;
 mod tests;
 
 pub use collector::Collector;
-pub use crabcache_engine::limits::insight::SCALES;
 pub use curve::{Advice, Curve, Tally};
 pub use other_memory::OtherMemory;
 pub use report::{Counts, DatabaseReport, Example, LargeKey, PrefixRow, Report};
@@ -66,7 +65,8 @@ struct DatabaseState {
 pub struct Totals {
     /// The number of the database.
     pub database: u8,
-    /// Misses at each of [`SCALES`]; `None` if the database has no curve.
+    /// Misses at each of [`SCALES`](crabcache_engine::limits::insight::SCALES); `None` if the
+    /// database has no curve.
     pub estimated_misses: Option<[u64; SIZES]>,
     /// Events that the simulation has lost.
     pub dropped_events: u64,

@@ -1,9 +1,10 @@
 //! Tests the collector on real engines with a simulated clock.
 
-use super::{Advice, Collector, Counts, Curve, Insight, Report, SCALES, Tally};
+use super::{Advice, Collector, Counts, Curve, Insight, Report, Tally};
 use cluster::record::Epoch;
 use cluster::slot::Group;
 use crabcache_engine::engine::{Engine, EngineOptions, Key, Policy, Store};
+use crabcache_engine::limits::insight::SCALES;
 use crabcache_protocol::command::{Time, Value};
 
 const MIB: u64 = 1 << 20;

@@ -217,15 +217,6 @@ impl Engine {
         }
     }
 
-    /// Receives a part of a copy, on a machine that does not know the time: see
-    /// [`Engine::copy_at`].
-    ///
-    /// # Errors
-    /// Why it was not.
-    pub fn copy(&self, group: Group, payload: &Bytes) -> Result<(), FollowError> {
-        self.copy_at(group, payload, Time(0))
-    }
-
     /// Receives a part of a copy. `now` is the time of this machine.
     ///
     /// # Errors

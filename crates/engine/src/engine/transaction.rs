@@ -74,13 +74,8 @@ impl<'c> Requirements<'c> {
         Requirements { database, ..Requirements::default() }
     }
 
-    /// Adds those of a command.
-    pub fn add(&mut self, command: &Command<'c>) {
-        self.add_storing(command, 0);
-    }
-
     /// Adds those of a command that stores `arg_bytes` of arguments.
-    pub fn add_storing(&mut self, command: &Command<'c>, arg_bytes: u64) {
+    pub fn add(&mut self, command: &Command<'c>, arg_bytes: u64) {
         self.commands.push((*command, arg_bytes));
         self.added_bytes += arg_bytes;
         match command {

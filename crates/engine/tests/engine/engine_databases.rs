@@ -3,7 +3,7 @@
 use crate::engine_ops::{run, run_by, words};
 use cluster::database::Database;
 use crabcache_engine::engine::{
-    Access, Duty, Engine, EngineOptions, Growth, Policy, Reach, StoreStats, When,
+    Access, Collect, Duty, Engine, EngineOptions, Growth, Policy, Reach, StoreStats, When,
 };
 use crabcache_protocol::command::reply::Reply;
 use crabcache_protocol::command::{Time, Value};
@@ -263,25 +263,10 @@ fn a_locked_shard_holds_up_only_the_records_that_share_a_frame_with_it() {
             commands.iter().for_each(|command| fill(&engine, 0, command, (1, 1)));
             fill(&engine, 1, "set k *", (1, 1));
             let (guard, mut pieces) = (engine.lock(held), Vec::new());
-            assert_eq!(
-                engine.collect_log(
-                    crabcache_engine::engine::Collect::Waiting,
-                    &mut Vec::new(),
-                    &mut pieces
-                ),
-                [held]
-            );
+            assert_eq!(engine.collect_log(Collect::Waiting, &mut Vec::new(), &mut pieces), [held]);
             assert_eq!(pieces.len(), ready);
             drop(guard);
-            assert!(
-                engine
-                    .collect_log(
-                        crabcache_engine::engine::Collect::Waiting,
-                        &mut Vec::new(),
-                        &mut pieces
-                    )
-                    .is_empty()
-            );
+            assert!(engine.collect_log(Collect::Waiting, &mut Vec::new(), &mut pieces).is_empty());
             assert!(!engine.log_waits());
         }
     }
@@ -297,7 +282,7 @@ fn a_locked_database_holds_up_neither_eviction_nor_the_log_of_the_others() {
         [held, other].into_iter().for_each(|number| fill(&engine, number, "set k *", (1, 1)));
         let _guards: Vec<_> = engine.shards_of(db(held)).map(|shard| engine.lock(shard)).collect();
         let mut pieces = Vec::new();
-        engine.take_ready_log(&mut Vec::new(), &mut pieces);
+        engine.collect_log(Collect::Waiting, &mut Vec::new(), &mut pieces);
         engine.rebalance();
         let marks = pieces.iter().flat_map(|piece| piece.marks());
         assert!(marks.map(|mark| mark.group.database()).all(|database| database == db(other)));

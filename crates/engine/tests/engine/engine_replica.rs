@@ -178,7 +178,7 @@ proptest! {
             loop {
                 let step = pair.primary.walk_step(walk, Time(pair.now), &mut chunk);
                 let payload = Bytes::from(chunk.parts().concat());
-                pair.replica.copy(group, &payload).expect("a good part");
+                pair.replica.copy_at(group, &payload, Time(0)).expect("a good part");
                 chunk.clear();
                 if let WalkStep::End { epoch, seq, time } = step {
                     pair.replica.end_copy(group, epoch, seq, time);
@@ -317,7 +317,7 @@ fn a_bound_is_no_reason_to_leave_a_large_value_out_of_a_copy() {
     while pair.primary.walk_step(walk, Time(START_MS), &mut chunk) == WalkStep::More {}
     replica.begin_copy(group());
     let payload = Bytes::from(chunk.parts().concat());
-    assert_eq!(replica.copy(group(), &payload), Ok(()));
+    assert_eq!(replica.copy_at(group(), &payload, Time(0)), Ok(()));
     replica.end_copy(group(), Epoch(1), Seq(4), pair.primary.log_position(group()).2);
     let digest = |engine: &Engine| {
         engine.digest(group(), Time(START_MS), &Digester::new(1)).map(|(_, digest)| digest)
@@ -523,7 +523,7 @@ fn a_large_collection_is_copied_however_much_else_changes() {
         let step = pair.primary.walk_step(walk, Time(START_MS), &mut chunk);
         let payload = Bytes::from(chunk.parts().concat());
         sent += payload.len();
-        assert_eq!(pair.replica.copy(group(), &payload), Ok(()));
+        assert_eq!(pair.replica.copy_at(group(), &payload, Time(0)), Ok(()));
         chunk.clear();
         match step {
             WalkStep::End { epoch, seq, time } => break (epoch, seq, time),

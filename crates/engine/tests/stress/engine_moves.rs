@@ -30,7 +30,7 @@ fn copy(from: &Engine, to: &Engine, group: Group) {
     from.end_walk(walk);
     to.begin_copy(group);
     let payload = Bytes::from(chunk.parts().concat());
-    assert_eq!(to.copy(group, &payload), Ok(()));
+    assert_eq!(to.copy_at(group, &payload, Time(0)), Ok(()));
     let (epoch, seq, time) = position;
     to.end_copy(group, epoch, seq, time);
 }

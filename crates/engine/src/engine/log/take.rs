@@ -34,15 +34,9 @@ impl Engine {
         self.take_log_with(|shard| Some(self.lock(shard)), spare, pieces);
     }
 
-    /// Like [`Engine::take_log`], but leaves out a shard that a long command holds, so that a
-    /// busy script does not delay the log and the replicas of the others. Its records stay, and
-    /// [`Engine::log_waits`] reports them.
-    pub fn take_ready_log(&self, spare: &mut Vec<LogPiece>, pieces: &mut Vec<LogPiece>) {
-        self.take_log_with(|shard| self.try_lock_in_turn(shard), spare, pieces);
-    }
-
-    /// Like [`Engine::take_ready_log`], but combines the small pieces of several shards, and
-    /// returns the held shards that it had to leave out.
+    /// Like [`Engine::take_log`], but combines the small pieces of several shards. It leaves out
+    /// and returns the shards that a long command holds, so that a busy script does not delay the
+    /// log and the replicas of the others. [`Engine::log_waits`] reports their records.
     pub fn collect_log(
         &self,
         mode: Collect,

@@ -177,7 +177,7 @@ fn returned_by_several(op: &SeveralOp<'_>) -> Returned {
 /// What XREADGROUP returns. A stream that it names several times counts whole each time, as it does
 /// for the limit on repeated values.
 fn returned_to_group(args: Args<'_>) -> Returned {
-    let Ok((op, _)) = ReadOp::parse_with_claim(args, true) else { return Returned::Nothing };
+    let Ok((op, _)) = ReadOp::parse(args, true) else { return Returned::Nothing };
     match op.keys.len() > 2 && op.keys.iter().collect::<HashSet<_>>().len() < op.keys.len() {
         true => Returned::Elements(ANY),
         false => Returned::Taken(if op.count == 0 { ANY } else { op.count }),
@@ -188,7 +188,7 @@ fn returned_to_group(args: Args<'_>) -> Returned {
 /// commands, and if the consumer group does not exist yet.
 pub(super) fn deliverable(command: &Command<'_>, name: &[u8], stream: &Stream) -> Option<u64> {
     let Command::Keys(KeysOp::Typed(_, SeveralOp::Streams(read))) = command else { return None };
-    let (op, claim) = ReadOp::parse_with_claim(read.args, true).ok()?;
+    let (op, claim) = ReadOp::parse(read.args, true).ok()?;
     let (group_name, consumer) = op.group?;
     let group = stream.group(group_name)?;
     let (_, id) = op.keys.iter().zip(op.ids.iter()).find(|(key, _)| *key == name)?;

@@ -187,7 +187,7 @@ pub(in crate::command) fn xreadgroup(call: Call<'_>) -> Parsed<'_> {
 }
 
 fn read(call: Call<'_>, by_group: bool) -> Parsed<'_> {
-    let op = ReadOp::parse(call.args, by_group)?;
+    let (op, _) = ReadOp::parse(call.args, by_group)?;
     let names = Names { first: None, words: op.keys };
     on_several(
         names,
@@ -366,27 +366,11 @@ impl TrimWords {
 }
 
 impl<'a> AddOp<'a> {
-    /// Parses all arguments.
+    /// Parses all arguments, including KEEPREF, DELREF or ACKED, and IDMP or IDMPAUTO.
     ///
     /// # Errors
     /// Redis's text.
-    pub fn parse(args: Args<'a>) -> Result<AddOp<'a>, Refused> {
-        AddOp::parse_with_references(args).map(|(op, _)| op)
-    }
-
-    /// Like [`AddOp::parse`], and also returns KEEPREF, DELREF or ACKED.
-    ///
-    /// # Errors
-    /// Redis's text.
-    pub fn parse_with_references(args: Args<'a>) -> Result<(AddOp<'a>, References), Refused> {
-        AddOp::parse_with_options(args).map(|(op, references, _)| (op, references))
-    }
-
-    /// Like [`AddOp::parse_with_references`], and also returns IDMP or IDMPAUTO.
-    ///
-    /// # Errors
-    /// Redis's text.
-    pub fn parse_with_options(
+    pub fn parse(
         args: Args<'a>,
     ) -> Result<(AddOp<'a>, References, Option<ProducerOption<'a>>), Refused> {
         let (mut trim, mut creates, mut producer, mut i) = (TrimWords::default(), true, None, 2);
@@ -425,19 +409,11 @@ impl<'a> AddOp<'a> {
 }
 
 impl TrimOp {
-    /// Parses the arguments of XTRIM.
+    /// Parses the arguments of XTRIM, including KEEPREF, DELREF or ACKED.
     ///
     /// # Errors
     /// Redis's text.
-    pub fn parse(args: Args<'_>) -> Result<TrimOp, Refused> {
-        TrimOp::parse_with_references(args).map(|(op, _)| op)
-    }
-
-    /// Like [`TrimOp::parse`], and also returns KEEPREF, DELREF or ACKED.
-    ///
-    /// # Errors
-    /// Redis's text.
-    pub fn parse_with_references(args: Args<'_>) -> Result<(TrimOp, References), Refused> {
+    pub fn parse(args: Args<'_>) -> Result<(TrimOp, References), Refused> {
         let (mut trim, mut i) = (TrimWords::default(), 2);
         while i < args.len() {
             i = trim.take(args, i)?.ok_or(errors::SYNTAX)?;

@@ -1,5 +1,5 @@
 //! Finds out whether the target has kept the idempotent producers of streams. RESTORE succeeds
-//! without them on older servers, and on a CrabCache whose upgrade is not finished.
+//! without them on Valkey and older Redis.
 
 use super::MigrateError;
 use super::loader::Writer;

@@ -123,7 +123,7 @@ fn get<'t>(at: &'t mut Target<'_>) -> Result<Option<&'t Stream>, Refusal> {
 }
 
 fn add(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
-    match AddOp::parse_with_options(args)? {
+    match AddOp::parse(args)? {
         (op, references, None) => append(at, (&op, references), |_, _| {}, out),
         (op, references, Some(option)) => producers::add(at, (&op, references), option, out),
     }

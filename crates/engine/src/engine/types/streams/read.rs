@@ -37,7 +37,7 @@ pub(in crate::engine::types) fn read(
     out: &mut dyn ReplyWriter,
 ) -> Done {
     let ignores_others = op.is_again && !op.by_group;
-    let done = ReadOp::parse_with_claim(op.args, op.by_group)
+    let done = ReadOp::parse(op.args, op.by_group)
         .map_err(Failure::Text)
         .and_then(|(op, claim)| read_all(locked, (&op, claim), ignores_others, out));
     finish(done, out)

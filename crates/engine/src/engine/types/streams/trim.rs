@@ -12,7 +12,7 @@ use values::{Edits, Kind};
 const TRIM_BLOCKS_MAX: u64 = 100;
 
 pub(super) fn trim(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
-    let (op, references) = TrimOp::parse_with_references(args)?;
+    let (op, references) = TrimOp::parse(args)?;
     out.integer(trim_to(at, &op, references)? as i64);
     Ok(())
 }

@@ -29,22 +29,11 @@ pub struct ReadOp<'a> {
 }
 
 impl<'a> ReadOp<'a> {
-    /// Parses all arguments.
+    /// Parses all arguments, including the minimum idle time of CLAIM, in milliseconds.
     ///
     /// # Errors
     /// Redis's text.
-    pub fn parse(args: Args<'a>, by_group: bool) -> Result<ReadOp<'a>, Refused> {
-        ReadOp::parse_with_claim(args, by_group).map(|(op, _)| op)
-    }
-
-    /// Like [`ReadOp::parse`], and also returns the minimum idle time of CLAIM, in milliseconds.
-    ///
-    /// # Errors
-    /// Redis's text.
-    pub fn parse_with_claim(
-        args: Args<'a>,
-        by_group: bool,
-    ) -> Result<(ReadOp<'a>, Option<u64>), Refused> {
+    pub fn parse(args: Args<'a>, by_group: bool) -> Result<(ReadOp<'a>, Option<u64>), Refused> {
         let none = args.from(args.len());
         let mut op = ReadOp {
             count: 0,
