@@ -425,7 +425,10 @@ impl Standby {
         let Some(connection) = open.as_mut().filter(|_| !self.peer.is_supported()) else { return };
         match connection.summary().await.map(drop) {
             checked @ (Ok(()) | Err(LinkError::TooOld(_))) => {
-                *self.peer.release.lock() = Some(checked);
+                let before = self.peer.release.lock().replace(checked.clone());
+                if let (None, Err(error)) = (before, checked) {
+                    tracing::warn!(%error, "the standby receives no writes");
+                }
             }
             // The reply may still arrive.
             Err(_) => *open = None,

@@ -18,7 +18,8 @@ const KEYS: u32 = 500;
 const CURRENT: u16 = PROTOCOLS.max;
 const NEXT: u16 = CURRENT + 1;
 const TOO_OLD: u16 = OLDEST_PEER_PROTOCOL - 1;
-const WAYS_TO_UPGRADE: &str = "Either upgrade all nodes to 0.1.2 first, one at a time, or stop all";
+const WAYS_TO_UPGRADE: &str =
+    "to 0.1.2 first, one at a time and beginning with this one, or stop all";
 
 /// A cluster of which each node has its version.
 struct World {

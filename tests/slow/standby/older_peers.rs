@@ -54,6 +54,7 @@ fn active_cluster_that_is_too_old_is_not_followed_until_its_upgrade() {
     eventually("the refusal in the status", || {
         pair.regions[WEST].status()["error"].as_str().is_some_and(|it| it.contains(UPGRADE))
     });
+    eventually("the refusal in the log", || pair.regions[WEST].nodes.said(1).contains(UPGRADE));
     for line in [STATUS_WEST, DISCARD_WEST, "crabcache standby switchover -a west:7001"] {
         pair.refuses(line, UPGRADE);
     }

@@ -66,8 +66,9 @@ fn check(own: Protocols, node: NodeId, other: Protocols) -> Result<(), String> {
     }
     let (node, version, current) = (node.number(), other.max, env!("CARGO_PKG_VERSION"));
     Err(format!(
-        "node {node} runs a release before {OLDEST_PEER_RELEASE} (message version {version}), \
-         which cannot run beside {current}. Either upgrade all nodes to {OLDEST_PEER_RELEASE} \
-         first, one at a time, or stop all nodes and then start them with {current}"
+        "node {node} runs a release before {OLDEST_PEER_RELEASE} (protocol {version}), which \
+         cannot run beside {current}. Either upgrade all nodes to {OLDEST_PEER_RELEASE} first, one \
+         at a time and beginning with this one, or stop all nodes and then start them with \
+         {current}"
     ))
 }
