@@ -27,9 +27,10 @@ COPY --from=build --chown=65532:65532 /data /data
 COPY --from=build --chown=65532:65532 /pki /pki
 # An empty directory for the temporary files of `export`, `import` and `restore`.
 COPY --from=build --chown=65532:65532 /data /tmp
-# Makes the node warn about ports that are left on loopback. The image changes no setting, since a
-# variable would override the user's configuration file.
+# Makes /data the default directory, and the node warn about ports that are left on loopback. The
+# image changes no setting, since a variable would override the user's configuration file.
 ENV CRABCACHE_IN_CONTAINER=1
+VOLUME /data
 USER 65532:65532
 EXPOSE 7001 7201 7401 26379 9090 7101/udp 7301/udp
 STOPSIGNAL SIGTERM

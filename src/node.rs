@@ -7,6 +7,7 @@ mod certificates;
 mod cluster;
 mod compaction;
 mod copies;
+mod data_dir;
 mod elastic;
 mod error;
 mod feed;
@@ -135,6 +136,7 @@ pub fn run_with(
     prepared: impl FnOnce(&Arc<Shared>, &[SocketAddr]),
 ) -> Result<(), NodeError> {
     let Environment { files, clustered, protocols } = environment;
+    let claim = data_dir::choose(&mut config)?;
     let copy = modes::restore(&mut config)?;
     let workers = config.server.worker_count();
     let budget = files::divide(&mut config, clustered, workers)?;
@@ -157,7 +159,7 @@ pub fn run_with(
     let _traces = shared.tracer.start(&config.trace, node, address)?;
     let ready = Arc::new(AtomicBool::new(false));
     prepared(&shared, &addresses);
-    let storage = Storage::open(&config, files)?.map(Arc::new);
+    let storage = Storage::open(&config, files, claim)?.map(Arc::new);
     storage.as_ref().map_or(Ok(()), |it| load_definitions(&config, &shared, it))?;
     // Serve nothing before it is known which groups belong to this node.
     shared.status.set_loading(storage.is_some() || membership.is_some());

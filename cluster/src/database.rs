@@ -159,6 +159,9 @@ impl DatabaseSet {
     /// All databases.
     pub const ALL: DatabaseSet = DatabaseSet((2 << PINNED_DATABASES) - 1);
 
+    /// Databases 1 to 16.
+    pub const PINNED: DatabaseSet = DatabaseSet(DatabaseSet::ALL.0 - 1);
+
     /// Whether the set has this database.
     #[inline]
     pub fn contains(self, database: Database) -> bool {

@@ -13,7 +13,7 @@ pub enum Grounds {
         /// Whether the group has a current primary that holds its data.
         primary_holds: bool,
     },
-    /// The copy is on a node that is down, and the group would restart empty once
+    /// The copy is on a node that is down, and the group would restart empty because
     /// `lost_group_after` has passed.
     Unreachable {
         /// Whether the group belongs to database 0, and that is asynchronous.

@@ -102,7 +102,8 @@ class Cluster:
 
 def single(folder, port, group=None, **settings):
     """A node without a cluster. Its metrics are at port + 1."""
-    settings = {"server.port": port, "http.port": port + 1, "server.workers": 1, **settings}
+    settings = {"server.port": port, "http.port": port + 1, "server.workers": 1,
+                "data.dir": "", "wal.policy": "none", **settings}
     sets = [word for key, value in settings.items() for word in ("--set", f"{key}={value}")]
     enter = (lambda: (group / "cgroup.procs").write_text(str(os.getpid()))) if group else None
     node = run(PROGRAM, *sets, cwd=folder, preexec_fn=enter)

@@ -53,7 +53,7 @@ def running_node(binary: Path) -> Iterator[str]:
     """Runs an empty node, and yields the path of its Unix socket."""
     with tempfile.TemporaryDirectory() as directory:
         socket = f"{directory}/socket"
-        settings = (f"server.unix_socket={socket}", "server.port=0", "http.port=0", "log.level=error")
+        settings = (f"server.unix_socket={socket}", "server.port=0", "http.port=0", "data.dir=", "log.level=error")
         ping = [str(binary), "cli", "-s", socket, "PING"]
         with subprocess.Popen([binary, "server", *(f"--set={it}" for it in settings)], env={}) as node:
             try:

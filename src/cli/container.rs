@@ -25,10 +25,4 @@ pub(super) fn explain_defaults(config: &Config) {
             "to publish the dashboard and metrics, run with -e CRABCACHE_HTTP__BIND=0.0.0.0"
         );
     }
-    if !config.given.has("data.dir") {
-        tracing::info!(
-            "data is in memory only: to keep it, run with -v VOLUME:/data \
-             -e CRABCACHE_DATA__DIR=/data -e CRABCACHE_WAL__POLICY=async"
-        );
-    }
 }

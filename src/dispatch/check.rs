@@ -169,7 +169,7 @@ impl Dispatch<'_> {
         let Request { spec, action } = match parse::parse(args, self.now, chance) {
             Ok(request) => request,
             // The decoder skips a command, leaving no arguments, if there is no memory for a value.
-            Err(_) if args.is_empty() => return refused(None, errors::OUT_OF_MEMORY),
+            Err(_) if args.is_empty() => return refused(None, self.engine.out_of_memory()),
             Err(refusal) => return refused(refusal.spec, refusal.text),
         };
         let _checked = Checked(());

@@ -29,7 +29,7 @@ pub struct ReplyCondition {
 
 #[derive(Debug, Default)]
 struct Waits {
-    /// Records that are not on disk yet.
+    /// Records that the log has not stored yet.
     records: Vec<(Group, Seq)>,
     /// Records that are not committed yet.
     commits: Vec<CommitWait>,
@@ -39,12 +39,44 @@ struct Waits {
     indexes: Vec<IndexRemoval>,
 }
 
+/// Which replies wait for the log, besides those of synchronous groups.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Logged {
+    /// There is no log, or a replica takes over when the process is killed.
+    Nothing,
+    /// A single node under `wal.policy = async`.
+    Writes,
+    /// `wal.policy = sync`.
+    Everything,
+}
+
+impl Logged {
+    #[inline]
+    pub(super) fn of(node: &NodeContext, is_clustered: bool) -> Logged {
+        match node.log.as_deref() {
+            Some(log) if log.is_gating() => Logged::Everything,
+            Some(log) if !is_clustered && log.holds_replies() => Logged::Writes,
+            _ => Logged::Nothing,
+        }
+    }
+
+    #[inline]
+    fn includes(self, writes: bool) -> bool {
+        self != Logged::Nothing && (writes || self == Logged::Everything)
+    }
+}
+
 impl Waits {
     fn poll(&mut self, node: &NodeContext) -> ReplyState {
-        let log = node.log.as_deref().filter(|log| log.is_gating());
-        self.records.retain(|&(group, seq)| log.is_some_and(|log| !log.is_durable(group, seq)));
+        let log = node.log.as_deref().filter(|log| log.holds_replies());
+        self.records.retain(|&(group, seq)| log.is_some_and(|log| !log.is_stored(group, seq)));
         let is_lost = |log: &Log, &(group, seq): &_| log.is_offline() || log.is_gone(group, seq);
         if log.is_some_and(|log| self.records.iter().any(|record| is_lost(log, record))) {
+            return ReplyState::Lost;
+        }
+        // Under `sync` a reply waits for as long as the disk takes.
+        let is_failing = log.is_some_and(|log| log.is_failing() && !log.is_gating());
+        if is_failing && !self.records.is_empty() && self.is_late() {
             return ReplyState::Lost;
         }
         while let Some(wait) = self.commits.last() {
@@ -140,7 +172,7 @@ impl Dispatch<'_> {
         if self.is_sampled {
             self.add_to_sample(group);
         }
-        if self.log.is_some() || self.is_sync(group) {
+        if self.logged.includes(writes) || self.is_sync(group) {
             self.depend_on(group, seq(), writes);
         }
     }
@@ -153,7 +185,8 @@ impl Dispatch<'_> {
     /// Makes the replies wait for a record. Reads wait too, because they may have seen it.
     #[inline(never)]
     fn depend_on(&mut self, group: Group, seq: Seq, writes: bool) {
-        if self.log.is_some_and(|log| !log.is_durable(group, seq)) {
+        let log = self.node.log.as_deref();
+        if log.is_some_and(|log| !log.is_stored(group, seq) && log.holds_replies()) {
             self.condition.waits.get_or_insert_default().records.push((group, seq));
         }
         let Some(view) = self.view.filter(|_| self.is_sync(group)) else { return };
@@ -190,7 +223,7 @@ impl Dispatch<'_> {
     /// Whether [`Dispatch::touch_groups`] has anything to record.
     #[inline]
     pub(super) fn is_recording(&self, writes: bool) -> bool {
-        self.log.is_some()
+        self.logged.includes(writes)
             || self.view.is_some()
                 && (writes
                     || self.is_sampled

@@ -4,6 +4,7 @@
 use super::{ClusterView, Dispatch, Plan};
 use cluster::database::{Database, Numbering};
 use cluster::group_set::GroupSet;
+use cluster::slot::Group;
 use crabcache_protocol::command::reply::errors::NO_DATABASE;
 use crabcache_protocol::command::spec::{self, CommandId, Spec};
 use crabcache_protocol::command::{Args, Command, KeysOp, SpaceOp};
@@ -29,15 +30,23 @@ impl Dispatch<'_> {
                 op.database = numbering.real(op.database.number()).ok_or(NO_DATABASE)?;
                 self.check_together(op.database)
             }
-            Command::Space(SpaceOp::FlushAll { with_spread }) => {
-                *with_spread = numbering.shown(Database::SPREAD).is_some();
-                // Until all nodes are upgraded, there are no other databases to check or empty.
-                if self.view.is_some_and(|view| !view.has_databases()) {
-                    *command = Command::Space(SpaceOp::Flush);
-                }
+            Command::Space(op @ SpaceOp::FlushAll { .. }) => {
+                *op = self.flush_all();
                 Ok(())
             }
             _ => Ok(()),
+        }
+    }
+
+    /// What FLUSHALL does for this caller. Whoever clears the cache of a cluster does not mean the
+    /// queues in its other databases.
+    pub(super) fn flush_all(&self) -> SpaceOp<'static> {
+        let with_spread = self.caller.numbering.shown(Database::SPREAD).is_some();
+        // A forwarded FLUSHALL names no database, only the groups that it covers.
+        let is_forwarded_for_pinned = self.scope.is_some_and(|it| it.iter().any(Group::is_pinned));
+        match self.view.is_some() && !self.caller.database.is_pinned() && !is_forwarded_for_pinned {
+            true => SpaceOp::Flush,
+            false => SpaceOp::FlushAll { with_spread },
         }
     }
 

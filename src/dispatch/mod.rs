@@ -60,6 +60,7 @@ pub use caller::{Caller, Origin, Reports};
 pub(crate) use caller::{ClientSession, NoSession, SessionCommand};
 pub(crate) use check::{KeyRule, Plan, Refusal, Rules};
 pub(crate) use cluster::replication::ReplyState;
+use commit::Logged;
 pub use commit::ReplyCondition;
 pub use context::NodeContext;
 pub use databases::{DATABASE_IS_FIXED, NOT_UPGRADED};
@@ -98,7 +99,6 @@ use crabcache_common::clock;
 use crabcache_common::metrics::WorkerMetrics;
 use crabcache_engine::engine::Engine;
 use crabcache_protocol::command::Time;
-use crabcache_wal::wal::log::Log;
 use std::cell::Cell;
 
 /// What only a worker thread has. Other threads execute no scripts.
@@ -135,8 +135,8 @@ pub(crate) struct Dispatch<'a> {
     serves_led_groups: bool,
     /// The groups that commands on all keys cover; `None`: all that this node leads.
     scope: Option<&'a GroupSet>,
-    /// The log, if replies wait for it.
-    log: Option<&'a Log>,
+    /// Which replies wait for the log, besides those of synchronous groups.
+    logged: Logged,
     /// The databases whose replies wait for replicas.
     synchronous: DatabaseSet,
     /// Whether this batch is measured for the load of groups.
@@ -185,7 +185,7 @@ impl<'a> Dispatch<'a> {
             is_leased,
             serves_led_groups: is_leased && !caller.is_replica,
             scope: None,
-            log: node.log.as_deref().filter(|log| log.is_gating()),
+            logged: Logged::of(node, view.is_some()),
             synchronous: view.map(ClusterView::synchronous).unwrap_or_default(),
             is_sampled: view.is_some() && tally.sample.begin(began),
             lacks_replicas: Cell::new(false),

@@ -204,7 +204,7 @@ impl OwnWrites<'_> {
                 self.note_key(numbering.real(op.database.number()).unwrap_or(database), op.to);
             }
             Action::Data(Command::Keys(op)) => op.keys().for_each(|it| self.note_key(database, it)),
-            Action::Data(Command::Space(SpaceOp::FlushAll { .. })) => {
+            Action::Data(Command::Space(SpaceOp::FlushAll { .. })) if database.is_pinned() => {
                 self.note_flush(&GroupSet::of_all(numbering.databases()));
             }
             Action::Data(Command::Space(_)) => self.note_flush(&GroupSet::of(database)),

@@ -221,9 +221,12 @@ impl Dispatch<'_> {
         if queue.crosses_slots || watched.is_some_and(|watched| watched != slot) {
             return refused(self.cross_slot_error());
         }
-        let flush_all = SpaceOp::FlushAll { with_spread: true };
+        let leads_others = || match self.flush_all() {
+            op @ SpaceOp::FlushAll { .. } => self.leads_all(&op),
+            _ => true,
+        };
         match self.route_slot(needs_primary, slot) {
-            None if queue.flushes_all && !self.leads_all(&flush_all) => refused(NOT_IN_CLUSTER),
+            None if queue.flushes_all && !leads_others() => refused(NOT_IN_CLUSTER),
             elsewhere => elsewhere,
         }
     }

@@ -185,7 +185,7 @@ impl Dispatch<'_> {
         let (node, when) = (self.node, self.when(queue.writes));
         if queue.flushes_all {
             // Waits for handovers that have begun, since they would interrupt the flush.
-            let groups = self.local_groups(&SpaceOp::FlushAll { with_spread: true });
+            let groups = self.local_groups(&self.flush_all());
             self.engine.transact_on(groups.iter(), when, |_| ())?;
         }
         let needs = self.requirements(queue, when);

@@ -34,7 +34,8 @@ impl Exchange {
         };
         let Caller { database, numbering, .. } = command.caller;
         let within = self.visible_groups(command, spec.is_write());
-        let replies = match self.look().filter(|_| spec.name == "flushall") {
+        let replies = match self.look().filter(|_| spec.name == "flushall" && database.is_pinned())
+        {
             Some(view) => {
                 // The groups say which databases are meant; a node need not have the selected one.
                 let caller = Caller::remote(Origin::Client, command.version, false, false);

@@ -24,6 +24,8 @@ const TABLE: Commands = Commands {
 
 const FULL: StoreStats = StoreStats {
     items: 1_000,
+    state_items: 0,
+    state_bytes: 0,
     items_with_deadline: 10,
     deadline_sum_ms: 17_000_002_000_000,
     hits: 225,

@@ -327,14 +327,14 @@ impl Known {
         }
     }
 
-    /// Memory per slot group on this node, beside its pinned databases; everything if there is no
-    /// limit.
+    /// Memory per slot group on this node, beside its pinned databases and its state; everything if
+    /// there is no limit.
     fn room(&self) -> u64 {
         let share = self.shared.engine.share_bytes(Database::SPREAD);
         let (Some(view), Some(share)) = (self.shared.views.get(), share) else { return u64::MAX };
         let keeps = |config: &GroupConfig| config.nodes().any(|node| node == view.me());
         let count = view.state().groups().filter(|(_, config)| keeps(config)).count() as u64;
-        share / count.max(1)
+        share.saturating_sub(self.shared.engine.state_bytes()) / count.max(1)
     }
 
     /// The value of `room` that is reported to other nodes.

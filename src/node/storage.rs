@@ -5,6 +5,7 @@ mod damage;
 mod load;
 
 use super::NodeError;
+use super::data_dir::{Claim, REMEDIES};
 use super::history::DataHistory;
 use super::{incomplete, last_save};
 use crate::server::Server;
@@ -15,7 +16,6 @@ use cluster::record::frame::FrameWriter;
 use cluster::record::{Header, Kind, Salt};
 use cluster::slot::Group;
 use crabcache_common::clock;
-use crabcache_common::config::redis::unloaded_data_warning;
 use crabcache_common::config::{Config, OnError, WalPolicy};
 use crabcache_common::metrics::RecoveryFacts;
 use crabcache_engine::engine::Engine;
@@ -29,6 +29,7 @@ use crabcache_wal::wal::segment;
 use crabcache_wal::wal::snapshot;
 use crabcache_wal::wal::snapshotter::{Purpose, Snapshotter, SnapshotterOptions};
 use crabcache_wal::wal::{intact, lock};
+use std::fmt::Display;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -104,6 +105,7 @@ impl Storage {
     pub(super) fn open(
         config: &Config,
         files: Arc<dyn Files>,
+        claim: Claim,
     ) -> Result<Option<Storage>, NodeError> {
         let folder = config.data.dir.clone();
         if folder.as_os_str().is_empty() {
@@ -115,15 +117,11 @@ impl Storage {
             return Err(refused(reason.into()));
         }
         let history = Arc::new(DataHistory::read(&folder).map_err(refused)?);
-        let is_first_start = !folder.join(segment::FOLDER).exists();
-        if let Some(warning) = unloaded_data_warning(&folder).filter(|_| is_first_start) {
-            tracing::warn!("{warning}");
-        }
-        fs::create_dir_all(folder.join(segment::FOLDER)).map_err(|e| refused(e.to_string()))?;
-        let owned = lock::take(&folder).map_err(|e| refused(e.to_string()))?;
-        let Some(owned) = owned else {
-            return Err(refused("another node is using it".into()));
-        };
+        let unusable = |reason: &dyn Display| refused(format!("{reason}; {REMEDIES}"));
+        fs::create_dir_all(folder.join(segment::FOLDER)).map_err(|error| unusable(&error))?;
+        let owned = lock::take(&folder).map_err(|error| unusable(&error))?;
+        let owned = owned.ok_or_else(|| unusable(&"another node is using it"))?;
+        claim.keep();
         Ok(Some(Storage { folder, files, history, _owned: owned }))
     }
 
@@ -175,7 +173,7 @@ impl Storage {
             folder: self.folder.join(segment::FOLDER),
             first_number: found.segment_next,
             segment_bytes: config.wal.segment_bytes,
-            fill: config.wal.policy == WalPolicy::Sync,
+            is_direct: config.wal.policy == WalPolicy::Sync,
         };
         let salts = Box::new(|| clock::random_u64() as u32);
         let now = Box::new(|| clock::now().0);
@@ -186,8 +184,8 @@ impl Storage {
             now,
             take_back(&found),
         );
-        let (lane, told) =
-            (lane.map_err(|error| refused(error.to_string()))?, Arc::downgrade(shared));
+        let lane = lane.map_err(|error| refused(format!("{error}; {REMEDIES}")))?;
+        let told = Arc::downgrade(shared);
         let on_full =
             move |is_full| told.upgrade().iter().for_each(|it| it.status.set_log_full(is_full));
         log.connect(Arc::downgrade(snapshots), Box::new(on_full));

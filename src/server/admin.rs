@@ -83,7 +83,7 @@ impl Server {
     ) -> Reading {
         let mut reading =
             self.statistics.reading_with(self.facts(), info::detail(sections.clone()));
-        reading.facts.policy = self.config.lock().policy_of(deployment.database).name();
+        reading.facts.policy = self.config.lock().policy_of(deployment.database).redis_name();
         reading.facts.cluster_enabled = deployment.is_cluster();
         reading.facts.blocking_keys = self.shared.waiters.keys_anywhere(false) as u64;
         if let Some(thread) = self.first_worker.get().filter(|_| info::has_cpu(sections)) {

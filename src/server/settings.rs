@@ -46,7 +46,7 @@ impl Server {
             match name.to_ascii_lowercase().as_str() {
                 // Such a connection sees a single cache, not a cluster.
                 "cluster-enabled" if caller.forwards => *value = "no".into(),
-                POLICY => *value = config.policy_of(caller.database).name().into(),
+                POLICY => *value = config.policy_of(caller.database).redis_name().into(),
                 "port" => *value = caller.port.to_string(),
                 "replicaof" | "slaveof" => {
                     if let Role::Replica(upstream) = caller.role() {

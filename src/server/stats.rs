@@ -108,6 +108,8 @@ pub(super) mod tests {
     /// A shard that has something of everything.
     const FULL: StoreStats = StoreStats {
         items: 1_000,
+        state_items: 0,
+        state_bytes: 0,
         items_with_deadline: 10,
         deadline_sum_ms: 17_000_002_000_000,
         hits: 225,

@@ -31,6 +31,7 @@ const SETS: &[&str] = &[
     "server.workers=1",
     "memory.max_memory=64MiB",
     "memory.shards=4",
+    "data.dir=",
 ];
 
 /// Nodes, and the cluster they believe in.

@@ -169,7 +169,6 @@ class SingleNode(Case):
         log = self.start("docker", "run", "-d", "-p", "127.0.0.1:7001:7001", "crabcache")
         self.assertRegex(log, "WARN.*CRABCACHE_SERVER__BIND=0.0.0.0.*CRABCACHE_SERVER__TOKENS")
         self.assertIn("CRABCACHE_HTTP__BIND=0.0.0.0", log)
-        self.assertIn("CRABCACHE_DATA__DIR=/data", log)
         self.assertEqual(self.redis("ping"), "")
 
     def test_image_does_not_override_a_mounted_file(self):

@@ -18,6 +18,7 @@ def start_node(case):
     require("curl")
     port, http = free_port(), free_port()
     settings = (f"server.port={port}", f"http.port={http}", "server.workers=1", "memory.max_memory=1GiB")
+    settings += (f"data.dir={case.dir / str(port)}",)
     case.spawn("node", BINARY, *(f"--set={one}" for one in settings))
     url = f"http://127.0.0.1:{http}"
     until("a ready node", lambda: attempt("curl", "-f", f"{url}/ready").returncode == 0)

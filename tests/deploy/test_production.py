@@ -78,7 +78,7 @@ class Production(Case):
         self.addCleanup(queue.stop)
         queue.wait_for_progress()
         hosts.until("crabcache cluster config set resync_rate 0 moves_max 1024")
-        hosts.until("crabcache cluster config get databases.policy | grep '16=noeviction  *cluster'")
+        hosts.until("crabcache cluster config get sync_databases | grep auto")
         hosts.until("crabcache cli -e -u balancer:6379 SET greeting hello")
         hosts.run(backup + "ssh cache2 'echo KEEP=3 >> /etc/default/crabcache-backup'")
         self.assertIn("has another node", hosts.run(

@@ -109,7 +109,10 @@ impl Pair {
     fn replay(&mut self, case: &Case) -> Outcome {
         self.ours.reset();
         self.theirs.reset();
-        if !self.exchange(&[case.hello(), Command::new(&[b"FLUSHALL"])]).0[1].is_status("OK") {
+        // In database 0 of a cluster, FLUSHALL leaves the other databases alone.
+        let select = |database: &[u8]| Command::new(&[b"SELECT", database]);
+        let flush = [case.hello(), select(b"1"), Command::new(&[b"FLUSHALL"]), select(b"0")];
+        if !self.exchange(&flush).0[2].is_status("OK") {
             return Outcome::Abandoned;
         }
         let (ours, theirs) = self.exchange(&case.commands);

@@ -171,7 +171,8 @@ fn no_key_is_lost_when_nodes_restart_join_and_leave_or_a_database_is_moved() {
 
 #[test]
 fn a_database_is_kept_within_the_memory_of_its_replica() {
-    let nodes = Nodes::start_with(2, &[], (2, "memory.max_memory=16MiB"));
+    let nodes =
+        Nodes::start_with(2, &["databases.policy=1=volatile-lru"], (2, "memory.max_memory=16MiB"));
     nodes.operate(1, &["move", "--db", "16", "--to", "1"]);
     let (mut client, value) = (select(&nodes, 1, "1"), "v".repeat(100_000));
     check_answered(&mut client, &["SET", "job", "1"], "+OK\r\n");

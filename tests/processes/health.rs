@@ -103,8 +103,8 @@ fn status_shows_versions_memory_and_all_keys() {
 
 #[test]
 fn full_queue_is_reported_and_full_cache_is_not() {
-    let nodes =
-        Nodes::start(3, &["memory.max_memory=64MiB", "databases.max_memory=1=4MiB,16=8MiB"]);
+    let sets = ["databases.policy=1=volatile-lru", "databases.max_memory=1=4MiB,16=8MiB"];
+    let nodes = Nodes::start(3, &sets);
     let (mut cache, mut queue) = (select(&nodes, 2, "1"), select(&nodes, 2, "16"));
     let value = "v".repeat(10_000);
     for key in 0..600 {

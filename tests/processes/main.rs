@@ -11,6 +11,7 @@ mod collections;
 mod dashboard_access;
 mod database_commands;
 mod databases;
+mod defaults;
 mod demo;
 mod demo_standby;
 mod demo_tls;

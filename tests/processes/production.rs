@@ -173,12 +173,9 @@ fn init_leads_to_a_cluster_that_keeps_its_jobs() {
     nodes.push(site.deploy("node-4", 4, &start(4)));
     assert!(adding.0.wait().expect("it ends").success(), "{}", added());
     site.operate("crabcache cluster config set memory.max_memory=80MiB");
-    for (name, value) in [
-        ("databases.policy", "16=noeviction"),
-        ("memory.max_memory", "80MiB"),
-        ("wal.policy", "sync"),
-        ("server.workers", "1"),
-    ] {
+    for (name, value) in
+        [("memory.max_memory", "80MiB"), ("wal.policy", "async"), ("server.workers", "1")]
+    {
         let get = format!("crabcache cli -a rediss://localhost:{} CONFIG GET {name}", base + 4);
         eventually(name, || site.operate(&get).lines().any(|line| line == value));
     }
@@ -186,7 +183,7 @@ fn init_leads_to_a_cluster_that_keeps_its_jobs() {
     // A job survives the loss of the queue's primary right after it was acknowledged.
     let status = site.operate("crabcache cluster status --json");
     let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
-    assert_eq!(status["sync_databases"], serde_json::json!([16]));
+    assert_eq!(status["sync_databases"], serde_json::json!(Vec::from_iter(1..=16)));
     let is_primary = |node: &serde_json::Value| {
         node["primary_of_databases"].as_array().is_some_and(|all| all.contains(&16.into()))
     };
@@ -441,6 +438,7 @@ const VALUES: &str = "server.unix_socket_mode=770 server.max_clients=500 server.
     cluster.replication=sync cluster.sync_databases=1,16 cluster.join=certificate \
     cluster.routing=forward log.level=warn log.format=json \
     trace.endpoint=http://127.0.0.1:{port} trace.sample=0.5 slowlog.threshold=5ms \
+    memory.keep_prefixes=session: cluster.lost_group_after=1m \
     memory.stream_block_entries=10 slowlog.latency=250ms insight.prefixes=a:,b: \
     standby.peer=127.0.0.1:{port} standby.user=peer standby.token_file=cluster/admin.password \
     standby.cacert=cluster/tls-ca.crt standby.cert=cluster/node-1/node.crt \

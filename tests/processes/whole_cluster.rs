@@ -67,7 +67,7 @@ fn different_policies_are_a_finding(nodes: &Nodes) {
     set(1);
     eventually("the finding", || {
         nodes.page(2, "/metrics").contains(metric)
-            && nodes.page(2, "/v1/findings").contains("node 1 has noeviction, node 2 has allkeys")
+            && nodes.page(2, "/v1/findings").contains("node 1 has noeviction, node 2 has auto")
     });
     [2, 3].into_iter().for_each(set);
     let set_quota = |node| {

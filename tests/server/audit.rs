@@ -178,7 +178,17 @@ fn an_unusable_file_is_refused_and_changes_nothing() {
 
     let file = format!("guard.audit_file={}/missing/audit.log", folder.path().display());
     let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
-    command.args(["server", "--set", "server.port=0", "--set", "http.port=0", "--set", &file]);
+    command.args([
+        "server",
+        "--set",
+        "data.dir=",
+        "--set",
+        "server.port=0",
+        "--set",
+        "http.port=0",
+        "--set",
+        &file,
+    ]);
     let output = command.output().unwrap();
     assert!(!output.status.success());
     assert!(String::from_utf8_lossy(&output.stderr).contains("guard.audit_file: cannot open"));

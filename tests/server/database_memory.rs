@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, TcpStream};
 use testkit::database_scenarios::check;
 use testkit::{Client, Node, eventually, ports};
 
-const FULL: &str = "Database 3 is full: see databases.max_memory and databases.policy.";
+const FULL: &str = "Database 3 is full of keys that it may not evict";
 
 fn page(port: u16, path: &str) -> String {
     let mut client = Client::new(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("a port"));
@@ -19,7 +19,7 @@ fn reply(client: &mut Client, words: &[&str]) -> String {
 
 #[test]
 fn the_policy_is_that_of_the_selected_database() {
-    let node = Node::start(&["databases.policy=2=noeviction", "memory.max_memory=64MiB"]);
+    let node = Node::start(&["databases.policy=2=volatile-lru", "memory.max_memory=64MiB"]);
     let client = &mut node.connect();
     let mut policy = |database: &str| {
         client.check(&["SELECT", database], "+OK\r\n");
@@ -29,10 +29,10 @@ fn the_policy_is_that_of_the_selected_database() {
         assert!(client.text(&["INFO", "memory"]).contains(&format!("maxmemory_policy:{name}\r")));
         name
     };
-    assert_eq!(["0", "1", "2"].map(&mut policy), ["allkeys-tinylfu", "volatile-lru", "noeviction"]);
+    assert_eq!(["0", "1", "2"].map(&mut policy), ["allkeys-lfu", "noeviction", "volatile-lru"]);
     let other = &mut node.connect();
     check(other, "SELECT 9|CONFIG SET maxmemory-policy allkeys-lfu", "+OK|+OK");
-    assert_eq!(["0", "1", "9"].map(policy), ["allkeys-tinylfu", "volatile-lru", "allkeys-lfu"]);
+    assert_eq!(["0", "1", "9"].map(policy), ["allkeys-lfu", "noeviction", "allkeys-lfu"]);
     for (name, value) in [("databases.max_memory", "1=1GiB"), ("databases.policy", "17=auto")] {
         let error = reply(other, &["CONFIG", "SET", name, value]);
         assert!(error.starts_with("-ERR") && error.contains(name), "{error}");
@@ -90,7 +90,7 @@ fn statistics_cover_all_databases() {
     }
     assert!(!metrics.contains("db=\"1\"") && !info.contains("db1:"));
     let listed = page(port, "/v1/databases");
-    assert!(listed.contains("[{\"database\":16,\"keys\":2,") && listed.contains("volatile-lru"));
+    assert!(listed.contains("[{\"database\":16,\"keys\":2,") && listed.contains("noeviction"));
     assert!(page(port, "/v1/key?name=b&db=16").contains("\"exists\":true"));
     assert!(page(port, "/v1/key?name=b").contains("\"exists\":false"));
     assert!(page(port, "/v1/key?name=b&db=17").contains("invalid database"));

@@ -19,6 +19,7 @@ mod compatibility;
 mod dashboard_access;
 mod database_memory;
 mod databases;
+mod defaults;
 mod documents;
 mod error_codes;
 mod events;

@@ -123,7 +123,15 @@ fn more_clients_than_files_are_refused_with_the_number_that_works() {
 #[test]
 fn with_too_few_files_for_anything_a_node_does_not_start() {
     let mut command = program(24, 24);
-    command.args(["server", "--set", "server.port=0", "--set", "http.port=0"]);
+    command.args([
+        "server",
+        "--set",
+        "data.dir=",
+        "--set",
+        "server.port=0",
+        "--set",
+        "http.port=0",
+    ]);
     let output = command.output().expect("the binary runs");
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success());

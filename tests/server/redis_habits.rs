@@ -81,7 +81,7 @@ fn flags_of_redis_start_a_node_that_keeps_its_data() {
     let words = format!("server --port {port} --maxmemory 1gb --requirepass x --appendonly yes");
     let mut node = start(dir.path(), &words);
     assert_eq!(node.address().port(), port);
-    node.logged("crabcache-data; --dir chooses another directory");
+    node.logged("crabcache-data; data.dir chooses another directory");
     assert!(ask(&mut node.connect(), "GET key").starts_with("-NOAUTH"));
     let mut client = login(&node, &["AUTH", "x"]);
     check_settings(&mut client, &[("maxmemory", "1073741824"), ("appendfsync", "everysec")]);
@@ -135,14 +135,10 @@ fn errors_name_the_flag_and_no_secret() {
 
 #[test]
 fn flags_that_protect_less_than_in_redis_get_a_warning() {
-    for (words, warning, remedy) in [
-        ("--dir /no/data", "--dir: unlike Redis", "--appendonly yes"),
-        ("--maxmemory 1gb", "--maxmemory: keys are evicted", "--maxmemory-policy noeviction"),
-        ("--user app +@ALL -KEYS", "--user: app is denied commands", "-backup -crabcache"),
-    ] {
-        check(words).expect(0, &[&format!("WARNING: {warning}"), remedy]);
-        check(&format!("{words} {remedy}")).expect(0, &[]).expect_no("WARNING");
-    }
+    let (words, remedy) = ("--user app +@ALL -KEYS", "-backup -crabcache");
+    check(words).expect(0, &["WARNING: --user: app is denied commands", remedy]);
+    check(&format!("{words} {remedy}")).expect(0, &[]).expect_no("WARNING");
+    check("--dir /no/data --maxmemory 1gb").expect(0, &[]).expect_no("WARNING");
 }
 
 #[test]
@@ -220,7 +216,7 @@ fn a_converted_file_starts_a_node_with_the_same_protection() {
 fn defaults_of_redis_are_written_out() {
     let (toml, report) = Conf::new("").convert();
     has_all(&toml, &["port = 6379", "\"127.0.0.1\"", "\"noeviction\"", "max_memory = \"none\""]);
-    has_all(&toml, &["dir = \"crabcache-data\"", "policy = \"async\""]);
+    assert!(!toml.contains("[data]") && !toml.contains("policy = \"none\""), "{toml}");
     has_all(&report, &["no directives", "protected mode", "crabcache import"]);
     let (toml, _) = Conf::new("requirepass x\nsave 60 1\nsave \"\"\ndir /var/lib/redis").convert();
     has_all(&toml, &["bind = \"0.0.0.0\"", "dir = \"\"", "policy = \"none\""]);
@@ -352,12 +348,4 @@ fn values_that_only_redis_has_become_the_nearest_ones() {
     has_all(&settings, &["\"allkeys-lru\"", "keyspace_events = \"xE\""]);
     has_all(&report, &["\"allkeys-lrm\" is not supported", "\"Ex\" is used"]);
     assert!(!report.contains("save points"), "{report}");
-}
-
-#[test]
-fn node_that_starts_empty_beside_a_dump_says_so() {
-    let conf = Conf::new("");
-    conf.write("dump.rdb", "REDIS");
-    let node = Node::start(&[&format!("data.dir={}", conf.0.path().display())]);
-    node.logged("has data of Redis");
 }

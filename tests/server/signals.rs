@@ -28,7 +28,9 @@ fn a_terminal_that_closes_and_log_rotation_end_no_node() {
 #[test]
 fn a_node_whose_log_nobody_reads_goes_on() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
-    command.args(["server", "--set", "server.port=0", "--set", "http.port=0"]).env_clear();
+    command
+        .args(["server", "--set", "data.dir=", "--set", "server.port=0", "--set", "http.port=0"])
+        .env_clear();
     let mut child = command.stderr(Stdio::piped()).spawn().expect("the binary runs");
     let mut lines = BufReader::new(child.stderr.take().expect("a pipe")).lines();
     assert!(lines.any(|line| line.expect("a line").contains("is ready")));

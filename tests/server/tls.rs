@@ -328,7 +328,10 @@ fn wrong_files_are_refused_with_file_and_reason() {
         );
         sets.push(format!("tls.{key}={}", pki.path(file)));
         let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
-        command.arg("server").args(sets.iter().flat_map(|set| ["--set", set])).env_clear();
+        command
+            .args(["server", "--set", "data.dir="])
+            .args(sets.iter().flat_map(|set| ["--set", set]))
+            .env_clear();
         let output = command.output().expect("the binary runs");
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success());

@@ -99,7 +99,7 @@ impl Node {
         let (port, http_port) = (ports::free_port(), ports::free_port());
         let binary = PathBuf::from(env!("CARGO_BIN_EXE_crabcache"));
         let mut server = Command::new(&binary);
-        server.args(["server", "--set", &format!("server.port={port}")]);
+        server.args(["server", "--set", "data.dir=", "--set", &format!("server.port={port}")]);
         server.args(["--set", &format!("http.port={http_port}")]);
         let api_port = ports::free_port();
         server.args(["--set", &format!("api.port={api_port}")]);

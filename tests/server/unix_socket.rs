@@ -25,7 +25,15 @@ fn mode(path: &Path) -> u32 {
 
 /// The error of a node that does not start with these settings.
 fn refusal(sets: &[&str]) -> String {
-    let mut command = crabcache(&["server", "--set", "server.port=0", "--set", "http.port=0"]);
+    let mut command = crabcache(&[
+        "server",
+        "--set",
+        "data.dir=",
+        "--set",
+        "server.port=0",
+        "--set",
+        "http.port=0",
+    ]);
     let output = command.args(sets.iter().flat_map(|set| ["--set", set])).output();
     let output = output.expect("the binary runs");
     assert!(!output.status.success(), "{output:?}");

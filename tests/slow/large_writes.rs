@@ -157,6 +157,12 @@ fn lose_the_primary_of_outdated_replicas(max_memory: &str) -> usize {
             || nodes.is_well(1)
     });
     restart_without_disk(&mut nodes, 1);
+    // Outdated replicas do not take over by themselves.
+    eventually("a recovered database", || {
+        nodes.try_operate(2, &["recover", "--accept-data-loss"]);
+        nodes.status(2).is_some_and(|it| it["pinned_groups"]["without_primary"] == 0)
+            && nodes.status(1).is_some_and(|it| it["lease"] == true)
+    });
     let dropped = [2, 3].into_iter().filter(|node| nodes.said(*node).contains(DROPPED)).count();
     check_database(&nodes, 40);
     dropped

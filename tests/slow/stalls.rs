@@ -61,7 +61,9 @@ fn writes_during_a_hung_disk_survive_the_primary() {
     let (mut nodes, disks) = start(&["wal.policy=async", "wal.stall_timeout=0s"]);
     move_databases(&nodes, 1);
     disks[0].hang();
-    for database in DATABASES {
+    // Only these do not wait for the log.
+    let asynchronous = [0, 2];
+    for database in asynchronous {
         let mut client = select(&nodes, 1, &database.to_string());
         (0..20).for_each(|i| write_replicated(&mut client, &format!("late:{i}"), "v"));
     }
@@ -70,7 +72,7 @@ fn writes_during_a_hung_disk_survive_the_primary() {
     disks[0].heal();
     nodes.start_one(1);
     nodes.until_well();
-    for database in DATABASES {
+    for database in asynchronous {
         let mut client = select(&nodes, 1, &database.to_string());
         for i in 0..20 {
             assert_eq!(answered(&mut client, &["EXISTS", &format!("late:{i}")]), ":1");
@@ -107,6 +109,20 @@ fn stalled_leader_gives_up_its_groups_and_returns_with_its_disk() {
 }
 
 #[test]
+fn a_synchronous_database_fails_over_from_a_worker_that_hangs_in_a_write() {
+    let (nodes, disks) = start(&["wal.policy=async"]);
+    move_databases(&nodes, 1);
+    let (mut writer, mut other) = (select(&nodes, 1, "16"), select(&nodes, 2, "16"));
+    disks[0].hang();
+    writer.send_command(&["SET", "unwritten", "v"]);
+    eventually("a failover", || leads(&nodes, 2, 16) || leads(&nodes, 3, 16));
+    eventually("a write", || answered(&mut other, &["SET", "late", "v"]) == "+OK");
+    disks[0].heal();
+    nodes.until_well();
+    dataset::verify(&mut nodes.plain(1), DATABASES, KEYS);
+}
+
+#[test]
 fn replica_with_a_hung_disk_queues_a_bounded_amount_and_catches_up() {
     let settings = ["wal.policy=async", "wal.stall_timeout=0s", "cluster.replication_factor=3"];
     let (nodes, disks) = start(&settings);
@@ -137,14 +153,14 @@ fn node_that_continues_without_its_log_keeps_replicating() {
 fn stalled_node_stops_if_it_is_configured_to() {
     let (mut nodes, disks) = start(&["wal.policy=async", "wal.on_error=stop"]);
     disks[0].hang();
-    write_replicated(&mut select(&nodes, 1, "16"), "late", "v");
+    write_replicated(&mut select(&nodes, 1, "2"), "late", "v");
     eventually("it stops", || nodes.said(1).contains("stopping: wal.on_error"));
     disks[0].heal();
     nodes.ended(1);
 }
 
 #[test]
-fn single_node_reports_a_stall_and_keeps_accepting_writes() {
+fn single_node_reports_a_stalled_sync_and_keeps_accepting_writes() {
     let (dir, disk) = (tempfile::tempdir().expect("a directory"), Disk::prepare());
     let data = format!("data.dir={}", dir.path().display());
     let settings = [&data, "wal.policy=async", "wal.stall_timeout=500ms", "wal.on_error=stop"];
@@ -158,7 +174,7 @@ fn single_node_reports_a_stall_and_keeps_accepting_writes() {
     };
     let mut client = node.connect();
     assert_eq!(answered(&mut client, &["DBSIZE"]), ":0");
-    disk.hang();
+    disk.delay(u32::MAX, 0);
     client.check(&["SET", "a", "1"], "+OK\r\n");
     until_status("err");
     client.check(&["SET", "b", "1"], "+OK\r\n");

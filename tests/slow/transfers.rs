@@ -387,7 +387,8 @@ fn clusters_of_redis_and_valkey_are_targets() {
 #[test]
 fn evictions_on_any_node_of_the_target_count_but_earlier_ones_do_not() {
     let Some(redis) = Redis::start(DISKLESS) else { return };
-    let (nodes, mut source) = (Nodes::start(3, &["databases.max_memory=1=6MiB"]), redis.connect());
+    let sets = ["databases.max_memory=1=6MiB", "databases.policy=1=volatile-lru"];
+    let (nodes, mut source) = (Nodes::start(3, &sets), redis.connect());
     source.run(["SELECT 2", "SET small 1", "SELECT 1"]);
     source.run((0..800).map(|n| format!("SET key{n} {n:010000} EX 9000")));
     source.run(["SAVE"]);
@@ -399,7 +400,7 @@ fn evictions_on_any_node_of_the_target_count_but_earlier_ones_do_not() {
         let follow = Follow::start(&redis.address, &to, &["--replace", "--map", "2=0"]);
         let (is_success, output) = follow.load_and_stop();
         assert!(!is_success && output.contains("evicted"), "{output}");
-        nodes.plain(1).check(&["FLUSHALL"], "+OK\r\n");
+        testkit::database_scenarios::check(&mut nodes.plain(1), "SELECT 1|FLUSHALL", "+OK|+OK");
         Run::of(&[&import[..], &["2=1", "--db", "2"]].concat()).expect(0, &["imported: 1 keys"]);
     }
 }

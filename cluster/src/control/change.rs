@@ -253,6 +253,11 @@ impl GroupConfig {
         Ok(())
     }
 
+    /// Whether its last primary has resigned without serving, so a learner has the latest writes.
+    pub(super) fn has_resigned(&self) -> bool {
+        self.in_sync.iter().any(|member| member.incarnation == Incarnation(0))
+    }
+
     /// Leaves the group without a primary and discounts the replica of `by`. A last replica stays
     /// listed as a marker, which failover does not wait for.
     fn resign(&mut self, by: Member) {

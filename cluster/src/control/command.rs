@@ -238,8 +238,8 @@ pub enum Change {
     AddLearner(NodeId),
     /// Removes this node's replica.
     RemoveReplica(NodeId),
-    /// Restarts the group in a new epoch with what `to` has, usually nothing, because no in-sync
-    /// replica is left. For a synchronous group only an operator proposes this.
+    /// Restarts the group in a new epoch, because no in-sync replica is left. An asynchronous slot
+    /// group restarts empty, and any other with what `to` has.
     Recreate {
         /// Its primary.
         to: Member,

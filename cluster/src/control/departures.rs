@@ -5,6 +5,7 @@ use super::command::{ControlCommand, Rejection};
 use super::health::Health;
 use super::state::{ControlState, GroupConfig};
 use super::voters::TOLERANT_NODES_MIN;
+use crate::mutant::Mutant;
 use crate::node::{Member, NodeId, Phase};
 use crate::time::Millis;
 
@@ -12,7 +13,7 @@ use crate::time::Millis;
 const RESTART_PART: u64 = 5;
 /// The same for nodes that stop together, which a rolling restart never causes.
 const SCALE_DOWN_PART: u64 = 100;
-/// Data on the disk of a stopped node is awaited for this many times `lost_group_after`.
+/// If an operator has set `lost_group_after`, the disk of a stopped node gets this many times that.
 const DISK_WAIT_FACTOR: u64 = 120;
 /// The upper bound of that wait, unless `lost_group_after` itself is longer.
 const DISK_WAIT_MS_MAX: u64 = 3_600_000;
@@ -44,6 +45,10 @@ pub(super) fn is_lost(state: &ControlState, health: &Health, node: NodeId, now: 
 
 /// How long a group waits for a node that is down and has writes which no live node has.
 pub(super) fn data_wait_ms(state: &ControlState, health: &Health, node: NodeId) -> u64 {
+    if health.has_disks && state.settings.waits_for_disks() && !Mutant::TimeoutDiscardsDisks.is_on()
+    {
+        return u64::MAX;
+    }
     let wait_ms = state.settings.lost_group_after_ms;
     // When a whole cluster stops, no majority is left to record that.
     let has_stopped = is_stopping(state, health, node) || health.unseen.contains(&node);

@@ -67,8 +67,8 @@ pub(crate) fn fail_over(
             return None;
         }
     }
-    // A lagging replica is better than none, but worse than an in-sync one that may return.
-    // One that was in sync until it restarted lacks no more than after any failover.
+    // An in-sync node that may return is better than any learner. But one that was in sync until it
+    // restarted lacks no more than after any failover.
     let is_overdue = |node| {
         health.is_gone_for(node, state.settings.lost_group_after_ms, now)
             && !is_stale(state, group, &copies)
@@ -78,12 +78,24 @@ pub(crate) fn fail_over(
     if !in_sync && config.in_sync.iter().any(is_expected) {
         return None;
     }
-    // A pinned database may hold jobs. While a node with its latest writes may return, only an
-    // operator gives up on them.
-    let is_silent = |node| !health.is_up(node) || !health.has_answered(node, group);
-    let is_awaited = || state.latest_holders(group).any(|member| is_silent(member.node));
-    if group.is_pinned() && !in_sync && is_stale(state, group, &copies) && is_awaited() {
+    let mut learners = config.learners.iter().filter_map(|node| state.member(*node));
+    if config.has_resigned() && learners.any(|it| state.may_return(it, group, health, now)) {
         return None;
+    }
+    let is_silent = |node| !health.is_up(node) || !health.has_answered(node, group);
+    if !in_sync && !state.is_sync(group) && is_stale(state, group, &copies) {
+        // A pinned database may hold jobs, so only an operator gives up its latest writes: with
+        // `recover`, or by forgetting the nodes that had them.
+        let is_awaited = state.latest_holders(group).any(|member| is_silent(member.node))
+            || !copies.is_empty()
+                && config.in_sync.iter().any(|it| state.member(it.node).is_some());
+        if group.is_pinned() && is_awaited {
+            return None;
+        }
+        // A stale cache would serve values that were invalidated.
+        if !group.is_pinned() && !Mutant::StaleReplicaTakesOver.is_on() {
+            copies.retain(|(member, _)| state.restarted_replicas(group).any(|it| it == *member));
+        }
     }
     let preferred = state.follows_standalone(group).then(|| standalone_primary(state, health, now));
     let unreachable =
@@ -120,7 +132,7 @@ fn recover(
 fn is_stale(state: &ControlState, group: Group, copies: &[(Member, Position)]) -> bool {
     let best = copies.iter().map(|(_, position)| *position).max();
     let is_best = |member| best.is_some_and(|best| copies.contains(&(member, best)));
-    !state.restarted_replicas(group).any(is_best)
+    !state.restarted_replicas(group).any(is_best) && !state.group(group).has_resigned()
 }
 
 /// The node that leads database 16, or is about to.
@@ -148,12 +160,18 @@ fn most_complete(
     best.map(|(member, _)| *member)
 }
 
-/// Recreates a group without replicas on the first available node, preferring its target. Waits for
-/// learners that have not reported a position, up or down: they may have a lagging replica.
+/// Recreates a group without usable replicas on the first available node, preferring its target.
+/// Waits for learners that have not reported a position, up or down, unless the group is a cache
+/// and they are stale.
 fn recreate(state: &ControlState, health: &Health, now: Millis, group: Group) -> Option<Change> {
     let config = state.group(group);
     let mut learners = config.learners.iter().filter_map(|&node| state.member(node));
-    if learners.any(|member| state.may_return(member, group, health, now)) {
+    let may_help = |member: Member| {
+        group.is_pinned()
+            || state.is_sync(group)
+            || state.restarted_replicas(group).any(|it| it == member)
+    };
+    if learners.any(|member| may_help(member) && state.may_return(member, group, health, now)) {
         return None;
     }
     let able = |node: &NodeId| {
@@ -177,7 +195,7 @@ impl ControlState {
         let is_down = |node: &NodeId| !up.contains(node);
         let latest = self.latest_holders(group).map(|member| member.node);
         let mut nodes: Vec<NodeId> = latest.filter(is_down).collect();
-        if nodes.is_empty() {
+        if nodes.is_empty() && (group.is_pinned() || self.is_sync(group) || config.has_resigned()) {
             nodes.extend(config.learners.iter().copied().filter(is_down));
         }
         nodes.sort_unstable();
@@ -307,9 +325,11 @@ impl ControlState {
     }
 
     /// Whether a synchronous group without an intact replica continues from its longest log, once
-    /// all its nodes are up. A cluster that is not active has no clients whose writes depend on it.
+    /// all its nodes are up. That has every acknowledged write unless the power has failed. A
+    /// cluster that is not active has no clients whose writes depend on it.
     fn recovers_by_itself(&self, group: Group) -> bool {
-        self.is_sync(group) && !self.pairing.role.is_source()
+        self.is_sync(group)
+            && (self.settings.is_sync_by_default() || !self.pairing.role.is_source())
     }
 
     /// Whether a failover may choose a replica that is not in sync.

@@ -74,8 +74,16 @@ impl Founding {
             settings.replication = Replication::Sync;
         }
         let added = previous.without(settings.synchronous());
-        let listed = &mut settings.extended.sync_databases;
-        *listed = listed.iter().chain(added.iter()).collect();
+        match settings.chosen_sync_databases() {
+            None if added.is_empty() || added == DatabaseSet::PINNED => {
+                settings.extended.sync_databases = added;
+                settings.fit_to_nodes(seeds.len());
+            }
+            chosen => {
+                let listed = chosen.unwrap_or_default().iter().chain(added.iter());
+                settings.set_sync_databases(Some(listed.collect()));
+            }
+        }
         Ok(Founding {
             cluster,
             history,

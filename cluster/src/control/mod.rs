@@ -2,6 +2,7 @@
 //! Raft, which orders the commands, nor failure detection.
 
 mod apply;
+mod automatic;
 mod balance;
 mod change;
 mod command;
@@ -35,6 +36,7 @@ mod users;
 mod voters;
 mod zones;
 
+pub use automatic::{Choices, plan_replication};
 pub use command::{
     Change, ControlCommand, Credential, GroupChange, Outcome, Rejection, Token, TokenHash,
 };
@@ -62,8 +64,8 @@ pub use plan::plan;
 pub use risks::ZoneRisk;
 pub use scale::WEIGHT_MAX;
 pub use settings::{
-    Balance, ExtendedSettings, FACTOR_MAX, Join, Kind, MOVES_MAX, Replication, SETTINGS, Setting,
-    Settings, SettingsError, VIRTUAL_NODES_MAX,
+    AUTO, Balance, ExtendedSettings, FACTOR_MAX, Join, Kind, MOVES_MAX, Replication, SETTINGS,
+    Setting, Settings, SettingsError, VIRTUAL_NODES_MAX,
 };
 pub use shared::{SHARED_BYTES_MAX, SharedChange, SharedSettings, shared_change_bytes};
 pub use silences::{POSITION_WAIT_MS, Silences};

@@ -5,6 +5,7 @@
 //! format of the Raft store. A setting that only nodes interpret is stored by name, in
 //! [`SharedSettings`](super::SharedSettings).
 
+use super::automatic::{Choices, LOST_GROUP_AFTER_MS};
 use crate::database::{Database, DatabaseSet};
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
@@ -62,8 +63,8 @@ pub struct Settings {
     pub replication: Replication,
     /// Desired replicas of each group, including the primary; at most one per node.
     pub factor: u8,
-    /// Unused, but part of the stored format.
-    pub reserved: u8,
+    /// Which settings are `auto`.
+    pub choices: Choices,
     /// How long a lease granted to a primary lasts, by the grantor's clock.
     pub lease_ms: u32,
     /// Time between two heartbeats.
@@ -72,8 +73,9 @@ pub struct Settings {
     pub in_sync_timeout_ms: u32,
     /// A node down for this long is lost: its replicas are rebuilt elsewhere.
     pub down_to_lost_ms: u64,
-    /// A group is recreated empty once all its replicas, in sync or lagging, have been down for
-    /// this long, or longer if they stopped cleanly. Does not apply to pinned databases.
+    /// A group is recreated empty once the nodes with its latest writes have been down for this
+    /// long, or longer if they stopped cleanly. Does not apply to pinned databases, nor under
+    /// [`Settings::waits_for_disks`] to nodes with disks.
     pub lost_group_after_ms: u64,
     /// How long a removed node serves as a proxy for the clients it still has.
     pub linger_ms: u64,
@@ -135,12 +137,21 @@ pub struct Setting {
     pub is_fixed: bool,
     /// Whether it is also a key in the files of nodes, which counts when the cluster is formed.
     pub is_in_file: bool,
+    /// Whether its value can be [`AUTO`].
+    pub has_auto: bool,
     /// Its bounds in words, if it has any.
     pub range: Option<&'static str>,
     /// Its value.
     pub get: fn(&Settings) -> u64,
     set: fn(&mut Settings, u64) -> Option<()>,
     bounds: fn(&Settings) -> RangeInclusive<u64>,
+}
+
+/// The number that stands for `auto`.
+pub const AUTO: u64 = u64::MAX;
+
+fn unless_auto(value: u64) -> Option<u64> {
+    (value != AUTO).then_some(value)
 }
 
 /// What the number of a setting means.
@@ -170,6 +181,7 @@ macro_rules! setting {
             kind: $kind,
             is_fixed: false,
             is_in_file: false,
+            has_auto: false,
             range: None,
             get: |settings| settings.$($field).+.into(),
             set: |settings, value| {
@@ -191,7 +203,14 @@ pub static SETTINGS: &[Setting] = &[
         .within("1 to sync_replication_factor", |settings| 1..=settings.sync_factor() as u64),
     setting!("sync_replication_factor", extended.sync_factor, Kind::Number)
         .within("2 to 8", |_| 2..=FACTOR_MAX.into()),
-    setting!("sync_databases", extended.sync_databases, Kind::Databases).in_file(),
+    setting!("sync_databases", extended.sync_databases, Kind::Databases).in_file().or_auto(
+        |settings| settings.chosen_sync_databases().map_or(AUTO, u64::from),
+        |settings, value| {
+            let chosen = unless_auto(value).map(DatabaseSet::try_from).transpose().ok()?;
+            settings.set_sync_databases(chosen);
+            Some(())
+        },
+    ),
     setting!("lease", lease_ms, Kind::Time).within("at least 4 heartbeats", |settings| {
         4 * u64::from(settings.heartbeat_ms)..=u64::MAX
     }),
@@ -200,7 +219,13 @@ pub static SETTINGS: &[Setting] = &[
         .within("at least one heartbeat", |settings| settings.heartbeat_ms.into()..=u64::MAX),
     setting!("down_to_lost", down_to_lost_ms, Kind::Time)
         .within("at least one lease", |settings| settings.lease_ms.into()..=u64::MAX),
-    setting!("lost_group_after", lost_group_after_ms, Kind::Time).in_file(),
+    setting!("lost_group_after", lost_group_after_ms, Kind::Time).in_file().or_auto(
+        |settings| if settings.waits_for_disks() { AUTO } else { settings.lost_group_after_ms },
+        |settings, value| {
+            settings.set_lost_group_after_ms(unless_auto(value));
+            Some(())
+        },
+    ),
     setting!("linger", linger_ms, Kind::Time),
     setting!("moves_max", moves_max, Kind::Number).within("1 to 1024", |_| 1..=MOVES_MAX.into()),
     setting!("resync_rate", resync_bytes_per_second, Kind::Rate),
@@ -235,6 +260,14 @@ impl Setting {
 
     const fn in_file(self) -> Setting {
         Setting { is_in_file: true, ..self }
+    }
+
+    const fn or_auto(
+        self,
+        get: fn(&Settings) -> u64,
+        set: fn(&mut Settings, u64) -> Option<()>,
+    ) -> Setting {
+        Setting { has_auto: true, get, set, ..self }
     }
 
     const fn within(
@@ -327,12 +360,12 @@ impl Default for Settings {
         Settings {
             replication: Replication::Async,
             factor: 2,
-            reserved: 1,
+            choices: Choices::default(),
             lease_ms: 1000,
             heartbeat_ms: 100,
             in_sync_timeout_ms: 500,
             down_to_lost_ms: 300_000,
-            lost_group_after_ms: 30_000,
+            lost_group_after_ms: LOST_GROUP_AFTER_MS,
             linger_ms: 30_000,
             hash_seed: 0,
             virtual_nodes: 8,

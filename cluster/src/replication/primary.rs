@@ -9,7 +9,7 @@ use crate::control::{GroupConfig, Position};
 use crate::message::{Acked, Have};
 use crate::mutant::Mutant;
 use crate::node::NodeId;
-use crate::record::Seq;
+use crate::record::{Epoch, Seq};
 use crate::slot::{GROUPS_WITH_PINNED, Group};
 use crate::time::Millis;
 
@@ -162,6 +162,16 @@ impl<P: Piece> Replication<P> {
         let (base, position) = match earlier {
             // Deposed and reinstated without noticing: its own log continues, wherever it ends.
             Some(led) => (None, led.position()),
+            // A slot group that was given up must not continue from a stale replica.
+            None if config.emptied == config.epoch
+                && config.epoch > Epoch(1)
+                && !(group.is_pinned() || self.is_sync(group))
+                && self.held(group).position.is_some_and(|at| at != Position::default())
+                && !Mutant::RecreationKeepsStaleReplica.is_on() =>
+            {
+                self.unfollow(group);
+                (None, Position::default())
+            }
             None => {
                 let is_exact = !self.held(group).is_incomplete;
                 let position = self.unfollow(group).unwrap_or_default();

@@ -464,21 +464,17 @@ fn a_group_whose_holders_stay_away_is_given_up_after_a_while() {
 }
 
 #[test]
-fn a_copy_that_fell_behind_is_waited_for_where_no_other_is_left() {
+fn a_cache_does_not_wait_for_a_copy_that_fell_behind() {
     let mut world = World::form(2, 3, 1);
-    let given_up_after_ms = world.state.settings.lost_group_after_ms;
-    for (away_ms, lost) in [(given_up_after_ms - 1, 0), (given_up_after_ms, u64::from(GROUPS))] {
-        world.kill(node(1));
-        world.converge();
-        world.kill(node(2));
-        world.start(node(2), 1, false);
-        world.wait(away_ms);
-        world.converge();
-        assert_eq!(world.state.groups_lost, lost);
-        // It was out of reach, and is the same start.
-        world.health.up.insert(node(1));
-        world.converge();
-    }
+    world.kill(node(1));
+    world.converge();
+    world.kill(node(2));
+    world.start(node(2), 1, false);
+    world.converge();
+    assert_eq!(world.state.groups_lost, u64::from(GROUPS));
+    // It was out of reach, and is the same start.
+    world.health.up.insert(node(1));
+    world.converge();
     world.check_rest();
 }
 

@@ -6,7 +6,7 @@ use cluster::control::{
     Conflict, ControlCommand, ControlState, Founding, HeldGroup, History, HistoryId, Holdings,
     IndexEntry, Indexes, Origin, Outcome, Rejection, SeedData, Settings,
 };
-use cluster::database::Database;
+use cluster::database::{Database, DatabaseSet};
 use cluster::features::SEARCH_PROTOCOL;
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::record::{Epoch, Seq};
@@ -35,6 +35,27 @@ fn formed(seeds: &[Holdings]) -> ControlState {
     let mut state = ControlState::blank();
     assert_eq!(state.apply(&ControlCommand::Found(founding(seeds).unwrap().into())), Outcome::Done);
     state
+}
+
+#[test]
+fn pinned_databases_are_synchronous_by_default_from_three_nodes_on() {
+    for nodes in 1..=5 {
+        let settings = formed(&vec![Holdings::default(); nodes]).settings;
+        let expected = if nodes < 3 { DatabaseSet::default() } else { DatabaseSet::PINNED };
+        assert_eq!((settings.synchronous(), settings.chosen_sync_databases()), (expected, None));
+    }
+}
+
+#[test]
+fn a_chosen_mode_does_not_follow_the_number_of_nodes() {
+    for chosen in [DatabaseSet::default(), DatabaseSet::PINNED] {
+        let mut settings = Settings::default();
+        settings.set_sync_databases(Some(chosen));
+        for nodes in [1, 3] {
+            settings.fit_to_nodes(nodes);
+            assert!(settings.synchronous() == chosen && !settings.is_sync_by_default());
+        }
+    }
 }
 
 #[test]

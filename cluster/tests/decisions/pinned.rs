@@ -238,11 +238,11 @@ fn a_stale_replica_waits_for_the_primary_or_an_operator() {
 }
 
 #[test]
-fn a_stale_replica_takes_over_if_the_primary_returns_without_data() {
+fn a_stale_replica_waits_for_an_operator_if_the_primary_returns_without_data() {
     let mut world = with_stale_replica();
     world.restart(2, true);
     world.restart(1, false);
-    world.check(&[(&[2, 1], 16)]);
+    world.check(&[(&[], 16)]);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use cluster::control::{
 use cluster::features::{PROTOCOLS, RECOVERY_PROTOCOL};
 use cluster::node::{ClusterId, NodeId, Protocols, Registration};
 use cluster::record::Seq;
+use cluster::slot::Group;
 use cluster::time::Millis;
 
 const MINUTE: u64 = 60_000;
@@ -178,6 +179,7 @@ fn a_rolling_restart_moves_votes_but_no_replicas() {
 #[test]
 fn after_a_full_stop_only_the_groups_of_late_nodes_wait_for_an_hour() {
     let mut world = World::new(&[5]);
+    world.state.settings.set_lost_group_after_ms(Some(30_000));
     let is_late = |target: &&Vec<NodeId>| target.iter().all(|id| id.number() > 3);
     let late = world.state.targets().iter().filter(is_late).count();
     assert!(late > 0);
@@ -198,9 +200,17 @@ fn after_a_full_stop_only_the_groups_of_late_nodes_wait_for_an_hour() {
 }
 
 #[test]
-fn a_stale_replica_waits_longer_only_for_a_stopped_node_with_a_disk() {
-    for (has_disks, is_clean) in [(true, true), (true, false), (false, true)] {
-        let mut world = World::new(&[5]);
+fn only_a_chosen_timeout_gives_up_a_disk_and_it_waits_longer_for_a_stopped_node() {
+    for (chosen, has_disks, is_clean, waits) in [
+        (None, true, false, true),
+        (None, false, true, false),
+        (Some(30_000), true, true, true),
+        (Some(30_000), true, false, false),
+        (Some(30_000), false, true, false),
+    ] {
+        let mut settings = Settings::default();
+        settings.set_lost_group_after_ms(chosen);
+        let mut world = World::formed(&[5], settings, PROTOCOLS.max);
         world.health.has_disks = has_disks;
         world.stop(5);
         if is_clean {
@@ -209,8 +219,10 @@ fn a_stale_replica_waits_longer_only_for_a_stopped_node_with_a_disk() {
             world.kill(4)
         }
         world.start(5);
-        world.wait(MINUTE);
-        assert_eq!(world.groups_with(0) > 0, has_disks && is_clean);
+        world.wait(if chosen.is_some() { MINUTE } else { 1_000 * MINUTE });
+        let is_waiting =
+            |group| world.state.group(group).primary.is_some_and(|it| it.node == node(4));
+        assert_eq!(Group::all().any(is_waiting), waits, "{chosen:?} {has_disks} {is_clean}");
     }
 }
 

@@ -31,7 +31,8 @@ fn the_documented_file_says_the_defaults() {
 #[test]
 fn settings_of_earlier_versions_are_read() {
     let old = include_bytes!("../../../tests/data/format-1/crabcache.toml");
-    assert_eq!(load(old, &[], &[]), Ok(Config::default()));
+    let earlier_defaults = "data.dir = \"\"\n";
+    assert_eq!(load(old, &[], &[]), load(earlier_defaults, &[], &[]));
 }
 
 #[test]
@@ -262,7 +263,7 @@ fn a_log_needs_a_place_and_a_pace() {
     use crabcache_common::config::{OnError, WalPolicy};
     for policy in ["async", "sync"] {
         assert_eq!(
-            mistake(format!("[wal]\npolicy = \"{policy}\"\n")),
+            mistake(format!("[data]\ndir = \"\"\n[wal]\npolicy = \"{policy}\"\n")),
             "wal.policy other than \"none\" needs data.dir, the folder for the log"
         );
     }

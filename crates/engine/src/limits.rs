@@ -111,6 +111,8 @@ pub const WATCHED_KEY_BYTES: usize = 144;
 pub const SHARD_TRY_LOCK_MS_MAX: u64 = 5;
 /// How often a worker tries the lock of a shard whose records it collects.
 pub const SHARD_SPINS_MAX: u32 = 256;
+/// Longest string that counts as a lock or counter if NX or a counting command has written it.
+pub const STATE_STRING_BYTES_MAX: usize = 64;
 
 // Recording of the log in the engine.
 

@@ -23,6 +23,7 @@ fn emptied(connect: Connect<'_>, database: u8) -> Client {
 
 fn databases_are_separate(connect: Connect<'_>) {
     let client = &mut connect();
+    check(client, "SELECT 1|FLUSHALL|SELECT 0", "+OK|+OK|+OK");
     check(client, "FLUSHALL|RPUSH jobs one|SELECT 1|GET jobs|SET jobs a", "+OK|:1|+OK|$-1|+OK");
     check(client, "SELECT 2|MSET jobs b other c|DBSIZE|KEYS j*", "+OK|+OK|:2|*1|$4|jobs");
     check(client, "SELECT 1|GET jobs|DBSIZE|RANDOMKEY", "+OK|$1|a|:1|$4|jobs");

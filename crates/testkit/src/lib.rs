@@ -10,6 +10,7 @@
 //! | `CRABCACHE_PREVIOUS` | Binary of the previous release |
 //! | `CRABCACHE_PYTHON` | The Python interpreter to try first |
 //! | `CRABCACHE_SEARCH_PYTHON` | The one that has RedisVL, LangGraph, LangChain and redis-om |
+//! | `CRABCACHE_ARQ_PYTHON` | The one that has arq, which needs an older redis-py |
 //! | `CRABCACHE_CLUSTER_SLOTS` | How many real clusters run at once; 3 by default |
 //! | `CRABCACHE_PATIENCE` | Seconds until a wait for a condition fails; 180 by default |
 //! | `CRABCACHE_SEED` | Seed of random commands and of placements; 1 by default |
@@ -46,6 +47,7 @@ pub mod replies;
 pub mod resident;
 pub mod rest;
 mod slots;
+pub mod state;
 mod wait;
 
 pub use client::{Client, resp};

@@ -55,6 +55,18 @@ impl Node {
     /// The same, where this command runs the program.
     pub fn run(mut command: Command, file: Option<&Path>, sets: &[&str]) -> Node {
         command.args(["server", "--set", "server.port=0", "--set", "http.port=0"]);
+        // A test has a directory and a log only if it asks for them.
+        let names = |name: &str| {
+            let text = file.and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
+            let (section, key) = name.split_once('.').expect("a setting");
+            sets.iter().any(|set| set.starts_with(name))
+                || text.split_once(&format!("[{section}]")).is_some_and(|it| it.1.contains(key))
+        };
+        if !names("data.dir") {
+            command.args(["--set", "data.dir="]);
+        } else if !names("wal.policy") {
+            command.args(["--set", "wal.policy=none"]);
+        }
         sets.iter().for_each(|set| {
             command.args(["--set", set]);
         });

@@ -33,6 +33,7 @@ pub struct Nodes {
     sets: Vec<String>,
     /// Settings of one of them.
     special: (u16, String),
+    has_defaults: bool,
     running: Vec<Option<Child>>,
     /// Where the nodes reach each other.
     host: &'static str,
@@ -76,6 +77,10 @@ pub fn may_try_again(done: &Output) -> bool {
     let error = String::from_utf8_lossy(&done.stderr);
     !done.status.success() && error.contains("you can safely try again")
 }
+
+/// A test's cluster has a log and synchronous databases only if it asks for them, or for
+/// [`Nodes::use_defaults`].
+pub const PLAIN: [&str; 2] = ["wal.policy=none", "cluster.sync_databases="];
 
 /// Reserves the ports of `count` nodes, and those of [`Nodes::run_second`].
 fn free_base(count: u16) -> u16 {
@@ -131,6 +136,7 @@ impl Nodes {
             count,
             sets,
             special,
+            has_defaults: false,
             running: Vec::new(),
             host: "127.0.0.1",
             bind: "127.0.0.1",
@@ -184,6 +190,11 @@ impl Nodes {
         self.dir.path().join(format!("node-{number}"))
     }
 
+    /// Leaves out [`PLAIN`] at the next starts.
+    pub fn use_defaults(&mut self) {
+        self.has_defaults = true;
+    }
+
     /// Adds a setting for the next starts of all nodes.
     pub fn set_for_all(&mut self, set: &str) {
         self.sets.push(set.to_owned());
@@ -224,6 +235,7 @@ impl Nodes {
             format!("cluster.cert={}", file("node.crt")),
             format!("cluster.key={}", file("node.key")),
         ];
+        sets.extend(PLAIN.iter().filter(|_| !self.has_defaults).map(|set| (*set).to_owned()));
         sets.extend(self.sets.iter().cloned());
         sets.extend(Some(&self.special).filter(|s| s.0 == number).map(|s| s.1.clone()));
         sets

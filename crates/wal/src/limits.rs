@@ -70,14 +70,18 @@ const _: () = assert!(WAL_SEGMENT_BYTES_MIN > 2 * WAL_BLOCK_BYTES as u64);
 
 // The log's thread.
 
-/// Longest time from a record to the round that writes it. Under `wal.policy = sync` a reply starts
-/// a round at once, and other records wait for up to [`WAL_IDLE_MS`].
+/// Longest time from a record to the round that writes it, unless a reply waits for it. Under
+/// `wal.policy = sync` such records wait for up to [`WAL_IDLE_MS`].
 pub const WAL_TICK_MS: u64 = 5;
 /// A segment is marked as synced when nothing was synced for this long. Also the interval at which
 /// the disk is checked while writers wait for space.
 pub const WAL_IDLE_MS: u64 = 50;
 /// Unsynced bytes under `async` that trigger an early sync.
 pub const WAL_UNSYNCED_BYTES_MAX: u64 = 2 * 1024 * 1024;
+/// Most waiting bytes that a worker writes itself. It leaves more to the log's thread.
+pub const WAL_INLINE_BYTES_MAX: u64 = crabcache_engine::limits::LOG_POSTPONED_BYTES;
+/// How long a worker waits for another thread that is writing the log.
+pub const WAL_WRITER_WAIT_US_MAX: u64 = 200;
 /// Capacity of the empty log buffers that are kept for reuse. Buffers pass between shards and grow
 /// to what the busiest one needs, so this is several times the bytes between two syncs. With less,
 /// workers keep allocating and growing new ones.

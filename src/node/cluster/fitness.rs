@@ -63,7 +63,7 @@ fn check_log(log: &Log) -> Option<Fault> {
     log.check_disk();
     if log.on_error() == OnError::ContinueWithoutWal {
         // This cannot be undone, so it happens only once clients have to wait.
-        if log.is_stalled() && (log.is_gating() || log.is_full()) {
+        if log.is_stalled() && log.delays_clients() {
             log.give_up(log.stall_reason());
         }
         return None;

@@ -23,8 +23,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-/// The approximate size of the items that did not fit, for each database that has any.
-type Unloaded = BTreeMap<Database, u64>;
+/// The approximate size of the items that did not fit, by their database and by whether its policy
+/// could have evicted them.
+type Unloaded = BTreeMap<(Database, bool), u64>;
 
 impl Storage {
     /// Loads the data and returns whether items did not fit. Memory may exceed its limit meanwhile,
@@ -45,7 +46,9 @@ impl Storage {
         let items = config.memory.items_bound();
         let overdraft = if policy.evicts_all() { 0 } else { engine.overdraft_bytes() };
         let beyond = overdraft.saturating_add(engine.headroom_bytes());
-        let wide = bound.saturating_add(bound / limits::RECOVERY_SPARE_PART + overdraft);
+        // A cache would fill that memory. Its state may still use the overdraft beyond `wide`.
+        let extra = if policy.is_for_cache() { 0 } else { overdraft };
+        let wide = bound.saturating_add(bound / limits::RECOVERY_SPARE_PART + extra);
         engine.set_limits(Some(wide), items);
         let usable =
             machine::memory_bytes().map_or(u64::MAX, |all| all - all / limits::RECOVERY_SPARE_PART);
@@ -59,17 +62,18 @@ impl Storage {
         let (found, damaged, refused) = recovered?;
         let used = engine.used_bytes();
         // Loading may have exceeded even the wider limit, for the sake of large values.
-        let is_too_large = refused.contains_key(&Database::SPREAD)
+        let is_too_large = refused.contains_key(&(Database::SPREAD, false))
             || engine.capacity().is_some_and(|kept| kept.used_bytes > wide.saturating_add(beyond));
         let mib = |bytes: u64| bytes.div_ceil(1 << 20);
         let needed = mib(used.saturating_add(refused.values().sum()));
-        let mut kept = refused.keys().filter(|db| !config.policy_of(**db).evicts_all());
-        let (what, why) = if is_too_large && !policy.evicts_all() {
+        let mut kept = refused.keys().filter(|(_, is_evictable)| !is_evictable);
+        let is_pinned_refused = kept.clone().any(|(database, _)| database.is_pinned());
+        let (what, why) = if is_too_large && !policy.evicts_all() && !is_pinned_refused {
             (
                 "the data".into(),
                 format!("memory.policy ({}) does not allow eviction", policy.name()),
             )
-        } else if let Some(&database) = kept.next() {
+        } else if let Some(&(database, _)) = kept.next_back() {
             let policy = config.policy_of(database).name();
             let why = format!("its policy ({policy}) does not allow evicting all keys");
             (format!("database {database}"), why)
@@ -169,8 +173,9 @@ impl Storage {
             tracing::error!(items, "some keys were not loaded: memory.max_memory is too small");
         }
         let mut unloaded = Unloaded::new();
-        for ((database, _), bytes) in refused {
-            *unloaded.entry(database).or_default() += bytes + limits::RECOVERY_ITEM_BYTES;
+        for ((database, _), item) in refused {
+            let bytes = unloaded.entry((database, item.is_evictable)).or_default();
+            *bytes += item.bytes + limits::RECOVERY_ITEM_BYTES;
         }
         let millis = (clock::monotonic_nanos() - began) / 1_000_000;
         let (groups, records) = (found.groups.len(), found.applied);
@@ -217,8 +222,8 @@ fn clear(engine: &Engine) {
 /// Passes records to the engine.
 struct Loader<'a> {
     engine: &'a Engine,
-    /// Items that did not fit: database and hash of the key, and size.
-    refused: Mutex<BTreeMap<(Database, u64), u64>>,
+    /// Items that did not fit, by their database and the hash of their key.
+    refused: Mutex<BTreeMap<(Database, u64), engine::Refused>>,
 }
 
 impl Target for Loader<'_> {
@@ -242,8 +247,8 @@ impl Target for Loader<'_> {
             let done = self.engine.apply(run, &mut refused);
             if !refused.is_empty() {
                 let database = run[0].group.database();
-                let sizes = refused.drain(..).map(|item| ((database, item.hash), item.bytes));
-                self.refused.lock().extend(sizes);
+                let items = refused.drain(..).map(|item| ((database, item.hash), item));
+                self.refused.lock().extend(items);
             }
             done.map_err(|(at, _)| applied + at)?;
             applied += run.len();

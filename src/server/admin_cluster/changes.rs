@@ -160,7 +160,7 @@ impl Wish<'_> {
             Phase::Joining => Err(format!("ERR node {id} has never started and stores nothing")),
             Phase::Gone => Err(gone(id)),
             Phase::Active => {
-                let others = self.heirs()?;
+                let others = self.heirs(false)?;
                 let note = self.fewer_copies(others);
                 let told = format!("node {id} is moving its groups to other nodes{note}");
                 self.phase(Phase::Draining, told)
@@ -187,8 +187,12 @@ impl Wish<'_> {
             Phase::Leaving => Ok(Change::Nothing(format!("node {id} is already being removed"))),
             Phase::Joining => self.phase(Phase::Gone, format!("node {id} was removed")),
             Phase::Active | Phase::Draining => {
-                let others = self.heirs()?;
-                let factor = self.state.settings.factor_max();
+                // The default mode adapts to the size of the cluster.
+                let settings = &self.state.settings;
+                let is_default = settings.is_sync_by_default();
+                let others = self.heirs(is_default && self.state.staying_nodes() == 2)?;
+                let factor =
+                    if is_default { settings.factor.into() } else { settings.factor_max() };
                 if others < factor && !force {
                     let (kind, setting) = match factor > usize::from(self.state.settings.factor) {
                         true => ("synchronous replication", "sync_replication_factor"),
@@ -200,8 +204,7 @@ impl Wish<'_> {
                     ));
                 }
                 let mut note = self.fewer_copies(others);
-                let stays = |it: &&Node| matches!(it.phase, Phase::Active | Phase::Draining);
-                if self.state.nodes.values().filter(stays).count() == TOLERANT_NODES_MIN {
+                if self.state.staying_nodes() == TOLERANT_NODES_MIN {
                     note.push_str("; two nodes have only one voter, and stop serving if it fails");
                 }
                 note.extend(self.kept_vote().map(|why| format!("; it {why}")));
@@ -221,7 +224,7 @@ impl Wish<'_> {
     }
 
     /// Number of other nodes that store groups, or an error if none can take over this node's.
-    fn heirs(&self) -> Result<usize, String> {
+    fn heirs(&self, becomes_async: bool) -> Result<usize, String> {
         let id = self.id.number();
         let keeps = |(other, node): &(&NodeId, &Node)| **other != self.id && node.takes_copies();
         let others: Vec<NodeId> =
@@ -233,7 +236,8 @@ impl Wish<'_> {
             return Err(format!("ERR no other node is up to take the groups of node {id}"));
         }
         let min_isr = usize::from(self.state.settings.extended.min_isr);
-        if others.len() < min_isr && !self.state.settings.synchronous().is_empty() {
+        if others.len() < min_isr && !self.state.settings.synchronous().is_empty() && !becomes_async
+        {
             return Err(format!(
                 "ERR synchronous databases need min_isr = {min_isr} nodes besides node {id}: add a \
                  node first"
@@ -291,7 +295,7 @@ impl Wish<'_> {
         if !only.is_empty() && !force {
             return Err(format!(
                 "ERR node {id} has the only complete replica of {}: restart it, or use FORCE to \
-                 continue from outdated replicas, and empty where there are none",
+                 give up its data",
                 held_text(&only)
             ));
         }

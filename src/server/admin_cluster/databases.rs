@@ -65,7 +65,7 @@ pub(super) fn json(state: &ControlState, up: &BTreeSet<NodeId>, reports: &Report
         let size = report.map(|sizes| sizes.0.get(&database.number()).copied().unwrap_or_default());
         let is_separate = database != Database::STANDALONE && !state.follows_standalone(group);
         (is_separate
-            || state.settings.extended.sync_databases.contains(database)
+            || state.settings.chosen_sync_databases().is_some_and(|it| it.contains(database))
             || size.is_none_or(|size| size.keys > 0))
         .then(|| {
             json!({

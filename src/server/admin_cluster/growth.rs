@@ -27,12 +27,16 @@ struct DatabaseUsage {
     overhead_bytes: u64,
     items: u64,
     items_with_ttl: u64,
+    /// The number and the size of the items that the policy `auto` keeps as state.
+    #[serde(default)]
+    state: (u64, u64),
     /// What the node may evict while the database is asynchronous, and while it is synchronous.
     evictable: [Evictable; 2],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Evictable {
+    /// All but state.
     All,
     WithTtl,
     Nothing,
@@ -62,8 +66,9 @@ impl Usage {
                 overhead_bytes: used.saturating_sub(bytes),
                 items: sum(|it| it.items),
                 items_with_ttl: sum(|it| it.items_with_deadline),
+                state: (sum(|it| it.state_items), sum(|it| it.state_bytes)),
                 evictable: modes.each_ref().map(|config| match config.policy_of(database) {
-                    policy if policy.evicts_all() => Evictable::All,
+                    policy if policy.is_for_cache() => Evictable::All,
                     policy if policy.only_volatile() => Evictable::WithTtl,
                     _ => Evictable::Nothing,
                 }),
@@ -134,15 +139,15 @@ fn needs(
         let mode = usize::from(settings.synchronous().contains(database));
         for (id, need) in &mut needs {
             let Some(own) = nodes[id].databases.get(index) else { continue };
-            let kept = match own.evictable[mode] {
-                Evictable::All => 0,
-                Evictable::WithTtl => without_ttl,
-                Evictable::Nothing => items,
+            let (kept, kept_bytes) = match own.evictable[mode] {
+                Evictable::All => (sum(|it| it.state.0), sum(|it| it.state.1)),
+                Evictable::WithTtl => (without_ttl, scale(bytes, without_ttl, items)),
+                Evictable::Nothing => (items, bytes),
             };
             let groups = planned.get(&(*id, database)).copied().unwrap_or(0);
             if kept > 0 && groups > 0 {
                 need.items += scale(kept, groups, replicas);
-                need.bytes += scale(scale(bytes, kept, items), groups, replicas);
+                need.bytes += scale(kept_bytes, groups, replicas);
                 need.bytes += own.overhead_bytes;
             }
         }

@@ -44,7 +44,7 @@ impl NodeMemory {
             let (items, bytes) = (sum(|shard| shard.items), sum(|shard| shard.live_bytes));
             // Keys that the policy may evict are evicted to make the rest fit.
             let evictable = match config.policy_of(database) {
-                policy if policy.evicts_all() => items,
+                policy if policy.is_for_cache() => return sum(|shard| shard.state_bytes),
                 policy if policy.only_volatile() => sum(|shard| shard.items_with_deadline),
                 _ => 0,
             };

@@ -1,7 +1,7 @@
 //! CRABCACHE SETTINGS: the cluster's settings by name, in readable units. Pure.
 
 use cluster::control::{
-    ControlState, Kind, SETTINGS, Setting, Settings, SettingsError, SharedChange,
+    AUTO, ControlState, Kind, SETTINGS, Setting, Settings, SettingsError, SharedChange,
 };
 use cluster::database::DatabaseSet;
 use crabcache_common::config::shared;
@@ -25,6 +25,7 @@ fn shown() -> impl Iterator<Item = &'static Setting> {
 fn text(row: &Setting, settings: &Settings) -> String {
     let value = (row.get)(settings);
     match row.kind {
+        _ if row.has_auto && value == AUTO => "auto".into(),
         Kind::Number => value.to_string(),
         Kind::Ratio => (value as f64 / 100.0).to_string(),
         Kind::Time => format_duration(Duration::from_millis(value)),
@@ -41,6 +42,7 @@ fn text(row: &Setting, settings: &Settings) -> String {
 /// The value that a text stands for.
 fn value(row: &Setting, text: &str) -> Option<u64> {
     match row.kind {
+        _ if row.has_auto && text == "auto" => Some(AUTO),
         Kind::Number => text.parse().ok(),
         Kind::Ratio => Some((text.parse::<f64>().ok()? * 100.0).round() as u64),
         Kind::Time => parse_duration(text)?.as_millis().try_into().ok(),
@@ -57,9 +59,10 @@ fn expected(row: &Setting) -> String {
         (Kind::Number, Some(range)) => format!("a whole number from {range}"),
         (Kind::Number | Kind::Secret, _) => "a whole number".into(),
         (Kind::Ratio, range) => format!("a number from {}", range.unwrap_or("0")),
+        (Kind::Time, _) if row.has_auto => "a duration such as 30s or 5m, or auto".into(),
         (Kind::Time, _) => "a duration such as 500ms, 30s or 5m".into(),
         (Kind::Rate, _) => "bytes per second, such as 64MiB; 0: no limit".into(),
-        (Kind::Databases, _) => "databases from 0 to 16, such as 1,16, or nothing".into(),
+        (Kind::Databases, _) => "databases from 0 to 16, such as 1,16, or nothing, or auto".into(),
         (Kind::Word(names), _) => names.join(" or "),
     }
 }
@@ -154,7 +157,7 @@ pub(super) fn changed(
     state: &ControlState,
     pairs: &[(String, String)],
 ) -> Result<Settings, String> {
-    let mut settings = state.settings.clone();
+    let (mut settings, mut is_mode_named) = (state.settings.clone(), false);
     for (name, value) in pairs.iter().map(name_and_value) {
         let row = match find(name)? {
             Named::Own(row) => row,
@@ -176,6 +179,10 @@ pub(super) fn changed(
             .and_then(|value| row.set(&mut settings, value))
             .filter(|()| row.kind != Kind::Ratio || row.is_valid(&settings))
             .ok_or_else(|| format!("ERR {name} is {value:?}, expected {}", expected(row)))?;
+        is_mode_named |= row.kind == Kind::Databases;
+    }
+    if is_mode_named {
+        settings.fit_to_nodes(state.staying_nodes());
     }
     match state.check_settings(&settings) {
         Ok(()) => Ok(settings),
@@ -200,7 +207,9 @@ pub(super) fn explain(error: SettingsError) -> Cow<'static, str> {
             "the cluster's upgrade is unfinished: start or forget the nodes that are down".into()
         }
         SettingsError::Heartbeat => {
-            "heartbeat cannot change while a database is synchronous".into()
+            "heartbeat cannot change while a database is synchronous: turn that off for the \
+             change with sync_databases= and replication=async"
+                .into()
         }
         SettingsError::TooFewNodes => {
             "there are fewer active nodes than the synchronous databases \

@@ -140,8 +140,8 @@ pub(super) async fn until_in_force(peers: &Peers) -> Result<(), String> {
     Ok(())
 }
 
-/// Restarts the synchronous groups without a live primary. The leader replaces the node named here
-/// with the one that has the longest log.
+/// Restarts the synchronous groups and pinned databases without a live primary. The leader replaces
+/// the node named here with the one that has the longest log.
 pub(super) fn recover(
     state: &ControlState,
     up: &BTreeSet<NodeId>,
@@ -150,7 +150,8 @@ pub(super) fn recover(
     let is_able =
         |id: &&NodeId| up.contains(id) && state.nodes.get(id).is_some_and(Node::takes_copies);
     let (mut changes, mut down) = (Vec::new(), BTreeSet::new());
-    for (group, config) in groups(state) {
+    let may_wait = |(group, _): &(Group, _)| group.is_pinned() || state.is_sync(*group);
+    for (group, config) in state.groups_with_pinned().filter(may_wait) {
         if config.primary.is_some_and(|primary| up.contains(&primary.node)) {
             continue;
         }
@@ -163,7 +164,9 @@ pub(super) fn recover(
         );
     }
     if changes.is_empty() {
-        return Ok(Change::Nothing("every synchronous group has a primary".into()));
+        return Ok(Change::Nothing(
+            "every synchronous group and pinned database has a primary".into(),
+        ));
     }
     let what = name_groups(&changes.iter().map(|change| change.group).collect::<Vec<_>>());
     if !may_discard(Grounds::Operator { accepts_loss }) {

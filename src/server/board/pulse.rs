@@ -180,7 +180,7 @@ impl Server {
     /// Returns the findings about commands that have recently failed, waited or been forwarded.
     fn judge_outcomes(&self, counted: &PulseTotals, now_ms: u64) -> Vec<Finding> {
         for (database, outcomes) in Database::all().zip(&counted.databases) {
-            let evicts_all = self.config.lock().policy_of(database).evicts_all();
+            let evicts_all = self.shared.engine.database(database).is_cache();
             let sample =
                 DatabaseSample { outcomes, evicts_all, primary: self.primary_number(database) };
             self.board.inner.lock().incidents.update(database, sample, now_ms);

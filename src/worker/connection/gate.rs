@@ -1,5 +1,5 @@
-//! Holds replies until their records are on disk or on replicas. They stay with their connection,
-//! which checks again after each round of the log or of replication.
+//! Holds replies until their records are in the log or on replicas. They stay with their
+//! connection, which checks again after each round of the log or of replication.
 
 use crate::dispatch::{NodeContext, ReplyCondition, ReplyState};
 use crate::limits::GATE_WAITS_KEPT_MAX;
@@ -54,7 +54,7 @@ impl Gate {
     }
 
     /// Registers held replies. The log and replication are asked after all connections with input
-    /// had their turn, so that one sync and one message serve them all.
+    /// had their turn, so that one write or sync and one message serve them all.
     pub(crate) fn ask(&self, condition: &ReplyCondition) {
         self.asked.set(self.asked.get() + u64::from(condition.needs_log()));
         self.hurries.set(self.hurries.get() || condition.needs_replicas());
@@ -96,6 +96,14 @@ impl Gate {
             *keeper = Some(cx.waker().clone());
         }
         drop(keeper);
+        if self.hurries.take() {
+            node.commits.hurry();
+        }
+        match (&node.log, self.asked.take()) {
+            (Some(log), answers @ 1..) => log.ask(answers),
+            (Some(log), 0) if self.awaits_log.get() => log.ask_again(),
+            _ => {}
+        }
         loop {
             let seen = rounds(node);
             self.open(seen, &mut wake);
@@ -107,12 +115,6 @@ impl Gate {
             if rounds(node) == seen {
                 break;
             }
-        }
-        if self.hurries.take() {
-            node.commits.hurry();
-        }
-        if let (Some(log), answers @ 1..) = (&node.log, self.asked.take()) {
-            log.ask(answers);
         }
     }
 }

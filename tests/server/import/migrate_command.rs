@@ -252,14 +252,18 @@ fn migrate_leaves_half_of_the_log_buffer_to_clients() {
     command.args(disk.environment().iter().map(|(name, value)| format!("{name}={value}")));
     command.arg(binary());
     let data = format!("data.dir={}", directory.path().display());
-    let node = Node::run(command, None, &[&data, "wal.policy=async", "wal.buffer_bytes=4MiB"]);
+    let node = Node::run(command, None, &[&data, "wal.policy=sync", "wal.buffer_bytes=4MiB"]);
+    let address = node.address();
     let mut source = Source::of(node, &to);
     source.client.check(&["SET", "key", "value"], "+OK\r\n");
 
     disk.hang();
     let value = "v".repeat(200_000);
+    let mut writers = Vec::new();
     eventually("a log buffer that is half full", || {
-        source.client.check(&["SET", "filler", &value], "+OK\r\n");
+        // Each reply waits for the disk.
+        writers.push(Client::connect(address.port()));
+        writers.last_mut().expect("a client").send_command(&["SET", "filler", &value]);
         source.data.info("aof_buffer_length") >= 2 << 20
     });
     source.migrate("key 0 5000", "-ERR MIGRATE timed out waiting");

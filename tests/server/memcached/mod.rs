@@ -79,13 +79,13 @@ fn meta_tokens_have_32_bits_unless_a_client_has_chosen_them() {
 }
 
 #[test]
-fn a_pinned_database_evicts_items_without_a_ttl_only_under_a_chosen_policy() {
+fn a_pinned_database_evicts_items_only_under_a_chosen_policy() {
     let (cache, shared) = (free_port(), free_port());
     let more = format!("database 7, shared 127.0.0.1:{shared} memcached database 8");
     let sets = ["memory.max_memory=64MiB", "databases.max_memory=7=4MiB,8=4MiB"];
     let policy = "databases.policy=7=allkeys-tinylfu";
     let node = Node::start(&[&listener(cache, &more), sets[0], sets[1], policy]);
-    node.logged("database 8 has a memcached listener and the policy volatile-lru");
+    node.logged("database 8 has a memcached listener and the policy noeviction");
     let value = "v".repeat(30_000);
     let stored = |port| {
         let mut client = connect(port);

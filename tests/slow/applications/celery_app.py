@@ -16,8 +16,7 @@ if support.SENTINEL_PORTS:
     app = Celery("celery_app", broker=url)
     app.conf.broker_transport_options = {"master_name": "mymaster"}
 else:
-    url = f"redis://127.0.0.1:{support.PORT}/0"
-    app = Celery("celery_app", broker=url, backend=url)
+    app = Celery("celery_app", broker=support.URL, backend=support.URL)
     app.conf.broker_channel_error_retry = True
 
 WORKER = ["worker", "--concurrency=2", "--loglevel=WARNING"]
@@ -106,10 +105,10 @@ if __name__ == "__main__":
         case ["check"]:
             check()
         case ["enqueue", first, count]:
-            for number in range(int(first), int(first) + int(count)):
+            for number in support.numbers(first, count):
                 record.delay(number)
         case ["trickle", first, count]:
-            for number in range(int(first), int(first) + int(count)):
+            for number in support.numbers(first, count):
                 record.delay(number)
                 support.dawdle()
         case ["produce"]:

@@ -1,10 +1,11 @@
 //! Applications that were written for one Redis, with the settings from their own documentation.
 //! Those that are not installed say "not run".
 //!
-//! Their scripts take the port of a server from `PORT`, or those of Sentinels from
-//! `SENTINEL_PORTS`. Workers append the number and time of each job to `$JOBS_DIR/done`. They and
-//! the command `trickle` are slow until `$JOBS_DIR/hurry` exists.
+//! Their scripts take the port of a server from `PORT` and `DATABASE`, or those of Sentinels
+//! from `SENTINEL_PORTS`. Workers append the number and time of each job to `$JOBS_DIR/done`. They
+//! and the command `trickle` are slow until `$JOBS_DIR/hurry` exists.
 
+mod defaults;
 mod load_balancer;
 mod replicas;
 mod standby;
@@ -18,7 +19,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 use testkit::nodes::{Nodes, answered};
-use testkit::{Client, Node, eventually, python, require};
+use testkit::{Client, Node, eventually, python, require, variable};
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/slow/applications");
 const JOBS: usize = 2000;
@@ -34,6 +35,7 @@ struct Application {
     script: String,
     dir: TempDir,
     environment: (&'static str, String),
+    database: u8,
 }
 
 /// A script with all its child processes, which end when this is dropped.
@@ -54,11 +56,17 @@ impl Application {
                 let is_installed = works(&["ruby", "-e", "require 'sidekiq'"]);
                 (require("Sidekiq", is_installed).then(|| "ruby".to_owned())?, "rb")
             }
+            "arq" => {
+                let python = variable("CRABCACHE_ARQ_PYTHON").unwrap_or_else(|| "python3".into());
+                let is_installed = works(&[&python, "-c", "import arq"]);
+                let what = "Python with arq (CRABCACHE_ARQ_PYTHON)";
+                (require(what, is_installed).then_some(python)?, "py")
+            }
             _ => (python(&format!("redis, {name}"))?, "py"),
         };
         let script = format!("{SCRIPTS}/{name}_app.{extension}");
         let dir = tempfile::tempdir().expect("a directory");
-        Some(Application { name, interpreter, script, dir, environment })
+        Some(Application { name, interpreter, script, dir, environment, database: 0 })
     }
 
     fn start(&self, args: &[&str]) -> Process {
@@ -67,6 +75,7 @@ impl Application {
         let mut command = Command::new(&self.interpreter);
         command.arg(&self.script).args(args).process_group(0).stdin(Stdio::null());
         command.env(self.environment.0, &self.environment.1).env("JOBS_DIR", self.dir.path());
+        command.env("DATABASE", self.database.to_string());
         command.env("PYTHONPATH", SCRIPTS).env("PYTHONDONTWRITEBYTECODE", "1");
         command.stdout(log.try_clone().expect("a file")).stderr(log);
         Process(command.spawn().expect("the interpreter runs"))

@@ -1,21 +1,34 @@
-"""RQ, with its default database and key names."""
+"""RQ, with its default key names."""
 
+import sys
 from datetime import timedelta
 
 import support
 from redis import Redis
-from rq import Queue, Retry
+from rq import Queue, Retry, SimpleWorker
 
-url = f"redis://127.0.0.1:{support.PORT}"
-queue = Queue(connection=Redis.from_url(url))
+queue = Queue(connection=Redis.from_url(support.URL))
 
-with support.worker("rq.cli", "worker", "--url", url, "--with-scheduler", "--quiet"):
-    first = queue.enqueue("operator.add", 2, 3)
-    second = queue.enqueue("operator.mul", 2, 3, depends_on=first)
-    later = queue.enqueue_in(timedelta(milliseconds=100), "operator.sub", 2, 3)
-    failing = queue.enqueue("operator.truediv", 1, 0, retry=Retry(max=1))
-    for job, value in [(first, 5), (second, 6), (later, -1)]:
-        support.until(job.func_name, lambda job=job: job.is_finished)
-        assert job.return_value() == value
-    support.until("a failed job", lambda: failing in queue.failed_job_registry)
-    assert queue.count == 0
+
+def check():
+    with support.worker("rq.cli", "worker", "--url", support.URL, "--with-scheduler", "--quiet"):
+        first = queue.enqueue("operator.add", 2, 3)
+        second = queue.enqueue("operator.mul", 2, 3, depends_on=first)
+        later = queue.enqueue_in(timedelta(milliseconds=100), "operator.sub", 2, 3)
+        failing = queue.enqueue("operator.truediv", 1, 0, retry=Retry(max=1))
+        for job, value in [(first, 5), (second, 6), (later, -1)]:
+            support.until(job.func_name, lambda job=job: job.is_finished)
+            assert job.return_value() == value
+        support.until("a failed job", lambda: failing in queue.failed_job_registry)
+        assert queue.count == 0
+
+
+match sys.argv[1:]:
+    case ["check"]:
+        check()
+    case ["enqueue", first, count]:
+        for number in support.numbers(first, count):
+            # With a TTL, the hash of a job looks like a cache entry.
+            queue.enqueue(support.record, number, ttl=3600 if number % 2 else None)
+    case ["work"]:
+        SimpleWorker([queue], connection=queue.connection).work(logging_level="WARNING")

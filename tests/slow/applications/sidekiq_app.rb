@@ -6,7 +6,7 @@ require "timeout"
 SENTINELS = ENV.fetch("SENTINEL_PORTS", "").split.map { |port| {host: "127.0.0.1", port: port.to_i} }
 REDIS =
   if SENTINELS.empty?
-    {url: "redis://127.0.0.1:#{ENV["PORT"]}/0"}
+    {url: "redis://127.0.0.1:#{ENV["PORT"]}/#{ENV.fetch("DATABASE", 0)}"}
   else
     {url: "redis://mymaster", sentinels: SENTINELS, role: :master}
   end

@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 
 PORT = os.environ.get("PORT")
+URL = f"redis://127.0.0.1:{PORT}/{os.environ.get('DATABASE', '0')}"
 SENTINEL_PORTS = os.environ.get("SENTINEL_PORTS", "").split()
 SECONDS_MAX = 60
 
@@ -22,6 +23,10 @@ def record(number):
     dawdle()
     with open(Path(os.environ["JOBS_DIR"], "done"), "a") as done:
         done.write(f"{number} {time.time()}\n")
+
+
+def numbers(first, count):
+    return range(int(first), int(first) + int(count))
 
 
 def until(what, condition):

@@ -53,7 +53,7 @@ impl Servers {
         let factor = usize::from(count.min(2));
         let limit = format!("memory.max_memory={LIMIT}");
         let copies = format!("cluster.replication_factor={factor}");
-        let settings = [&limit, &copies, "wal.policy=async"];
+        let settings = [&limit, &copies, "wal.policy=async", "memory.policy=allkeys-tinylfu"];
         let nodes = Nodes::start(count, &settings);
         nodes.hurry();
         nodes.operate(1, &["config", "set", "linger=0s"]);

@@ -233,7 +233,8 @@ pub(crate) fn start_loaded(settings: &[&str]) -> Node {
 fn a_full_node_that_evicts_has_every_key_after_a_crash() {
     let folder = tempfile::tempdir().expect("a directory");
     let dir = format!("data.dir={}", folder.path().display());
-    let settings = ["memory.max_memory=32MiB", "memory.shards=4", "wal.policy=sync", &dir];
+    let policy = "memory.policy=allkeys-tinylfu";
+    let settings = ["memory.max_memory=32MiB", policy, "memory.shards=4", "wal.policy=sync", &dir];
     let mut random = Rng::with_seed(22);
     let mut keys = 0;
     for round in 0..4 {

@@ -14,7 +14,15 @@ fn a_default_port_that_is_taken_costs_the_metrics_and_not_the_node() {
     let other = TcpListener::bind("127.90.90.1:9090").expect("a free port");
     let run = |more: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
-        command.args(["server", "--set", "server.port=0", "--set", "http.bind=127.90.90.1"]);
+        command.args([
+            "server",
+            "--set",
+            "data.dir=",
+            "--set",
+            "server.port=0",
+            "--set",
+            "http.bind=127.90.90.1",
+        ]);
         command.args(more);
         command
     };

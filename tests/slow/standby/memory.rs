@@ -122,9 +122,10 @@ fn a_full_standby_waits_for_memory_or_evicts() {
 
 #[test]
 fn a_switchover_to_a_standby_that_has_evicted_keys_is_refused() {
-    let pair = Pair::following(queue("256MiB"), single(&["memory.max_memory=16MiB"]));
+    let standby = single(&["memory.max_memory=16MiB", "databases.policy=16=volatile-lru"]);
+    let pair = Pair::following(queue("256MiB"), standby);
     let status = pair.until(STATUS_WEST, "memory.max_memory: 16MiB here; 256MiB on the peer");
-    assert!(status.contains("noeviction in database 16 on the peer"), "{status}");
+    assert!(status.contains("volatile-lru in database 16 here"), "{status}");
     let (mut east, value) = (pair.regions[EAST].connect(), "v".repeat(10_000));
     east.run(["SELECT 16"]);
     east.run((0..2000).map(|i| format!("SET job:{i} {value} EX 9000")));

@@ -157,7 +157,7 @@ impl ControlState {
                 Some(to) if old.in_sync(to.node).is_some_and(|it| before.is_current(it)) => {
                     (&mut summary.kept, Change::Failover { from: None, to })
                 }
-                Some(to) if config.learners.contains(&to.node) => {
+                Some(to) if config.learners.contains(&to.node) || config.in_sync.contains(&to) => {
                     (&mut summary.stale, Change::Failover { from: None, to })
                 }
                 Some(to) => (&mut summary.stale, Change::Recreate { to }),

@@ -1,9 +1,9 @@
 //! Settings of a cluster's node: how to find and reach other nodes, and how to form a new cluster.
 //! Knows no certificate and no connection.
 
-use super::value::{Expected, Kind, Raw, Words};
+use super::value::{Expected, Kind, Raw, Words, parse_duration};
 use super::{ConfigError, LOOPBACK, Routing, Setting};
-use ::cluster::control::{ExtendedSettings, Join, Replication, Settings};
+use ::cluster::control::{Join, Replication, Settings};
 use ::cluster::database::DatabaseSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -34,10 +34,11 @@ pub struct Cluster {
     pub replication: Replication,
     /// Replicas of each item, including the primary; at most one per node.
     pub replication_factor: u8,
-    /// Databases that are synchronous in a new cluster, whatever `replication` is.
-    pub sync_databases: DatabaseSet,
+    /// Databases that are synchronous in a new cluster, whatever `replication` is; `None`: `auto`.
+    pub sync_databases: Option<DatabaseSet>,
     /// How long a new cluster waits for a group whose nodes are all down before it empties it.
-    pub lost_group_after: Duration,
+    /// `None`: `auto`.
+    pub lost_group_after: Option<Duration>,
     /// What a node that is not a seed must present to join.
     pub join: Join,
     /// File with the one-time token for joining; empty: none.
@@ -74,8 +75,8 @@ impl Default for Cluster {
             weight: 1,
             replication: Replication::Async,
             replication_factor: 2,
-            sync_databases: DatabaseSet::default(),
-            lost_group_after: Duration::from_millis(Settings::default().lost_group_after_ms),
+            sync_databases: None,
+            lost_group_after: None,
             join: Join::Token,
             join_token: PathBuf::new(),
             ca: PathBuf::new(),
@@ -136,17 +137,12 @@ impl Cluster {
 
     /// Settings of the whole cluster, if this node forms one.
     pub fn settings(&self) -> Settings {
-        Settings {
-            replication: self.replication,
-            factor: self.replication_factor,
-            lost_group_after_ms: self.lost_group_after.as_millis().try_into().unwrap_or(u64::MAX),
-            join: self.join,
-            extended: ExtendedSettings {
-                sync_databases: self.sync_databases,
-                ..Default::default()
-            },
-            ..Settings::default()
-        }
+        let (replication, factor, join) = (self.replication, self.replication_factor, self.join);
+        let mut settings = Settings { replication, factor, join, ..Settings::default() };
+        let millis = |time: Duration| time.as_millis().try_into().unwrap_or(u64::MAX);
+        settings.set_sync_databases(self.sync_databases);
+        settings.set_lost_group_after_ms(self.lost_group_after.map(millis));
+        settings
     }
 
     /// The host under which other nodes reach this one.
@@ -163,6 +159,27 @@ impl Words for Replication {
 impl Words for Join {
     const WORDS: &'static [(&'static str, Join)] =
         &[(Join::NAMES[0], Join::Token), (Join::NAMES[1], Join::Certificate)];
+}
+
+/// A time, or `auto`.
+pub(super) struct TimeOrAuto;
+
+impl Kind<Option<Duration>> for TimeOrAuto {
+    type Bound = ();
+
+    fn read(raw: &Raw, (): ()) -> Result<Option<Duration>, Expected> {
+        match raw.text() {
+            Some("auto") => Ok(None),
+            text => text
+                .and_then(parse_duration)
+                .map(Some)
+                .ok_or_else(|| "a duration such as \"30s\" or \"5m\", or \"auto\"".into()),
+        }
+    }
+
+    fn show(value: &Option<Duration>) -> Setting {
+        value.map_or_else(|| Setting::Text("auto".into()), Setting::Time)
+    }
 }
 
 /// Name of a host or zone. Empty: none.

@@ -36,8 +36,7 @@ impl Databases {
 }
 
 impl Config {
-    /// The effective policy of a database. For a pinned one `auto` means `volatile-lru`, which
-    /// evicts cache entries with a TTL but no queued jobs.
+    /// The effective policy of a database. For a pinned one `auto` means `noeviction`.
     pub fn policy_of(&self, database: Database) -> Policy {
         if !database.is_pinned() {
             return self.memory.policy_in_force();
@@ -56,9 +55,9 @@ impl Config {
         };
         let warning = |database| {
             format!(
-                "database {database} has a memcached listener and the policy {}, so items without \
-                 an expiry time are never evicted and can fill the node: if it holds only a cache, \
-                 add \"{database}=allkeys-tinylfu\" to databases.policy",
+                "database {database} has a memcached listener and the policy {}, so its items are \
+                 never evicted and can fill the node: if it holds only a cache, add \
+                 \"{database}=allkeys-tinylfu\" to databases.policy",
                 self.policy_of(database).name()
             )
         };
@@ -76,13 +75,16 @@ impl Config {
             return;
         }
         let wanted = std::mem::replace(&mut self.memory.policy, before);
-        if let Some(policy) = wanted.filter(|policy| *policy != self.policy_of(database)) {
+        let policy = wanted.unwrap_or(self.memory.automatic_policy(database));
+        let is_first_choice = wanted.is_some() && self.chosen_policy(database).is_none();
+        if is_first_choice || policy != self.policy_of(database) {
             self.databases.policy.insert(database, policy);
         }
     }
 
     /// Gives an engine the policy and the quota of each database.
     pub fn apply_databases(&self, engine: &Engine) {
+        engine.set_keep_prefixes(&self.memory.keep_prefixes);
         for database in Database::all() {
             engine.set_database_policy(database, self.policy_of(database));
             engine.set_quota(database, self.databases.max_memory.get(&database).copied());
@@ -124,17 +126,23 @@ impl Kind<BTreeMap<Database, u64>> for ByDatabase {
     }
 }
 
-impl Kind<DatabaseSet> for ByDatabase {
+/// `None` is `auto`.
+impl Kind<Option<DatabaseSet>> for ByDatabase {
     type Bound = ();
 
-    fn read(raw: &Raw, (): ()) -> Result<DatabaseSet, Expected> {
+    fn read(raw: &Raw, (): ()) -> Result<Option<DatabaseSet>, Expected> {
+        if raw.text() == Some("auto") {
+            return Ok(None);
+        }
         let list = if let Raw::Integers(list) = raw { Some(list.clone()) } else { raw.list() };
         let set = list.and_then(|list| DatabaseSet::parse(&list.join(",")));
-        set.ok_or_else(|| "a list of databases from 0 to 16, such as [1, 16]".into())
+        set.map(Some)
+            .ok_or_else(|| "a list of databases from 0 to 16, such as [1, 16], or \"auto\"".into())
     }
 
-    fn show(set: &DatabaseSet) -> Setting {
-        Setting::List(set.iter().map(|database| database.to_string()).collect())
+    fn show(set: &Option<DatabaseSet>) -> Setting {
+        let list = |set: DatabaseSet| set.iter().map(|database| database.to_string()).collect();
+        set.map_or_else(|| Setting::Text("auto".into()), |set| Setting::List(list(set)))
     }
 }
 
@@ -186,7 +194,10 @@ mod tests {
             Database::all().take(3).map(|database| config.policy_of(database)).collect::<Vec<_>>()
         };
         let entry = "databases.policy=16=allkeys-lfu, 1=noeviction";
-        assert_eq!(policies(&[entry]), [Policy::TinyLfu, Policy::NoEviction, Policy::VolatileLru]);
+        assert_eq!(
+            policies(&[entry]),
+            [Policy::CacheEntries, Policy::NoEviction, Policy::NoEviction]
+        );
         assert_eq!(
             policies(&[entry, "memory.policy=allkeys-lru"]),
             [Policy::AllKeysLru, Policy::NoEviction, Policy::AllKeysLru]
@@ -227,7 +238,7 @@ mod tests {
         let listeners = "server.listeners=a 127.0.0.1:1 database 2 memcached,\
             b 127.0.0.1:2 database 5,c 127.0.0.1:3 memcached";
         for (setting, policy, warnings) in [
-            ("memory.policy=auto", Policy::VolatileLru, 1),
+            ("memory.policy=auto", Policy::NoEviction, 1),
             ("memory.policy=noeviction", Policy::NoEviction, 0),
             ("databases.policy=2=allkeys-tinylfu", Policy::TinyLfu, 0),
         ] {

@@ -3,7 +3,7 @@
 
 use super::Config;
 use super::api::Origins;
-use super::cluster::{Hosts, Name};
+use super::cluster::{Hosts, Name, TimeOrAuto};
 use super::databases::ByDatabase;
 use super::guard::Networks;
 use super::insight::Prefixes;
@@ -207,6 +207,7 @@ pub static KEYS: &[Key] = &[
     key!(memory.max_memory, Cluster, Live, Size, limits::MAX_MEMORY_BYTES_MIN..=u64::MAX),
     key!(memory.max_items, Cluster, Live, Number, 0..=u64::MAX),
     key!(memory.policy, Cluster, Live, Word, ()),
+    key!(memory.keep_prefixes, Cluster, Live, Prefixes, ()),
     key!(memory.shards, Node, AtStart, Number, 0..=limits::SHARDS_MAX as u64),
     key!(memory.stream_block_entries, Cluster, Live, Number, 1..=BLOCK_ENTRIES_MAX as u64),
     key!(databases.policy, Cluster, Live, ByDatabase, ()),
@@ -234,7 +235,7 @@ pub static KEYS: &[Key] = &[
     key!(cluster.replication, Node, AtStart, Word, ()),
     key!(cluster.sync_databases, Node, AtStart, ByDatabase, ()),
     key!(cluster.replication_factor, Node, AtStart, Number, 1..=limits::REPLICATION_FACTOR_MAX),
-    key!(cluster.lost_group_after, Node, AtStart, Time, ()),
+    key!(cluster.lost_group_after, Node, AtStart, TimeOrAuto, ()),
     key!(cluster.join, Node, AtStart, Word, ()),
     key!(cluster.join_token, Node, AtStart, Folder, ()),
     key!(cluster.ca, Node, AtStart, Folder, ()),

@@ -32,13 +32,16 @@ impl Config {
         sets: &[String],
     ) -> Result<Config, ConfigError> {
         let mut config = Config::default();
+        let (secrets, env): (Vec<_>, Vec<_>) =
+            env.partition(|(variable, _)| variable.starts_with(passwords::PREFIX));
+        if env.iter().any(|(variable, _)| variable == IN_CONTAINER.0) {
+            config.data.dir = IN_CONTAINER.1.into();
+        }
+        let default_dir = config.data.dir.clone();
         if let Some(path) = file {
             let read = Text::read(path).map_err(|error| unreadable(path, &error))?;
             read_file(&mut config, path, &read.text)?;
         }
-        let (secrets, env): (Vec<_>, Vec<_>) =
-            env.partition(|(variable, _)| variable.starts_with(passwords::PREFIX));
-        let is_in_container = env.iter().any(|(variable, _)| variable == IN_CONTAINER.0);
         read_env(&mut config, env.into_iter())?;
         let mut translator = Translator::new(Origin::CommandLine);
         for flag in flags {
@@ -47,8 +50,7 @@ impl Config {
         for set in sets {
             read_set(&mut config, &mut translator, set)?;
         }
-        let data_dir = if is_in_container { IN_CONTAINER.1 } else { redis::DATA_DIR };
-        translator.finish(&mut config, data_dir)?;
+        translator.finish(&mut config, &default_dir)?;
         for (variable, value) in secrets {
             let added = passwords::add(&mut config, &variable[passwords::PREFIX.len()..], &value);
             let place = Place::Environment(variable);

@@ -64,6 +64,11 @@ use values::stream::BLOCK_ENTRIES_MAX;
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
+/// Where arq, BullMQ, Celery, RQ and SAQ keep jobs, results and locks in strings or in hashes with
+/// a TTL, which look like cache entries.
+const KEEP_PREFIXES: [&str; 7] =
+    ["arq:", "bull:", "celery-task-meta-", "celery-taskset-meta-", "chord-unlock-", "rq:", "saq:"];
+
 /// All settings of a node. `config/crabcache.toml` documents each of them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Config {
@@ -317,6 +322,8 @@ pub struct Memory {
     pub max_items: u64,
     /// Which items are evicted at a limit; `None`: chosen by the node.
     pub policy: Option<Policy>,
+    /// Prefixes of the keys that the policy `auto` never evicts.
+    pub keep_prefixes: Vec<String>,
     /// Number of shards, rounded up to a power of two; 0: chosen by the node.
     pub shards: usize,
     /// Most entries of a block of a stream.
@@ -331,6 +338,7 @@ impl Default for Memory {
             max_memory: MaxMemory::default(),
             max_items: 0,
             policy: None,
+            keep_prefixes: KEEP_PREFIXES.map(String::from).into(),
             shards: 0,
             stream_block_entries: BLOCK_ENTRIES_MAX,
             synchronous: DatabaseSet::default(),
@@ -360,10 +368,9 @@ impl Memory {
 
     /// What the policy `auto` means for a database.
     fn automatic_policy(&self, database: Database) -> Policy {
-        match (self.synchronous.contains(database), database.is_pinned()) {
-            (true, _) => Policy::NoEviction,
-            (false, true) => Policy::VolatileLru,
-            (false, false) => Policy::TinyLfu,
+        match self.synchronous.contains(database) || database.is_pinned() {
+            true => Policy::NoEviction,
+            false => Policy::CacheEntries,
         }
     }
 }

@@ -16,8 +16,7 @@ mod unsupported;
 pub use convert::{Converted, convert};
 pub use directive::{Directive, Note, Severity};
 pub(super) use names::{is_directive, nearest_directive, nearest_setting, setting_of};
-pub(super) use persistence::DATA_DIR;
-pub use persistence::unloaded_data_warning;
+pub use persistence::redis_data_in;
 pub(super) use translate::{Origin, Translator};
 
 use super::value::{Raw, parse_size};
@@ -301,7 +300,7 @@ impl Form {
             return String::new();
         };
         match (self, setting) {
-            (Form::Policy, _) => config.memory.policy_in_force().name().to_owned(),
+            (Form::Policy, _) => config.memory.policy_in_force().redis_name().to_owned(),
             (Form::Bytes, Setting::Text(_)) => {
                 config.memory.max_bytes().unwrap_or_default().to_string()
             }
@@ -341,6 +340,7 @@ impl Form {
             },
             Form::YesNo if matches!(value, "yes" | "no") => Ok(value.to_owned()),
             Form::YesNo => Err("argument must be 'yes' or 'no'".into()),
+            Form::Policy if value == "auto" => Ok(value.to_owned()),
             Form::Policy => value.parse::<Policy>().map(|p| p.name().to_owned()).map_err(|()| {
                 let names: Vec<&str> = Policy::NAMES.iter().map(|(name, _)| *name).collect();
                 format!("argument(s) must be one of the following: {}", names.join(", "))
@@ -424,7 +424,7 @@ mod tests {
         let config = Config::default();
         for (name, value) in [
             ("save", ""),
-            ("appendonly", "no"),
+            ("appendonly", "yes"),
             ("databases", "16"),
             ("hash-max-listpack-entries", "512"),
             ("zset-max-ziplist-value", "64"),
@@ -432,7 +432,7 @@ mod tests {
             ("server.port", "7001"),
             ("MaxClients", "10000"),
             ("timeout", "0"),
-            ("maxmemory-policy", "allkeys-tinylfu"),
+            ("maxmemory-policy", "allkeys-lfu"),
             ("memory.policy", "auto"),
             ("slowlog-log-slower-than", "10000"),
             ("slowlog.threshold", "10ms"),
@@ -526,7 +526,7 @@ mod tests {
                 "ERR Unknown option or number of arguments for CONFIG SET - 'nonsense'".to_owned(),
             ),
             (&[("maxclients", "5"), ("port", "1")], failed("port", super::IMMUTABLE)),
-            (&[("maxclients", "5"), ("appendonly", "yes")], failed("appendonly", super::IMMUTABLE)),
+            (&[("maxclients", "5"), ("appendonly", "no")], failed("appendonly", super::IMMUTABLE)),
             (
                 &[("maxclients", "5"), ("maxclients", "6")],
                 failed("maxclients", "duplicate parameter"),

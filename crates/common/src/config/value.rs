@@ -56,7 +56,7 @@ impl Raw {
         Some(if text.is_empty() { Vec::new() } else { all.collect() })
     }
 
-    fn text(&self) -> Option<&str> {
+    pub(super) fn text(&self) -> Option<&str> {
         if let Raw::Text(text) = self { Some(text.trim()) } else { None }
     }
 

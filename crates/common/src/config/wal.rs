@@ -6,6 +6,9 @@ use crate::limits::{WAL_BUFFER_BYTES_LEAST, WAL_BUFFER_PART};
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// The default data directory, in the working directory.
+const DEFAULT_DIR: &str = "crabcache-data";
+
 /// The node's data on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Data {
@@ -17,7 +20,7 @@ pub struct Data {
 
 impl Default for Data {
     fn default() -> Data {
-        Data { dir: PathBuf::new(), keep_snapshots: 3 }
+        Data { dir: DEFAULT_DIR.into(), keep_snapshots: 3 }
     }
 }
 
@@ -47,7 +50,7 @@ pub struct Wal {
 impl Default for Wal {
     fn default() -> Wal {
         Wal {
-            policy: WalPolicy::None,
+            policy: WalPolicy::default(),
             interval: Duration::from_secs(1),
             on_error: OnError::ReadOnly,
             stall_timeout: Duration::from_secs(5),
@@ -92,9 +95,10 @@ impl Wal {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WalPolicy {
     /// When it is in memory. There is no log.
-    #[default]
     None,
-    /// When it is in memory. The log is synced within the interval.
+    /// When the system has its log record, or in an asynchronous database of a cluster when it is
+    /// in memory. The log is synced within the interval.
+    #[default]
     Async,
     /// When its log record is on disk.
     Sync,

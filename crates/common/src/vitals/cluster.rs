@@ -193,12 +193,26 @@ impl ClusterFacts {
                 return format!("slots are waiting for node {node}, {REPAIR_IT}");
             }
             format!(
-                "slots are waiting for node {}; to give up the keys of a node that cannot return, \
-                 run `crabcache cluster forget N --force`",
+                "slots are waiting for node {}; start them, or give up the keys of a node that \
+                 cannot return with `crabcache cluster forget N --force`",
                 nodes.join(" and ")
             )
         });
-        awaited.map(wait).chain(slots).collect::<Vec<_>>().join("; ")
+        let waits = awaited.map(wait).chain(slots);
+        let is_stale = self.leased
+            && self.are_all_up()
+            && self
+                .unavailable
+                .without_primary
+                .without(self.unavailable.offline)
+                .iter()
+                .any(Database::is_pinned);
+        let stale = is_stale.then(|| {
+            "if this lasts, the latest writes were lost with a node's data; `crabcache cluster \
+             recover` continues from an older replica"
+                .to_owned()
+        });
+        waits.chain(stale).collect::<Vec<_>>().join("; ")
     }
 }
 

@@ -12,7 +12,9 @@ use crate::limits::{
     CONTROL_FORM_MS_MAX, CONTROL_LOOK_MS, CONTROL_LOOK_MS_MIN, CONTROL_PLANNED_MS, CONTROL_REST_MS,
     RAFT_FUNCTIONS_BYTES_MAX,
 };
-use cluster::control::{ControlState, Health, Silences, plan, plan_departure, positions_wanted};
+use cluster::control::{
+    ControlState, Health, Silences, plan, plan_departure, plan_replication, positions_wanted,
+};
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::slot::Group;
 use cluster::time::Millis;
@@ -176,6 +178,7 @@ impl Core {
         silences.update(state, &wanted, &mut health, now());
         let mut commands = plan(state, &health, now());
         commands.extend(plan_departure(state, &health, self.options.gone_after_ms, now()));
+        commands.extend(plan_replication(state, &health));
         if is_at_rest && commands.is_empty() {
             *rest = Some(Rest { since: now(), ..seen });
         }

@@ -51,9 +51,11 @@ pub(super) fn told(outcome: &Outcome, node: &Registration, protocol: u16) -> Str
 pub(super) const NO_TOKEN: &str = "this node is not a seed and has no valid one-time token: create \
     one with `crabcache cluster add` or `token`, and set cluster.join_token to its file";
 
-/// Names of the settings in a node's file that differ from its cluster's.
+/// Names of the settings in a node's file that differ from its cluster's, and from their defaults.
 pub(super) fn ignored(ours: &Settings, cluster: &Settings) -> Vec<&'static str> {
-    let differs = |row: &&Setting| row.is_in_file && (row.get)(ours) != (row.get)(cluster);
+    let others = [cluster, &Settings::default()];
+    let differs =
+        |row: &&Setting| row.is_in_file && others.iter().all(|it| (row.get)(it) != (row.get)(ours));
     SETTINGS.iter().filter(differs).map(|row| row.name).collect()
 }
 

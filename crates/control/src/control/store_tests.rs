@@ -313,7 +313,10 @@ fn snapshot_of_an_unknown_format_is_refused() {
 
 /// The settings with which the stored states were formed.
 fn stored_settings() -> Settings {
-    Settings { moves_max: 12, resync_bytes_per_second: 64 << 20, ..Settings::default() }
+    let mut settings =
+        Settings { moves_max: 12, resync_bytes_per_second: 64 << 20, ..Settings::default() };
+    settings.set_sync_databases(Some(Default::default()));
+    settings
 }
 
 #[test]

@@ -38,6 +38,8 @@ pub struct Refused {
     pub hash: u64,
     /// Size of key and value.
     pub bytes: u64,
+    /// Whether the policy could have evicted it anyway.
+    pub is_evictable: bool,
 }
 
 /// An effect to be applied.
@@ -207,9 +209,10 @@ impl Engine {
                 Effect::Change { .. } | Effect::Splice { .. } | Effect::FieldDeadline { .. }
             );
             let bytes = bytes + store.item_bytes(key, now).filter(|_| is_part).unwrap_or(0);
+            let is_evictable = store.may_evict_result(effect, key);
             store.remove(key, now);
             store.log_given_up_of(group);
-            Refused { hash: key.hash, bytes }
+            Refused { hash: key.hash, bytes, is_evictable }
         })
     }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 /// Data of a shard that its policy cannot evict.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Unevictable {
-    /// Whether the policy may evict any item.
+    /// Whether the shard is a cache without state.
     is_evicting: bool,
     bytes: u64,
     items: u64,
@@ -20,6 +20,10 @@ impl Store {
     /// do dead bytes, since cleaning frees them when space is short.
     fn unevictable(&self) -> Unevictable {
         let (policy, stats) = (self.policy(), self.stats());
+        if policy.is_for_cache() {
+            let (bytes, items) = self.state_size();
+            return Unevictable { is_evicting: items == 0, bytes, items };
+        }
         let (bytes, items) = match policy.only_volatile() {
             true if self.database().is_pinned() => {
                 let Demands { bytes, items } = self.demands();
@@ -29,7 +33,7 @@ impl Store {
             false => (0, 0),
         };
         Unevictable {
-            is_evicting: policy.evicts_all(),
+            is_evicting: false,
             bytes: stats.used_bytes.saturating_sub(stats.dead_bytes + bytes),
             items: stats.items.saturating_sub(items),
         }
@@ -38,9 +42,9 @@ impl Store {
 
 impl Engine {
     /// The memory limit and the data that cannot be evicted; `None` if the node can always make
-    /// space, because all databases in use may evict any key. A limit on items counts as the memory
-    /// of that many average items. Never blocks: a shard that a long command holds counts as it was
-    /// last measured.
+    /// space, because all databases in use are caches without state. A limit on items counts as the
+    /// memory of that many average items. Never blocks: a shard that a long command holds counts as
+    /// it was last measured.
     pub fn capacity(&self) -> Option<Capacity> {
         let max_items =
             Some(self.limits.max_items.load(Ordering::Relaxed)).filter(|n| *n != u64::MAX);

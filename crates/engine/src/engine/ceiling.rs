@@ -15,6 +15,12 @@ impl Engine {
         self.limits.ceiling.store(bytes_each.unwrap_or(NO_LIMIT), Ordering::Relaxed);
     }
 
+    /// The memory of database 0 that no primary can free by evicting cache entries, as of the last
+    /// [`Engine::rebalance`]. It does not count against a ceiling.
+    pub fn state_bytes(&self) -> u64 {
+        self.pool.share(Database::SPREAD).state_bytes()
+    }
+
     /// Computes the effect of the ceiling again, since groups and replicas may have come or gone.
     pub(super) fn update_ceiling(&self) {
         let spread = self.pool.share(Database::SPREAD);
@@ -37,7 +43,8 @@ impl Engine {
             let mut shard = self.lock(shard);
             let led = shard.store().led();
             all.groups += led.groups;
-            all.bytes += led.bytes;
+            // State has to wait only if the other nodes have no memory left beside theirs.
+            all.bytes += if bytes_each == 0 { led.bytes } else { led.cache_bytes };
             all.of += led.of;
             used += shard.store().used_bytes();
         }

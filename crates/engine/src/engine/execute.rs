@@ -21,9 +21,10 @@ pub(super) use ttl::wanted;
 use super::extents::Editable;
 use super::store::Origin;
 use super::{Full, Item, ItemValue, Key, Store, types};
+use crate::limits::STATE_STRING_BYTES_MAX;
 use crabcache_protocol::command::effect::Patches;
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
-use crabcache_protocol::command::{KeyOp, Metadata, Time, Value};
+use crabcache_protocol::command::{KeyOp, Metadata, SetCondition, Time, Value};
 
 /// Executes `op` on `key` and writes exactly one reply.
 #[inline]
@@ -178,6 +179,32 @@ impl Target<'_> {
         self.write(|store| store.set_with(key, value, (deadline, edited), metadata, now))
     }
 
+    /// Like [`Target::put`], for a lock or counter. A short one gets [`Metadata::STATE`].
+    #[inline]
+    pub(super) fn put_state(
+        &mut self,
+        value: Value<'_>,
+        deadline: Option<Time>,
+    ) -> Result<(), Full> {
+        match value.bytes().len() <= STATE_STRING_BYTES_MAX {
+            true => self.put_with(value, deadline, false, &Metadata::STATE),
+            false => self.put(value, deadline),
+        }
+    }
+
+    /// Like [`Target::put`], for a write whose condition holds or that reads the old value. NX
+    /// takes a lock, and the others renew one if the key is a lock or counter.
+    pub(super) fn put_after_look(
+        &mut self,
+        value: Value<'_>,
+        deadline: Option<Time>,
+        condition: SetCondition,
+    ) -> Result<(), Full> {
+        let is_state = condition == SetCondition::IfAbsent
+            || self.store.find_metadata(self.key) == Metadata::STATE && self.peek().is_some();
+        if is_state { self.put_state(value, deadline) } else { self.put(value, deadline) }
+    }
+
     /// The metadata of an item that was just found.
     #[inline]
     pub(super) fn metadata(&self) -> Metadata {
@@ -267,9 +294,9 @@ impl Target<'_> {
         self.store.is_edited(self.key)
     }
 
-    /// What goes along with the value to another key: whether it is edited, and the client flags.
+    /// What goes along with the value to another key: whether it is edited, and some metadata.
     pub(super) fn marks(&self) -> (bool, Metadata) {
-        (self.is_edited(), self.metadata().after_change())
+        (self.is_edited(), self.store.find_metadata(self.key).after_move())
     }
 
     /// Removes the item and returns whether it existed.

@@ -1,37 +1,58 @@
 //! The error for a write that finds no memory.
 
+use super::pool::NO_LIMIT;
+use super::share::Share;
 use super::{Engine, Store};
 use cluster::database::Database;
 use crabcache_protocol::command::reply::errors::OUT_OF_MEMORY;
 use std::sync::LazyLock;
 
-/// Redis's text, which for a pinned database goes on to name the settings that apply.
+/// A database fills the node if it cannot evict this part of the limit. With less, the value that
+/// was refused is too large.
+const FILLING_PART: u64 = 8;
+
+/// Redis's text, followed by what fills the node and how to change that.
 #[cold]
-fn text(database: Database) -> &'static str {
-    static TEXTS: LazyLock<Vec<String>> = LazyLock::new(|| {
-        let text = |database: Database| {
-            // Settings use the real number, which clients of that port never see.
-            let alias = match database {
-                Database::STANDALONE => " (0 on the standalone port)",
-                _ => "",
-            };
-            match database.is_pinned() {
-                true => format!(
-                    "{OUT_OF_MEMORY} Database {database}{alias} is full: see databases.max_memory \
-                     and databases.policy."
-                ),
-                false => OUT_OF_MEMORY.to_owned(),
-            }
-        };
-        Database::all().map(text).collect()
-    });
-    &TEXTS[database.index()]
+fn text(writer: Share<'_>) -> &'static str {
+    static TEXTS: LazyLock<Vec<String>> = LazyLock::new(|| Database::all().map(describe).collect());
+    let is_at_own_limit =
+        writer.bound() == NO_LIMIT || writer.database.is_pinned() && writer.is_at_cap();
+    let largest = writer.databases().max_by_key(|share| share.firm_bytes());
+    let is_filling = |share: &Share<'_>| share.firm_bytes() >= writer.bound() / FILLING_PART;
+    let is_explained = |share: &Share<'_>| match share.database.is_pinned() {
+        true => !share.evicts_all(),
+        // Whoever has chosen a policy of Redis gets its error.
+        false => share.has_cache_policy() && !share.evicts_all(),
+    };
+    let cause = match largest.filter(|share| !is_at_own_limit && is_filling(share)) {
+        Some(share) if is_explained(&share) => Some(share),
+        _ => Some(writer).filter(|_| is_at_own_limit || writer.database.is_pinned()),
+    };
+    cause.filter(is_explained).map_or(OUT_OF_MEMORY, |share| &TEXTS[share.database.index()])
+}
+
+fn describe(database: Database) -> String {
+    // Settings use the real number, which clients of that port never see.
+    let alias = if database == Database::STANDALONE { " (0 on the standalone port)" } else { "" };
+    match database.is_pinned() {
+        true => format!(
+            "{OUT_OF_MEMORY} Database {database}{alias} is full of keys that it may not evict: \
+             delete some, or raise memory.max_memory or any quota in databases.max_memory. If it \
+             is a cache whose keys may be deleted, set databases.policy={database}=allkeys-tinylfu."
+        ),
+        false => format!(
+            "{OUT_OF_MEMORY} Database 0 is full of keys that are not cache entries, such as \
+             queues, locks, counters and hashes without a TTL: delete some, or raise \
+             memory.max_memory. If any key of any database may be deleted, set \
+             memory.policy=allkeys-tinylfu."
+        ),
+    }
 }
 
 impl Engine {
     /// The error for a write to this handle's database that finds no memory.
     pub fn out_of_memory(&self) -> &'static str {
-        text(self.database)
+        text(self.pool.share(self.database))
     }
 }
 
@@ -39,6 +60,6 @@ impl Store {
     /// The error for a write to this shard that finds no memory.
     #[cold]
     pub(super) fn out_of_memory(&self) -> &'static str {
-        text(self.database())
+        text(self.share())
     }
 }

@@ -82,7 +82,7 @@ impl Engine {
         victims.collect()
     }
 
-    /// Evicts a key for a node that has its replica, if this node leads it and may evict any key.
+    /// Evicts a cache entry for a node that has its replica, if this node leads it.
     /// Does nothing while a long command holds the shard.
     pub fn evict_for_replica(&self, name: &[u8], now: Time) {
         let key = self.key(name);

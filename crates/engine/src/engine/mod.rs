@@ -240,8 +240,7 @@ impl Engine {
             listeners,
         };
         engine.pinned = engine.pinned_handles();
-        Database::all()
-            .for_each(|db| engine.pool.share(db).set_evicts_all(options.policy.evicts_all()));
+        Database::all().for_each(|db| engine.pool.share(db).set_policy(options.policy));
         engine.set_limits(options.max_memory, options.max_items);
         engine
     }

@@ -7,6 +7,8 @@ use std::str::FromStr;
 pub enum Policy {
     /// No items: writes that need memory are refused.
     NoEviction,
+    /// Cache entries, chosen as by [`Policy::TinyLfu`]. Queues, locks and other state stay.
+    CacheEntries,
     /// W-TinyLFU with an adaptive window and a ghost table.
     TinyLfu,
     /// Approximately least recently used.
@@ -32,12 +34,17 @@ impl Policy {
         matches!(self, TinyLfu | AllKeysLru | AllKeysLfu | AllKeysRandom)
     }
 
+    /// Whether it evicts ordinary strings, with or without a deadline.
+    pub fn is_for_cache(self) -> bool {
+        self == Policy::CacheEntries || self.evicts_all()
+    }
+
     /// Whether it is one of Redis's LFU policies, whose users expect OBJECT FREQ to work always.
     pub(super) fn is_lfu(self) -> bool {
         matches!(self, Policy::AllKeysLfu | Policy::VolatileLfu)
     }
 
-    /// All policies with their names, which are Redis's where it has the policy.
+    /// The policies that users can choose by name. The names are Redis's where it has the policy.
     pub const NAMES: [(&'static str, Policy); 9] = [
         ("noeviction", Policy::NoEviction),
         ("allkeys-tinylfu", Policy::TinyLfu),
@@ -50,9 +57,15 @@ impl Policy {
         ("volatile-ttl", Policy::VolatileTtl),
     ];
 
-    /// Name of the policy.
+    /// Name of the policy. [`Policy::CacheEntries`] is what `auto` means in database 0.
     pub fn name(self) -> &'static str {
-        Policy::NAMES.iter().find(|(_, p)| *p == self).map_or("", |(n, _)| n)
+        Policy::NAMES.iter().find(|(_, p)| *p == self).map_or("auto", |(n, _)| n)
+    }
+
+    /// The name for Redis clients, which decide by it whether their keys are safe. Of Redis's
+    /// policies, only the `allkeys` ones allow evicting a string without a TTL.
+    pub fn redis_name(self) -> &'static str {
+        if self == Policy::CacheEntries { Policy::AllKeysLfu.name() } else { self.name() }
     }
 
     /// Whether only items with a deadline may be evicted.

@@ -75,6 +75,8 @@ pub(super) struct Offer {
     pub(super) evictable_bytes: u64,
     /// Bytes of replicas of database 0 that their primaries would evict if this node had less room.
     pub(super) replica_bytes: u64,
+    /// Bytes that a cache keeps as state.
+    pub(super) state_bytes: u64,
     /// The position of its eviction hand, …
     pub(super) turns: u64,
     /// … and that position after the next item. The fewer items, the larger the difference.
@@ -87,6 +89,7 @@ struct PublishedOffer {
     unused_bytes: AtomicU64,
     evictable_bytes: AtomicU64,
     replica_bytes: AtomicU64,
+    state_bytes: AtomicU64,
     turns: AtomicU64,
     next_turn: AtomicU64,
 }
@@ -211,7 +214,7 @@ impl Pool {
 
     /// Reports the memory outside the engine.
     pub(super) fn set_overhead(&self, bytes: u64) {
-        self.holds_only_caches.store(self.lenders(None).all(Share::evicts_all), Relaxed);
+        self.holds_only_caches.store(self.lenders(None).all(Share::is_cache), Relaxed);
         self.overhead.store(bytes, Relaxed);
     }
 
@@ -377,6 +380,7 @@ impl Pool {
         published.unused_bytes.store(offer.unused_bytes, Relaxed);
         published.evictable_bytes.store(offer.evictable_bytes, Relaxed);
         published.replica_bytes.store(offer.replica_bytes, Relaxed);
+        published.state_bytes.store(offer.state_bytes, Relaxed);
         published.turns.store(offer.turns, Relaxed);
         published.next_turn.store(offer.next_turn, Relaxed);
     }
@@ -390,6 +394,7 @@ impl Pool {
             unused_bytes: published.unused_bytes.load(Relaxed),
             evictable_bytes: published.evictable_bytes.load(Relaxed),
             replica_bytes: published.replica_bytes.load(Relaxed),
+            state_bytes: published.state_bytes.load(Relaxed),
             turns: published.turns.load(Relaxed),
             next_turn: published.next_turn.load(Relaxed),
         };

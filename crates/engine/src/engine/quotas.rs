@@ -36,8 +36,15 @@ impl Engine {
 
     /// Changes the eviction policy of one database.
     pub fn set_database_policy(&self, database: Database, policy: Policy) {
-        self.pool.share(database).set_evicts_all(policy.evicts_all());
+        self.pool.share(database).set_policy(policy);
         self.shards_of(database).for_each(|shard| self.lock(shard).store().set_policy(policy));
+    }
+
+    /// Changes the prefixes of the keys that [`Policy::CacheEntries`] never evicts in database 0.
+    pub fn set_keep_prefixes(&self, prefixes: &[String]) {
+        for shard in self.shards_of(Database::SPREAD) {
+            self.lock(shard).store().set_keep_prefixes(prefixes);
+        }
     }
 
     /// Limits the memory of a pinned database, to at least [`QUOTA_BYTES_MIN`], while this node is
@@ -92,6 +99,16 @@ impl Engine {
         self.pool.share(self.database).evicts_all()
     }
 
+    /// Whether the policy of this handle's database [is for a cache](Policy::is_for_cache).
+    pub fn has_cache_policy(&self) -> bool {
+        self.pool.share(self.database).has_cache_policy()
+    }
+
+    /// Whether this handle's database has such a policy, and no more state than cache entries.
+    pub fn is_cache(&self) -> bool {
+        self.pool.share(self.database).is_cache()
+    }
+
     /// Reports memory outside the engine that counts against the limit, up to a quarter of it. On a
     /// small node that holds only caches, up to 64 MiB count, provided that as much remains.
     pub fn set_overhead_bytes(&self, bytes: u64) {
@@ -102,9 +119,9 @@ impl Engine {
     /// that counting it refuses no write.
     pub fn can_evict_for_overhead(&self) -> bool {
         if !self.pool.is_shared() {
-            return self.pool.share(Database::SPREAD).evicts_all();
+            return self.pool.share(Database::SPREAD).is_cache();
         }
-        let caches = self.pool.lenders(None).filter(|share| share.evicts_all());
+        let caches = self.pool.lenders(None).filter(|share| share.has_cache_policy());
         caches.map(|share| share.weight()).sum::<u64>() >= self.pool.limit() / OVERHEAD_PART
     }
 

@@ -77,7 +77,7 @@ impl Engine {
         // Maintenance repays older debt, and replicas that fill the node must not block writes.
         let spread = pool.share(Database::SPREAD);
         pool.obtainable() >= 0
-            || spread.evicts_all() && own <= pool.limit() / RESERVE_PART
+            || spread.is_cache() && own <= pool.limit() / RESERVE_PART
             || pool.is_shared() && signed(own) <= pool.spread_shortfall()
             || pool.borrow(pool.obtainable().min(0).unsigned_abs())
     }

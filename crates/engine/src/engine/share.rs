@@ -5,6 +5,7 @@
 //! is left, the one with the most evictable data evicts, which results in max-min fairness. Only
 //! database 0 has memory set aside, its minimum.
 
+use super::Policy;
 use super::pool::{NO_LIMIT, Offer, Pool, signed};
 use crate::limits::{EXCUSED_DEBT_PART, OVERDRAFT_PART, SHARE_TOLERANCE_PART};
 use cluster::database::Database;
@@ -26,6 +27,8 @@ pub(super) struct Ledger {
     unit_debt: AtomicU64,
     /// Whether its policy may evict any key.
     evicts_all: AtomicBool,
+    /// See [`Policy::is_for_cache`].
+    has_cache_policy: AtomicBool,
     /// Whether a pinned database follows a log. It must then stay complete, whatever its quota.
     is_following: AtomicBool,
 }
@@ -37,6 +40,7 @@ impl Default for Ledger {
             charged: AtomicU64::new(0),
             unit_debt: AtomicU64::new(0),
             evicts_all: AtomicBool::new(false),
+            has_cache_policy: AtomicBool::new(false),
             is_following: AtomicBool::new(false),
         }
     }
@@ -86,8 +90,36 @@ impl<'a> Share<'a> {
         self.ledger().evicts_all.load(Relaxed)
     }
 
-    pub(super) fn set_evicts_all(self, evicts_all: bool) {
-        self.ledger().evicts_all.store(evicts_all, Relaxed);
+    /// See [`Policy::is_for_cache`].
+    pub(super) fn has_cache_policy(self) -> bool {
+        self.ledger().has_cache_policy.load(Relaxed)
+    }
+
+    pub(super) fn set_policy(self, policy: Policy) {
+        self.ledger().evicts_all.store(policy.evicts_all(), Relaxed);
+        self.ledger().has_cache_policy.store(policy.is_for_cache(), Relaxed);
+    }
+
+    /// Whether it has the policy of a cache, and no more state than cache entries.
+    pub(super) fn is_cache(self) -> bool {
+        self.has_cache_policy() && self.state_bytes() <= self.cache_bytes()
+    }
+
+    pub(super) fn state_bytes(self) -> u64 {
+        self.offers().map(|(_, offer)| offer.state_bytes).sum()
+    }
+
+    /// The size of the items that it or their primaries may evict.
+    fn cache_bytes(self) -> u64 {
+        self.offers().map(|(_, offer)| offer.evictable_bytes + offer.replica_bytes).sum()
+    }
+
+    /// The memory that no eviction frees.
+    pub(super) fn firm_bytes(self) -> u64 {
+        match self.has_cache_policy() {
+            true => self.state_bytes(),
+            false => self.charged().saturating_sub(self.cache_bytes()),
+        }
     }
 
     /// Notes whether a pinned database is a replica or is being loaded.
@@ -273,6 +305,11 @@ impl<'a> Share<'a> {
         (self.offered_bytes() + awaited).min(self.lendable_max())
     }
 
+    /// All databases of the node.
+    pub(super) fn databases(self) -> impl Iterator<Item = Share<'a>> {
+        Database::all().map(|database| self.pool.share(database))
+    }
+
     /// The other databases that free memory for this one.
     fn rivals(self) -> impl Iterator<Item = Share<'a>> {
         let lenders = self.pool.lenders(Some(self.database));
@@ -286,20 +323,19 @@ impl<'a> Share<'a> {
         free + signed(self.offered_bytes()) + signed(self.pool.tolerated_debt())
     }
 
-    /// The size by which databases are compared when one must evict: all its memory if any key may
-    /// be evicted, or else that of the keys that may. 0 if nothing of it can be evicted.
+    /// The size by which databases are compared when one must evict: all memory of a cache except
+    /// its state, or else that of the keys that may be evicted. 0 if there are none.
     pub(super) fn weight(self) -> u64 {
-        let mut evictable =
-            self.offers().map(|(_, offer)| offer.evictable_bytes + offer.replica_bytes);
-        match self.evicts_all() {
-            true if evictable.any(|bytes| bytes > 0) => self.charged(),
-            true => 0,
-            false => evictable.sum(),
+        match self.cache_bytes() {
+            bytes @ 1.. if self.has_cache_policy() => {
+                self.charged().saturating_sub(self.state_bytes()).max(bytes.min(self.charged()))
+            }
+            bytes => bytes,
         }
     }
 
     /// Whether memory that other databases free is of no use to this one.
-    fn is_at_cap(self) -> bool {
+    pub(super) fn is_at_cap(self) -> bool {
         self.free_below_cap() < signed(CAP_MARGIN_BLOCKS * self.pool.block_bytes())
     }
 
@@ -440,7 +476,7 @@ mod tests {
     fn only_the_heaviest_database_evicts_unless_another_is_at_its_quota() {
         let pool = pool(1000);
         let [spread, cache, queue] = [0, 1, 2].map(|number| share(&pool, number));
-        spread.set_evicts_all(true);
+        spread.set_policy(super::Policy::TinyLfu);
         fill(spread, 300, 250);
         fill(cache, 200, 200);
         fill(queue, 500, 0);

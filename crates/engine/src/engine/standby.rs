@@ -141,8 +141,8 @@ impl Engine {
         }
     }
 
-    /// Checks that a payload fits. If not, and the database may evict, returns one that deletes the
-    /// keys instead.
+    /// Checks that a payload fits. If not, and the database may evict all its keys, returns one
+    /// that deletes them instead.
     fn fit(&self, group: Group, payload: &[u8], now: Time) -> Result<Option<Bytes>, StepError> {
         let mut guard = self.lock(self.shard_of_group(group));
         let (store, mut bytes) = (guard.store(), 0);
@@ -164,7 +164,13 @@ impl Engine {
             store.free_without_eviction(wanted, CLEANING_STEPS_MAX, now);
             store.is_repayable(wanted)
         };
-        if !store.policy().evicts_all() {
+        let mut are_evictable = true;
+        each_effect(payload, |effect| {
+            let key = effect.key().map(|key| self.key_in(group.database(), key));
+            let key = key.filter(|key| key.group() == group);
+            are_evictable &= key.is_none_or(|key| store.may_evict_result(effect, &key));
+        })?;
+        if !are_evictable {
             // The active cluster's transactions and scripts may have used its overdraft.
             let fits = fits
                 || signed(bytes) <= store.obtainable_bytes() + signed(store.overdraft_max())

@@ -122,11 +122,8 @@ fn a_queue_displaces_caches_down_to_the_minimum_of_database_0() {
         let engine = engine(&[Policy::TinyLfu, Policy::VolatileLru, Policy::TinyLfu, policy]);
         fill(&engine, 0, "set a# *", (LIMIT, 1000));
         fill(&engine, 1, "set a# * ex 1000", (LIMIT / 2, 1000));
-        assert_eq!(
-            fill_up(&engine, 3, line, len),
-            "OOM command not allowed when used memory > 'maxmemory'. Database 3 is full: see \
-             databases.max_memory and databases.policy."
-        );
+        let error = fill_up(&engine, 3, line, len);
+        assert!(error.contains("'maxmemory'. Database 3 is full of keys that"), "{error}");
         let jobs = used(&engine, 3);
         assert_near(jobs, LIMIT - engine.max_memory_min());
         fill(&engine, 0, "set b# *", (8 * MIB, 1000));
@@ -140,7 +137,7 @@ fn database_0_has_its_minimum_even_if_it_cannot_evict() {
     let engine = engine(&[Policy::NoEviction, Policy::NoEviction]);
     fill_up(&engine, 1, "rpush jobs *", 1000);
     fill(&engine, 0, "set a# *", (engine.max_memory_min() / 2, 1000));
-    assert!(fill_up(&engine, 0, "set b# *", 1000).ends_with("'maxmemory'."));
+    assert!(fill_up(&engine, 0, "set b# *", 1000).contains("Database 1 is full"));
 }
 
 #[test]

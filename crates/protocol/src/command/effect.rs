@@ -30,7 +30,7 @@ pub enum Effect<'a> {
         value: &'a [u8],
         /// When the key expires.
         deadline: Option<Time>,
-        /// What a memcached client has stored beside the value.
+        /// What is stored beside the value.
         metadata: Metadata,
     },
     /// The key now has this collection and deadline.
@@ -474,7 +474,7 @@ fn take_metadata(bytes: &mut &[u8]) -> Result<Metadata, EffectError> {
         return Err(EffectError::Overlong);
     }
     *bytes = &bytes[Metadata::encoded_bytes(bytes[0])..];
-    Ok(metadata)
+    Ok(if metadata == Metadata::NONE { Metadata::STATE } else { metadata })
 }
 
 #[cold]
@@ -592,10 +592,11 @@ mod tests {
     #[test]
     fn what_is_written_is_read() {
         let (long, names) = (vec![7u8; 300], FieldNames(&[1, b'f', 0]));
-        let metadata = Metadata { flags: 300, cas: 7, is_stale: true, is_claimed: false };
+        let metadata = Metadata { flags: 300, cas: 7, is_stale: true, ..Metadata::NONE };
         let effects = [
             Effect::SetWith { key: b"k", value: &long, deadline: None, metadata },
             Effect::SetWith { key: b"k", value: b"", deadline: Some(Time(9)), metadata },
+            Effect::SetWith { key: b"k", value: b"1", deadline: None, metadata: Metadata::STATE },
             Effect::Set { key: b"k", value: &long, deadline: None },
             Effect::Set { key: b"", value: b"v", deadline: Some(Time(9)) },
             Effect::Put { kind: Kind::Set, key: b"k", run: &[1, 1, b'm'], deadline: Some(Time(8)) },

@@ -1,4 +1,4 @@
-//! What memcached clients store beside a string, and its encoding in items and records:
+//! What is stored beside a string, mostly for memcached clients. Items and records encode it as
 //! `descriptor | [client flags] | [CAS]`, little-endian.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -14,7 +14,7 @@ const CLAIMED: u8 = 0x40;
 /// The upper 16 bits of a random token, which distinguish it from one that a client has chosen.
 const RANDOM_TOKEN: u64 = 0x7cab << 48;
 
-/// What memcached clients store beside a string. The default takes no memory.
+/// What is stored beside a string. The default takes no memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {
     /// The client's flags, which usually say how the value is serialised.
@@ -25,11 +25,18 @@ pub struct Metadata {
     pub is_stale: bool,
     /// Whether a client was told to fetch a new value.
     pub is_claimed: bool,
+    /// Whether NX or a counting command wrote the string, so that it is no cache entry. This counts
+    /// only in [`Metadata::STATE`], because all items of memcached clients are cache entries.
+    pub is_state: bool,
 }
 
 impl Metadata {
     /// No metadata.
-    pub const NONE: Metadata = Metadata { flags: 0, cas: 0, is_stale: false, is_claimed: false };
+    pub const NONE: Metadata =
+        Metadata { flags: 0, cas: 0, is_stale: false, is_claimed: false, is_state: false };
+    /// The mark of a lock or counter. Items keep it in their flags, and records as an encoding
+    /// without any field, which release 0.1.2 reads as no metadata.
+    pub const STATE: Metadata = Metadata { is_state: true, ..Metadata::NONE };
 
     /// Itself, unless there is nothing to store.
     #[inline]
@@ -37,7 +44,13 @@ impl Metadata {
         (*self != Metadata::NONE).then_some(self)
     }
 
-    /// What is left of it when the value changes or gets another key.
+    /// What is left of it when the value gets another key.
+    #[must_use]
+    pub fn after_move(self) -> Metadata {
+        if self == Metadata::STATE { self } else { self.after_change() }
+    }
+
+    /// What is left of it when the value changes.
     #[must_use]
     #[inline]
     pub fn after_change(self) -> Metadata {
@@ -96,6 +109,7 @@ impl Metadata {
             cas: cas.first_chunk().map_or(0, |cas| u64::from_le_bytes(*cas)),
             is_stale: descriptor & STALE != 0,
             is_claimed: descriptor & CLAIMED != 0,
+            is_state: false,
         })
     }
 
@@ -129,7 +143,8 @@ mod tests {
     fn encoding_round_trips() {
         for (flags, len) in [(0, 1), (255, 2), (256, 3), (65_536, 5), (u32::MAX, 5)] {
             for (cas, more) in [(0, 0), (u64::MAX - 1, 8)] {
-                let metadata = Metadata { flags, cas, is_stale: cas == 0, is_claimed: true };
+                let (is_stale, is_claimed) = (cas == 0, true);
+                let metadata = Metadata { flags, cas, is_stale, is_claimed, ..Metadata::NONE };
                 let mut bytes = [0xff; 16];
                 assert_eq!(metadata.write(&mut bytes), len + more);
                 assert_eq!(Metadata::read(&bytes[..len + more]), Some(metadata));

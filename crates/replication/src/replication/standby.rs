@@ -112,7 +112,7 @@ impl<H: Host> Driver<H> {
             self.apply_pairing(pairing);
         }
         if self.pairing.pairing.peer.is_some() && self.engine.is_incomplete(group) {
-            let are_evictable = self.engine.database(group.database()).evicts_all();
+            let are_evictable = self.engine.database(group.database()).has_cache_policy();
             self.shared().standby.records.lock().break_before(group, epoch, are_evictable);
         }
     }

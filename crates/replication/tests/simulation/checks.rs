@@ -27,8 +27,8 @@ pub(crate) struct Checks {
     replicated: BTreeMap<Group, (usize, Millis)>,
     /// Those that were lost in a way that is documented.
     excused: BTreeSet<u64>,
-    /// How many of these nobody had in the end.
-    lost: usize,
+    /// Those of them that nobody had in the end.
+    lost: Vec<u64>,
     /// The replicas that were complete and in sync at the last check, with their epochs.
     complete: BTreeSet<(Member, Group, Epoch)>,
     /// How many groups have restarted empty.
@@ -44,7 +44,11 @@ impl Checks {
     }
 
     pub(crate) fn lost(&self) -> usize {
-        self.lost
+        self.lost.len()
+    }
+
+    pub(crate) fn lost_keys(&self) -> &[u64] {
+        &self.lost
     }
 
     pub(crate) fn epochs(&self) -> usize {
@@ -142,6 +146,8 @@ impl World {
             .into_iter()
             .filter(complete)
             .filter(|node| calm(node) && !is_back)
+            // A cache restarts empty rather than from a stale replica.
+            .filter(|node| !is_recreated || group.is_pinned() || old.in_sync(*node).is_some())
             // One that has not heard yet that it keeps the group no more is nobody to choose.
             .filter(|node| Some(*node) != from && old.is_holder(*node))
             .collect();
@@ -153,7 +159,7 @@ impl World {
         let (replicated, at) = self.checks.replicated.get(&group).copied().unwrap_or_default();
         let struck: Vec<_> = self.strikes.iter().filter(|(until, _)| *until >= at).collect();
         for (i, key) in acked.into_iter().enumerate() {
-            let stays = has(&to, &key) && !is_recreated;
+            let stays = has(&to, &key) && (!is_recreated || group.is_pinned());
             if self.checks.excused.contains(&key) || stays {
                 continue;
             }
@@ -294,7 +300,7 @@ impl World {
     /// No acknowledged write is lost, but those that a failover lost.
     pub(crate) fn check_end(&mut self) {
         let state = self.raft.state();
-        let mut lost = 0;
+        let mut lost = Vec::new();
         for (&group, acked) in &self.checks.writes {
             let keys = self.processes[&state.group(group).primary.unwrap().node].keys(group);
             for key in acked.iter().filter(|key| !keys.contains(key)) {
@@ -302,7 +308,7 @@ impl World {
                     self.checks.excused.contains(key),
                     "{key} of {group:?} was acknowledged and is lost"
                 );
-                lost += 1;
+                lost.push(*key);
             }
         }
         self.checks.lost = lost;

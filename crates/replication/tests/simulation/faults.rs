@@ -4,8 +4,9 @@ use super::disk::Disk;
 use super::host::DiskState;
 use super::network::{Loss, Port};
 use super::world::{DATABASES_USED, World, id, pinned_group, registration};
-use cluster::control::{Change, ControlCommand, Credential, Outcome};
+use cluster::control::{Change, ControlCommand, Credential, GroupChange, GroupConfig, Outcome};
 use cluster::node::{Member, NodeId, Phase};
+use cluster::slot::Group;
 use cluster::time::Millis;
 
 /// Time between two things that happen.
@@ -173,6 +174,30 @@ impl World {
         self.paused.clear();
         let now = self.now;
         self.faults.starting.iter_mut().for_each(|(at, ..)| *at = now);
+    }
+
+    /// Ends the absence of a node.
+    pub(crate) fn start_now(&mut self, node: NodeId) {
+        let now = self.now;
+        self.faults.starting.iter_mut().filter(|it| it.1 == node).for_each(|(at, ..)| *at = now);
+    }
+
+    /// What `cluster recover` does for asynchronous databases that have only stale replicas.
+    pub(crate) fn recover_databases(&mut self) {
+        let state = self.raft.state();
+        let recovery = |(group, config): (Group, &GroupConfig)| {
+            let is_led = config.primary.is_some_and(|it| state.is_current(it));
+            if is_led || self.has_disks || state.is_sync(group) {
+                return None;
+            }
+            let position = |node: &NodeId| self.processes.get(node)?.position(group);
+            let to = state.member(config.nodes().max_by_key(position)?)?;
+            Some(GroupChange { group, version: config.version, change: Change::Recreate { to } })
+        };
+        let changes: Vec<_> = state.pinned_groups().filter_map(recovery).collect();
+        if !changes.is_empty() {
+            self.commit(&ControlCommand::Change(changes));
+        }
     }
 
     pub(crate) fn is_starting(&self, node: NodeId) -> bool {

@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod absences;
 mod checks;
 mod data_plane;
 mod disk;

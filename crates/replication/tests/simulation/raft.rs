@@ -176,6 +176,7 @@ impl World {
         let reports = process.reports.clone().current(leader, state, now);
         let mut health =
             process.liveness.health(process.liveness.reachability(state, &reports, now));
+        health.has_disks = self.has_disks;
         let wanted = positions_wanted(state, &health);
         for (&node, groups) in &wanted {
             let asked = self.processes.get(&node).filter(|it| state.member(node) == Some(it.me));

@@ -15,8 +15,12 @@ const SEEDS: u64 = 2;
 /// A mutant that depends on the order of events has to fail with one of this many seeds.
 const MUTANT_SEEDS: u64 = 12;
 
-fn check(scenario: impl Fn(u64) + RefUnwindSafe, mutants: &[Mutant]) {
+pub(crate) fn check(scenario: impl Fn(u64) + RefUnwindSafe, mutants: &[Mutant]) {
     run_seeds(seeds(SEEDS), &scenario);
+    check_mutants(scenario, mutants);
+}
+
+pub(crate) fn check_mutants(scenario: impl Fn(u64) + RefUnwindSafe, mutants: &[Mutant]) {
     // Release builds have no mutants.
     for &mutant in mutants.iter().filter(|_| cfg!(debug_assertions) && !is_traced()) {
         ACTIVE.set(Some(mutant));
@@ -28,7 +32,7 @@ fn check(scenario: impl Fn(u64) + RefUnwindSafe, mutants: &[Mutant]) {
 
 impl World {
     /// The primary of a group, and then its in-sync replicas.
-    fn holders(&self, group: Group) -> Vec<u64> {
+    pub(crate) fn holders(&self, group: Group) -> Vec<u64> {
         let config = self.raft.state().group(group);
         let replicas = config.in_sync.iter().filter(|member| Some(**member) != config.primary);
         config.primary.iter().chain(replicas).map(|member| member.node.number()).collect()

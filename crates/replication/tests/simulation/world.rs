@@ -22,6 +22,8 @@ const JUDGE_MS: u64 = 50;
 /// How long things happen, and how long it then may take until all is well.
 pub(crate) const FAULTS_MS: u64 = 12_000;
 const HEAL_MS_MAX: u64 = 20_000;
+/// An operator acts so long after the last fault.
+const OPERATOR_MS: u64 = 10_000;
 /// Groups that clients write to.
 const GROUPS_USED: u64 = 10;
 /// The pinned databases among them.
@@ -39,6 +41,8 @@ pub(crate) struct World {
     rng: fastrand::Rng,
     pub(crate) now: Millis,
     pub(crate) tells: bool,
+    /// Whether the leader expects that nodes return with their data.
+    pub(crate) has_disks: bool,
     pub(crate) processes: BTreeMap<NodeId, Process>,
     pub(crate) paused: BTreeMap<NodeId, Millis>,
     pub(crate) network: Network,
@@ -84,6 +88,7 @@ impl World {
             rng: fastrand::Rng::with_seed(seed),
             now: Millis(1),
             tells: super::seeds::is_traced(),
+            has_disks: false,
             processes: BTreeMap::new(),
             paused: BTreeMap::new(),
             network: Network::default(),
@@ -162,6 +167,9 @@ impl World {
         while !self.is_well() {
             assert!(self.now.since(from) < HEAL_MS_MAX, "not well again: {}", self.ailment());
             self.step(false);
+            if self.now.since(from) == OPERATOR_MS {
+                self.recover_databases();
+            }
         }
         self.check_end();
     }

@@ -110,22 +110,13 @@ impl DemoSite {
     }
 
     /// A new node with all its ports, also those that another program has today.
-    fn node(
-        &self,
-        id: NodeId,
-        seeds: &[String],
-        has_tls: bool,
-        durable: bool,
-    ) -> Result<NewNode, CallError> {
+    fn node(&self, id: NodeId, seeds: &[String], has_tls: bool) -> Result<NewNode, CallError> {
         // The node gets the port of the REST API as an argument.
         let ports = Ports { api: 0, ..self.ports(id.number(), has_tls)? };
         let place = NodePorts { host: "127.0.0.1".into(), bind: Ipv4Addr::LOCALHOST.into(), ports };
         let mut node = NewNode::new(id, &place, seeds);
         if has_tls {
             certificates::configure(&mut node, &self.dir());
-        }
-        if durable {
-            node.set("wal.policy", "async");
         }
         Ok(node)
     }
@@ -223,7 +214,7 @@ impl Prepared {
             let mark = dir.join(REPLICAS);
             fs::write(&mark, "").map_err(|error| failed(&mark, &error))?;
         }
-        let mut paths = make(options, peer, &ids, keep, has_tls)?;
+        let mut paths = make(options, peer, &ids, has_tls)?;
         for (number, ports, path) in added {
             ids.push((number, ports));
             paths.push(path);
@@ -393,7 +384,6 @@ fn make(
     options: &DemoOptions,
     peer: Option<&DemoOptions>,
     ids: &[(u64, Ports)],
-    durable: bool,
     has_tls: bool,
 ) -> Result<Vec<PathBuf>, CallError> {
     let dir = options.place.dir();
@@ -404,7 +394,7 @@ fn make(
     let mut made = Vec::new();
     for (number, _) in ids {
         let Some(id) = NodeId::new(*number) else { continue };
-        let mut node = options.place.node(id, &seeds, has_tls, durable)?;
+        let mut node = options.place.node(id, &seeds, has_tls)?;
         node.set("memory.max_memory", options.memory.as_deref().unwrap_or("256MiB"));
         node.set("cluster.replication_factor", options.factor.unwrap_or(2));
         peer.into_iter().try_for_each(|peer| standby::configure(&mut node, peer))?;

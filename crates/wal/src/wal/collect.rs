@@ -147,8 +147,8 @@ impl Collector {
     }
 
     /// Reports that records were logged.
-    pub fn wrote(&mut self, now_ms: u64) {
-        self.changed_ms.get_or_insert(now_ms);
+    pub fn wrote(&mut self, now_ms: impl FnOnce() -> u64) {
+        self.changed_ms.get_or_insert_with(now_ms);
     }
 
     /// Reports that a snapshot was written.
@@ -222,7 +222,7 @@ mod tests {
         let (mut snapshots, mut oldest) = (0, 0);
         for hour in 0..40 * 24 {
             let now = began + hour * HOUR;
-            collector.wrote(now);
+            collector.wrote(|| now);
             if hour % 100 == 99 {
                 collector.close(hour, 1000, now - 99 * HOUR, table(&[(0, hour)]));
             }

@@ -74,21 +74,27 @@ pub trait Files: Send + Sync {
     fn make_dir(&self, folder: &Path) -> io::Result<()>;
 }
 
-/// A file open for writing.
-pub trait LogFile: Send {
-    /// Writes all of `bytes`. Their length, their address (see [`AlignedBytes`]) and `offset` must
-    /// be multiples of [`crate::limits::WAL_BLOCK_BYTES`].
+/// A file open for writing. One thread may write it while another one syncs it.
+pub trait LogFile: Send + Sync {
+    /// Lets further writes go to the page cache, so that they do not wait for the disk.
+    ///
+    /// # Errors
+    /// As the system says.
+    fn use_cache(&self) -> io::Result<()>;
+
+    /// Writes all of `bytes`. Without [`LogFile::use_cache`], their length, their address (see
+    /// [`AlignedBytes`]) and `offset` must be multiples of [`crate::limits::WAL_BLOCK_BYTES`].
     ///
     /// # Errors
     /// As the system says; some of them may then be written.
-    fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()>;
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
     /// Returns when everything written is on disk. After an error, the file's content is unknown,
     /// and it must not be written again.
     ///
     /// # Errors
     /// As the system says.
-    fn sync(&mut self) -> io::Result<()>;
+    fn sync(&self) -> io::Result<()>;
 
     /// Size of the file.
     ///
@@ -98,7 +104,7 @@ pub trait LogFile: Send {
 }
 
 /// A file open for reading.
-pub trait ReadFile: Send {
+pub trait ReadFile: Send + Sync {
     /// Reads from `offset` into `bytes` and returns the number of bytes read; 0 at the end.
     ///
     /// # Errors

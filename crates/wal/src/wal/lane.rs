@@ -1,11 +1,11 @@
-//! Writes frames into log segments and tracks how far they are on disk. Owned by a single thread.
-//! Knows the length of a frame, not its content.
+//! Writes frames into log segments and tracks how far they are on disk. One thread at a time uses
+//! a lane. It knows the length of a frame, not its content.
 //!
 //! There are three steps. `put` copies frames to a buffer of whole blocks. `write` passes the
-//! buffer to the system; the last block is padded with zeros and kept, to be written again with the
-//! next data. `sync` returns when everything is on disk. After a failed write or sync, the content
-//! of the file after the last sync is unknown: it is never written again, and `fail_over` starts
-//! another file.
+//! buffer to the system; the last block is padded with zeros and kept, because direct writes repeat
+//! it with the next data. `sync` returns when everything is on disk. After a failed write or sync,
+//! the content of the file after the last sync is unknown: it is never written again, and
+//! `fail_over` starts another file.
 
 mod pool;
 mod start;
@@ -17,9 +17,11 @@ use crate::limits::{WAL_BLOCK_BYTES, WAL_LANE_BUFFER_BYTES};
 use cluster::record::frame::FrameWriter;
 use cluster::record::{Epoch, GroupTime, Header as RecordHeader, Kind, Salt, Seq};
 use cluster::slot::Group;
+use parking_lot::Mutex;
 use pool::{Pool, Taken};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Largest size of a frame that records how far the file is synced.
 const NOTE_BYTES_MAX: u64 = 32;
@@ -35,8 +37,8 @@ pub struct LaneOptions {
     pub first_number: u64,
     /// Bytes of a segment, header included; rounded up to whole blocks.
     pub segment_bytes: u64,
-    /// Whether to write zeros ahead of the log, which helps if syncs are frequent.
-    pub fill: bool,
+    /// Whether each write is synced. Then the page cache is bypassed, and zeros are written ahead.
+    pub is_direct: bool,
 }
 
 /// Source of random salts for segments.
@@ -46,12 +48,13 @@ pub type NowMs = Box<dyn FnMut() -> u64 + Send>;
 
 /// The writing end of the log.
 pub struct Lane {
-    pool: Pool,
+    pool: Arc<Mutex<Pool>>,
+    folder: PathBuf,
     salts: Salts,
     now_ms: NowMs,
     segment: Segment,
     buffer: Buffer,
-    /// Zeros to write ahead; `None` if this is disabled.
+    /// Zeros to write ahead; `None` if the lane writes to the page cache.
     zeros: Option<AlignedBytes>,
     /// Bytes of the current frame that are still missing.
     frame_left: usize,
@@ -66,13 +69,15 @@ pub struct Lane {
 /// The segment being written. `synced <= whole <= position <= bytes`, apart from an unfinished
 /// frame.
 struct Segment {
-    file: Box<dyn LogFile>,
+    file: Arc<dyn LogFile>,
     path: PathBuf,
     header: Header,
     bytes: u64,
     /// Everything before this offset is on disk.
     synced: u64,
-    /// The last such offset recorded in the file itself; 0: none.
+    /// The system has all frames before this offset, and no sync of them has failed.
+    written: u64,
+    /// The last synced offset recorded in the file itself; 0: none.
     noted: u64,
     /// End of the last sync marker if nothing follows it; 0: none.
     marked: u64,
@@ -86,8 +91,51 @@ struct Buffer {
     /// Offset of the buffer in the file.
     base: u64,
     filled: usize,
-    /// Whether it contains data that is not in the file.
-    unwritten: bool,
+    /// How many of its bytes are in the file.
+    written: usize,
+    is_direct: bool,
+}
+
+/// A sync of what a lane has written. The lane can go on writing while it runs.
+pub struct PendingSync {
+    file: Arc<dyn LogFile>,
+    position: u64,
+}
+
+impl PendingSync {
+    /// Waits for the disk. Pass the result to [`Lane::end_sync`].
+    ///
+    /// # Errors
+    /// As the system says.
+    pub fn run(self) -> io::Result<u64> {
+        self.file.sync().map(|()| self.position)
+    }
+}
+
+/// The files of a lane that are not in use. Work on them is slow, and does not need the lane.
+pub struct Spares {
+    pool: Arc<Mutex<Pool>>,
+    /// The number of the lane's segment.
+    current: u64,
+}
+
+impl Spares {
+    /// Creates the file for the next segment, unless there is one.
+    ///
+    /// # Errors
+    /// When that fails, which does not concern the current segment.
+    pub fn prepare(&self) -> Result<(), LaneError> {
+        self.pool.lock().prepare(self.current + 1)
+    }
+
+    /// Recycles or deletes a segment that is no longer needed.
+    ///
+    /// # Errors
+    /// When that fails; the call may be repeated.
+    pub fn retire(&self, number: u64) -> Result<(), LaneError> {
+        assert!(number < self.current, "the segment at hand is needed");
+        self.pool.lock().retire(number)
+    }
 }
 
 /// What a lane was doing when it failed.
@@ -154,15 +202,19 @@ impl Lane {
         self.check()?;
         assert_eq!(self.frame_left, 0, "one frame at a time");
         assert!(frame_bytes > 0, "a frame has a head");
-        let needed = frame_bytes as u64 + NOTE_BYTES_MAX;
-        if self.position() + needed > self.segment.bytes {
+        if !self.has_space_for(frame_bytes) {
             self.sync()?;
-            let own = (HEADER_BYTES as u64 + NOTE_BYTES_MAX + needed)
+            let own = (HEADER_BYTES as u64 + 2 * NOTE_BYTES_MAX + frame_bytes as u64)
                 .next_multiple_of(WAL_BLOCK_BYTES as u64);
-            self.begin_segment(own.max(self.pool.segment_bytes()))?;
+            self.begin_segment(own)?;
         }
         self.frame_left = frame_bytes;
         Ok(self.segment.header.salt)
+    }
+
+    /// Whether frames of this total size fit into the current segment.
+    pub fn has_space_for(&self, bytes: usize) -> bool {
+        self.position() + bytes as u64 + NOTE_BYTES_MAX <= self.segment.bytes
     }
 
     /// Appends bytes to the current frame, and writes the buffer when it is full.
@@ -183,7 +235,10 @@ impl Lane {
     /// When that fails: the segment is given up.
     pub fn write(&mut self) -> Result<(), LaneError> {
         self.check()?;
-        let written = self.buffer.write(&mut *self.segment.file);
+        let written = self.buffer.write(&*self.segment.file);
+        if written.is_ok() && self.frame_left == 0 {
+            self.segment.written = self.position();
+        }
         self.or_give_up(written, Operation::Write)
     }
 
@@ -194,16 +249,37 @@ impl Lane {
     /// # Errors
     /// When writing or syncing fails: the segment is given up.
     pub fn sync(&mut self) -> Result<(), LaneError> {
+        self.begin_sync()?.map_or(Ok(()), |sync| self.end_sync(sync.run()))
+    }
+
+    /// The part of [`Lane::sync`] before it waits; `None` if all is on disk. The segment must stay
+    /// the same until [`Lane::end_sync`].
+    ///
+    /// # Errors
+    /// When writing fails: the segment is given up.
+    pub fn begin_sync(&mut self) -> Result<Option<PendingSync>, LaneError> {
         self.check()?;
         assert_eq!(self.frame_left, 0, "a frame is synced whole");
         if self.position() == self.segment.synced {
-            return Ok(());
+            return Ok(None);
         }
         let Segment { synced, noted, marked, .. } = self.segment;
         if noted != synced && marked != synced {
             self.note()?;
         }
-        self.write_through()
+        self.write_for_sync().map(Some)
+    }
+
+    /// Takes the result of [`PendingSync::run`].
+    ///
+    /// # Errors
+    /// When that has failed: the segment is given up.
+    pub fn end_sync(&mut self, result: io::Result<u64>) -> Result<(), LaneError> {
+        let synced = result.map(|position| self.segment.synced = position);
+        if synced.is_err() {
+            self.segment.written = 0;
+        }
+        self.or_give_up(synced, Operation::Sync)
     }
 
     /// Records in the segment how far it is synced, when no more data is expected for now. After
@@ -213,16 +289,23 @@ impl Lane {
     /// # Errors
     /// When writing or syncing fails: the segment is given up.
     pub fn mark_synced(&mut self) -> Result<(), LaneError> {
+        self.begin_mark()?.map_or(Ok(()), |sync| self.end_sync(sync.run()))
+    }
+
+    /// Like [`Lane::begin_sync`], for [`Lane::mark_synced`].
+    ///
+    /// # Errors
+    /// When writing fails: the segment is given up.
+    pub fn begin_mark(&mut self) -> Result<Option<PendingSync>, LaneError> {
         self.check()?;
-        let (position, Segment { synced, marked, bytes, .. }) = (self.position(), &self.segment);
+        let (position, Segment { synced, marked, .. }) = (self.position(), &self.segment);
         let nothing = position == HEADER_BYTES as u64 || position == *marked;
-        if nothing || position != *synced || position + NOTE_BYTES_MAX > *bytes {
-            return Ok(());
+        if nothing || position != *synced || !self.has_space_for(0) {
+            return Ok(None);
         }
         self.note()?;
-        self.write_through()?;
-        self.segment.marked = self.segment.synced;
-        Ok(())
+        self.segment.marked = self.position();
+        self.write_for_sync().map(Some)
     }
 
     fn note(&mut self) -> Result<(), LaneError> {
@@ -231,29 +314,16 @@ impl Lane {
         Ok(())
     }
 
-    fn write_through(&mut self) -> Result<(), LaneError> {
+    fn write_for_sync(&mut self) -> Result<PendingSync, LaneError> {
         self.write()?;
-        let synced = self.segment.file.sync();
-        self.or_give_up(synced, Operation::Sync)?;
-        self.segment.synced = self.position();
-        Ok(())
+        Ok(PendingSync { file: self.segment.file.clone(), position: self.position() })
     }
 
-    /// Prepares a part of what comes next, in the current segment or for the next one, when there
-    /// is nothing else to do. Returns whether more remains to be prepared.
+    /// Writes zeros ahead of a direct lane if a whole step is missing, and returns whether it did.
     ///
     /// # Errors
-    /// When that fails; what is and comes to be in the segment at hand is not concerned.
-    pub fn prepare(&mut self) -> Result<bool, LaneError> {
-        if self.fill()? {
-            return Ok(true);
-        }
-        self.pool.prepare(self.segment.header.number + 1)?;
-        Ok(false)
-    }
-
-    /// Writes zeros ahead if a whole step is missing, and returns whether it did.
-    fn fill(&mut self) -> Result<bool, LaneError> {
+    /// When that fails, which does not concern the frames of the segment.
+    pub fn fill_ahead(&mut self) -> Result<bool, LaneError> {
         let Some(zeros) = self.zeros.as_deref().filter(|_| !self.failed) else { return Ok(false) };
         let position = self.buffer.base + self.buffer.filled as u64;
         let begun = position.next_multiple_of(WAL_BLOCK_BYTES as u64);
@@ -270,13 +340,9 @@ impl Lane {
         Ok(true)
     }
 
-    /// Recycles or deletes a segment that is no longer needed.
-    ///
-    /// # Errors
-    /// When that fails; the call may be repeated.
-    pub fn retire(&mut self, number: u64) -> Result<(), LaneError> {
-        assert!(number < self.segment.header.number, "the segment at hand is needed");
-        self.pool.retire(number)
+    /// Its files that are not in use.
+    pub fn spares(&self) -> Spares {
+        Spares { pool: self.pool.clone(), current: self.number() }
     }
 
     /// Abandons the current segment and starts the next one: after an error, or to test whether the
@@ -288,12 +354,18 @@ impl Lane {
     /// When that fails; the old segment then stays given up, and the call may be repeated.
     pub fn fail_over(&mut self) -> Result<u64, LaneError> {
         self.failed = true;
+        // Clients may have been told of what was written, so that stays if it can be synced.
+        let written = std::mem::take(&mut self.segment.written);
+        if written > self.segment.synced && !self.buffer.is_direct {
+            let sync = PendingSync { file: self.segment.file.clone(), position: written };
+            self.segment.synced = sync.run().unwrap_or(self.segment.synced);
+        }
         let lost = self.position() - self.segment.synced;
         if lost > 0 {
-            let cut = self.pool.files().truncate(&self.segment.path, self.segment.synced);
+            let cut = self.pool.lock().files().truncate(&self.segment.path, self.segment.synced);
             cut.map_err(LaneError::of(&self.segment.path, Operation::Truncate))?;
         }
-        self.begin_segment(self.pool.segment_bytes())?;
+        self.begin_segment(0)?;
         self.frame_left = 0;
         self.failed = false;
         self.write_first_frame()?;
@@ -302,11 +374,11 @@ impl Lane {
 
     /// Sets the size of further segments. Only those of the configured size are made in advance.
     pub(super) fn resize(&mut self, bytes: u64) {
-        self.pool.resize(bytes);
+        self.pool.lock().resize(bytes);
     }
 
     pub(super) fn folder(&self) -> &Path {
-        self.pool.folder()
+        &self.folder
     }
 
     /// The size of the current segment's file.
@@ -316,7 +388,7 @@ impl Lane {
 
     /// The size of the files that wait to become segments.
     pub(super) fn spare_bytes(&self) -> u64 {
-        self.pool.spare_bytes()
+        self.pool.lock().spare_bytes()
     }
 
     /// The numbers and sizes of the segments that were left since the last call.
@@ -345,10 +417,14 @@ impl Lane {
         self.segment.synced
     }
 
-    fn begin_segment(&mut self, bytes: u64) -> Result<(), LaneError> {
+    fn begin_segment(&mut self, bytes_min: u64) -> Result<(), LaneError> {
         let number = self.segment.header.number.wrapping_add(1);
-        let (pool, salts, now_ms) = (&mut self.pool, &mut self.salts, &mut self.now_ms);
-        let next = Segment::begin(pool, number, bytes, salts, now_ms)?;
+        let (mut pool, salts, now_ms) = (self.pool.lock(), &mut self.salts, &mut self.now_ms);
+        let bytes = bytes_min.max(pool.segment_bytes());
+        let next = Segment::begin(&mut pool, number, bytes, salts, now_ms)?;
+        if !self.buffer.is_direct {
+            next.file.use_cache().map_err(LaneError::of(&next.path, Operation::Create))?;
+        }
         let left = std::mem::replace(&mut self.segment, next);
         self.closed.extend((left.bytes > 0).then_some((left.header.number, left.bytes)));
         self.buffer.restart();
@@ -356,7 +432,7 @@ impl Lane {
     }
 
     fn append(&mut self, bytes: &[u8]) -> Result<(), LaneError> {
-        let appended = self.buffer.append(bytes, &mut *self.segment.file);
+        let appended = self.buffer.append(bytes, &*self.segment.file);
         self.or_give_up(appended, Operation::Write)
     }
 
@@ -388,28 +464,37 @@ impl Segment {
         let Taken { file, path, written } = pool.take(&header, bytes)?;
         let synced = HEADER_BYTES as u64;
         let filled = if written { bytes } else { synced };
-        Ok(Segment { file, path, header, bytes, synced, noted: 0, marked: 0, filled })
+        Ok(Segment {
+            file: file.into(),
+            path,
+            header,
+            bytes,
+            synced,
+            written: 0,
+            noted: 0,
+            marked: 0,
+            filled,
+        })
     }
 }
 
 impl Buffer {
-    fn new() -> Buffer {
+    fn new(is_direct: bool) -> Buffer {
         let bytes = AlignedBytes::zeroed(WAL_LANE_BUFFER_BYTES);
-        Buffer { bytes, base: HEADER_BYTES as u64, filled: 0, unwritten: false }
+        Buffer { bytes, base: HEADER_BYTES as u64, filled: 0, written: 0, is_direct }
     }
 
     /// Clears the buffer for another file.
     fn restart(&mut self) {
-        (self.base, self.filled, self.unwritten) = (HEADER_BYTES as u64, 0, false);
+        (self.base, self.filled, self.written) = (HEADER_BYTES as u64, 0, 0);
     }
 
-    fn append(&mut self, mut bytes: &[u8], file: &mut dyn LogFile) -> io::Result<()> {
+    fn append(&mut self, mut bytes: &[u8], file: &dyn LogFile) -> io::Result<()> {
         while !bytes.is_empty() {
             let fits = bytes.len().min(self.bytes.len() - self.filled);
             let (now, later) = bytes.split_at(fits);
             self.bytes[self.filled..self.filled + fits].copy_from_slice(now);
             self.filled += fits;
-            self.unwritten = true;
             bytes = later;
             if self.filled == self.bytes.len() {
                 self.write(file)?;
@@ -418,19 +503,26 @@ impl Buffer {
         Ok(())
     }
 
-    /// Writes the buffer with its last block padded, and keeps that block unless it is full.
-    fn write(&mut self, file: &mut dyn LogFile) -> io::Result<()> {
-        if !self.unwritten {
+    /// Writes the buffer with its last block padded, and keeps that block unless it is full. The
+    /// page cache needs each block whole only once, so that it does not read the old content.
+    fn write(&mut self, file: &dyn LogFile) -> io::Result<()> {
+        if self.written == self.filled {
             return Ok(());
         }
-        let padded = self.filled.next_multiple_of(WAL_BLOCK_BYTES);
-        self.bytes[self.filled..padded].fill(0);
-        file.write_at(&self.bytes[..padded], self.base)?;
+        let from = if self.is_direct { 0 } else { self.written };
+        let to = match from > 0 && self.filled <= WAL_BLOCK_BYTES {
+            true => self.filled,
+            false => self.filled.next_multiple_of(WAL_BLOCK_BYTES),
+        };
+        self.bytes[self.filled..to].fill(0);
+        file.write_at(&self.bytes[from..to], self.base + from as u64)?;
         let whole = self.filled / WAL_BLOCK_BYTES * WAL_BLOCK_BYTES;
-        self.bytes.copy_within(whole..self.filled, 0);
+        if whole > 0 {
+            self.bytes.copy_within(whole..self.filled, 0);
+        }
         self.base += whole as u64;
         self.filled -= whole;
-        self.unwritten = false;
+        self.written = self.filled;
         Ok(())
     }
 }

@@ -1,13 +1,13 @@
-//! The log of a running node. One thread writes the records of all shards, and one sync serves all
-//! waiting writes. Records are kept until they are synced: after an error, all of them are written
-//! again to another segment.
+//! The log of a running node. It has the records of all shards, and one write or sync serves all
+//! waiting replies. Under `async` the workers write for their replies, and a thread syncs. Records
+//! are kept until they are synced: after an error, they are written again to another segment.
 
 mod figures;
 mod pause;
-mod put;
 mod queue;
 mod space;
 mod stall;
+mod thread;
 mod waits;
 mod writer;
 
@@ -32,7 +32,9 @@ use stall::StallDetector;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
+use std::time::Duration;
+use thread::LogThread;
 use writer::Writer;
 
 /// State of the log.
@@ -71,6 +73,16 @@ pub struct Log {
     options: Wal,
     /// Whether replies wait for the disk.
     gating: AtomicBool,
+    /// Whether replies wait for the log at all.
+    holds_replies: AtomicBool,
+    /// Its thread owns the writer, so that the files are closed when that ends.
+    writer: OnceLock<Weak<Mutex<Writer>>>,
+    /// Whether the last worker that wanted the writer has not got it in time.
+    is_writer_busy: AtomicBool,
+    /// Whether replies under `async` wait for the log's thread.
+    is_awaited: AtomicBool,
+    /// For each group, the last record that the system has with all records before it.
+    written: Box<[AtomicU64]>,
     /// For each group, the last record that is on disk with all records before it.
     durable: Box<[AtomicU64]>,
     state: Mutex<LogState>,
@@ -117,6 +129,11 @@ impl Log {
     pub fn new(engine: Arc<Engine>, options: Wal) -> Log {
         Log {
             gating: AtomicBool::new(options.policy == WalPolicy::Sync),
+            holds_replies: AtomicBool::new(true),
+            writer: OnceLock::new(),
+            is_writer_busy: AtomicBool::new(false),
+            is_awaited: AtomicBool::new(false),
+            written: Group::with_pinned().map(|_| AtomicU64::new(0)).collect(),
             buffer_bytes: AtomicU64::new(options.buffer_bytes),
             engine,
             options,
@@ -245,6 +262,24 @@ impl Log {
         self.gating.load(Ordering::Relaxed)
     }
 
+    /// Whether replies wait for [`Log::is_stored`]: until the log is given up.
+    #[inline]
+    pub fn holds_replies(&self) -> bool {
+        self.holds_replies.load(Ordering::Relaxed)
+    }
+
+    /// Whether clients cannot go on before the log's thread does.
+    pub fn delays_clients(&self) -> bool {
+        self.is_gating() || self.is_full() || self.is_awaited.load(Ordering::Relaxed)
+    }
+
+    /// Whether to sync before the interval ends, because much is unsynced: pieces are kept until
+    /// then, and memory that is reused soon is still in the CPU cache.
+    fn needs_early_sync(&self) -> bool {
+        let unsynced_bytes = self.figures.unsynced_bytes.load(Ordering::Relaxed);
+        unsynced_bytes >= limits::WAL_UNSYNCED_BYTES_MAX.min(self.options.buffer_bytes / 2)
+    }
+
     /// Whether so much data is waiting to be written that writers must wait too. Not while the log
     /// fails or is offline: writes are refused then, and all else goes on.
     #[inline]
@@ -322,11 +357,51 @@ impl Log {
         self.bell.ring();
     }
 
-    /// Registers more replies that wait for a round, which may be delayed so that others can share
-    /// it.
+    /// Registers more replies that wait for the log. Under `async` the calling thread usually
+    /// writes their records itself, and ends a round. It must not hold a shard. Under `sync` the
+    /// next round may be delayed so that others can share it.
     #[inline]
     pub fn ask(&self, answers: u64) {
-        self.bell.ask(answers);
+        if self.is_gating() {
+            self.bell.ask(answers);
+        } else if !self.write_now() {
+            self.is_awaited.store(true, Ordering::Relaxed);
+            self.bell.ask(answers);
+        }
+    }
+
+    /// Tries again to write for replies that [`Log::ask`] has left to the log's thread, which may
+    /// have begun a sync since.
+    pub fn ask_again(&self) {
+        if !self.is_gating() && self.has_records() {
+            self.write_now();
+        }
+    }
+
+    /// Returns whether all records so far are written.
+    fn write_now(&self) -> bool {
+        let Some(writer) = self.writer.get().and_then(Weak::upgrade) else { return false };
+        let is_busy = self.is_writer_busy.load(Ordering::Relaxed);
+        let longest = Duration::from_micros(limits::WAL_WRITER_WAIT_US_MAX);
+        let locked = if is_busy { writer.try_lock() } else { writer.try_lock_for(longest) };
+        if is_busy != locked.is_none() {
+            self.is_writer_busy.store(!is_busy, Ordering::Relaxed);
+        }
+        let Some(mut locked) = locked else { return false };
+        let written_bytes = || self.figures.written_bytes.load(Ordering::Relaxed);
+        let (before, needed_sync) = (written_bytes(), self.needs_early_sync());
+        let is_complete = locked.write_quickly(self);
+        let (has_written, has_left_work) = (written_bytes() > before, locked.has_left_work());
+        drop(locked);
+        if has_left_work || !needed_sync && self.needs_early_sync() {
+            self.bell.ring();
+        }
+        // The thread may have fallen asleep while the records were on their way.
+        self.note_records();
+        if has_written {
+            self.end_round();
+        }
+        is_complete
     }
 
     /// Number of completed rounds.
@@ -381,6 +456,7 @@ impl Log {
         let alarm = self.bell.alarm()?;
         let _ = self.on_state.set(on_state);
         self.engine.each_log_position(|group, seq| {
+            self.written[usize::from(group.number())].store(seq.0, Ordering::Release);
             self.durable[usize::from(group.number())].store(seq.0, Ordering::Release);
         });
         let log = Arc::downgrade(self);
@@ -389,9 +465,11 @@ impl Log {
         self.engine.start_log();
         self.logged_until_ms.store(clock::boot_millis(), Ordering::Relaxed);
         collector.begin(last_snapshot_ms);
-        let mut writer = Writer::new(self.clone(), lane, collector, want_snapshot);
-        writer.begin();
-        thread::Builder::new().name("log".into()).spawn(move || writer.run(alarm))
+        let writer = Arc::new(Mutex::new(Writer::new(lane, collector)));
+        let mut thread = LogThread::new(self.clone(), want_snapshot);
+        thread.begin(&mut writer.lock());
+        let _ = self.writer.set(Arc::downgrade(&writer));
+        std::thread::Builder::new().name("log".into()).spawn(move || thread.run(&writer, alarm))
     }
 
     /// Asks the thread to write and sync everything, then to end.
@@ -404,6 +482,7 @@ impl Log {
     pub fn give_up(&self, reason: String) {
         self.queue.close();
         self.gating.store(false, Ordering::Relaxed);
+        self.holds_replies.store(false, Ordering::Relaxed);
         self.set_state(LogState::GivenUp(reason));
         self.end_round();
         logging::error!("continuing without a WAL: new writes are not persisted");

@@ -9,6 +9,11 @@ use crabcache_wal::wal::lane::{Lane, LaneError, Operation};
 use crabcache_wal::wal::segment::HEADER_BYTES;
 use wal_world::{BIG, SEGMENT_BYTES, World, frame, put, seqs};
 
+fn prepare(lane: &mut Lane) -> Result<(), LaneError> {
+    while lane.fill_ahead()? {}
+    lane.spares().prepare()
+}
+
 #[test]
 fn what_is_synced_is_read_back_across_segments() {
     let world = World::new(Vec::new());
@@ -84,7 +89,7 @@ fn what_is_written_without_a_sync_is_there_for_who_reads() {
 fn a_frame_larger_than_a_segment_has_its_own() {
     let world = World::new(Vec::new());
     let mut lane = world.open(1, 1).expect("a lane");
-    while lane.prepare().expect("a step") {}
+    prepare(&mut lane).expect("prepared");
     for seq in [1, BIG, 4] {
         put(&mut lane, seq).expect("a frame");
         lane.sync().expect("a sync");
@@ -93,9 +98,9 @@ fn a_frame_larger_than_a_segment_has_its_own() {
     assert_eq!(segments.iter().map(|s| s.seqs.clone()).collect::<Vec<_>>(), [[1], [BIG], [4]]);
     assert!(segments.iter().all(|segment| segment.tail == Tail::Clean));
     // It is of no use to others: removed, not kept.
-    lane.retire(2).expect("put away");
+    lane.spares().retire(2).expect("put away");
     assert_eq!((world.segments().len(), world.spares()), (2, 0));
-    lane.retire(1).expect("put away");
+    lane.spares().retire(1).expect("put away");
     assert_eq!((world.segments().len(), world.spares()), (1, 1));
 }
 
@@ -109,11 +114,11 @@ fn a_file_in_its_second_life_shows_nothing_of_its_first() {
         put(&mut lane, seq).expect("a frame");
     }
     for number in 1..5 {
-        lane.retire(number).expect("put away");
+        lane.spares().retire(number).expect("put away");
     }
-    lane.retire(1).expect("again");
+    lane.spares().retire(1).expect("again");
     assert_eq!(world.spares(), 2, "some are kept");
-    while lane.prepare().expect("a step") {}
+    prepare(&mut lane).expect("prepared");
     assert_eq!(world.spares(), 2, "that is enough");
     let created = world.files.calls(Call::Create);
     let first = seq;
@@ -133,7 +138,7 @@ fn a_file_in_its_second_life_shows_nothing_of_its_first() {
 fn a_segment_prepared_ahead_is_used_and_a_start_clears_what_is_left() {
     let world = World::new(Vec::new());
     let mut lane = world.open(1, 1).expect("a lane");
-    while lane.prepare().expect("a step") {}
+    prepare(&mut lane).expect("prepared");
     let created = world.files.calls(Call::Create);
     let mut seq = 0;
     while lane.number() < 2 {
@@ -141,7 +146,7 @@ fn a_segment_prepared_ahead_is_used_and_a_start_clears_what_is_left() {
         put(&mut lane, seq).expect("a frame");
     }
     assert_eq!(world.files.calls(Call::Create), created);
-    while lane.prepare().expect("a step") {}
+    prepare(&mut lane).expect("prepared");
     drop(lane);
     assert_eq!(world.spares(), 1);
     let taken = world.open(2, 9).err().expect("segment 2 is there");
@@ -164,7 +169,7 @@ fn spares_that_do_not_open_are_replaced_at_once() {
         }
     };
     put_until(&mut lane, 3);
-    (1..3).for_each(|number| lane.retire(number).expect("put away"));
+    (1..3).for_each(|number| lane.spares().retire(number).expect("put away"));
     assert_eq!(world.spares(), 2);
     put_until(&mut lane, 4);
     assert_eq!((world.files.calls(Call::Reopen), world.spares()), (2, 0));
@@ -210,7 +215,7 @@ impl Story {
                 self.synced = self.next - 1;
             }
             1 => lane.write()?,
-            2 => drop(lane.prepare()?),
+            2 if !lane.fill_ahead()? => lane.spares().prepare()?,
             _ => {}
         }
         Ok(true)
@@ -222,7 +227,7 @@ impl Story {
         if lane.number() >= first + 2 {
             let (_, needed) = self.firsts[1];
             self.retired = needed - 1;
-            lane.retire(first)?;
+            lane.spares().retire(first)?;
             self.firsts.remove(0);
         }
         Ok(())
@@ -421,9 +426,9 @@ fn what_a_segment_was_given_up_with_can_be_put_away() {
     put(&mut lane, 1).expect("a frame");
     lane.sync().expect("a sync");
     assert_eq!(lane.fail_over().expect("another segment"), 0, "all was on disk");
-    lane.retire(1).expect("put away");
+    lane.spares().retire(1).expect("put away");
     assert_eq!(world.spares(), 0, "it was cut: of no use");
-    lane.retire(2).expect("put away");
+    lane.spares().retire(2).expect("put away");
     assert_eq!((world.segments().len(), world.spares()), (1, 1));
 }
 

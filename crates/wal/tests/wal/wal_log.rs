@@ -21,7 +21,7 @@ use std::time::Duration;
 const NOW: Time = Time(1_700_000_000_000);
 
 fn start(folder: PathBuf) -> (Arc<Engine>, Arc<Log>, JoinHandle<()>) {
-    let options = LaneOptions { folder, first_number: 1, segment_bytes: 1 << 20, fill: true };
+    let options = LaneOptions { folder, first_number: 1, segment_bytes: 1 << 20, is_direct: true };
     let files = Arc::new(SystemFiles);
     let lane = Lane::open(files, options, Box::new(|| 7), Box::new(|| NOW.0)).expect("a lane");
     let engine = Arc::new(Engine::new(&EngineOptions::default()));

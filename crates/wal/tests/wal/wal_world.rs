@@ -37,7 +37,7 @@ impl World {
         };
         let folder = self.folder();
         let segment_bytes = SEGMENT_BYTES;
-        let options = LaneOptions { folder, first_number, segment_bytes, fill: true };
+        let options = LaneOptions { folder, first_number, segment_bytes, is_direct: true };
         Lane::open(Arc::new(self.files.clone()), options, Box::new(salts), Box::new(|| 1_000))
     }
 

@@ -1,6 +1,5 @@
 //! Converts a `redis.conf` to a configuration file of ours.
 
-use super::persistence::DATA_DIR;
 use super::syntax::Reader;
 use super::translate::{Origin, Translator};
 use super::{Directive, Note, Severity, names};
@@ -55,7 +54,7 @@ pub fn convert(path: &Path) -> Result<Converted, ConfigError> {
     for directive in defaults.chain(directives) {
         translator.apply(&mut config, &directive)?;
     }
-    translator.finish(&mut config, DATA_DIR)?;
+    translator.finish(&mut config, &Config::default().data.dir)?;
     if let Err(error) = layers::check(&config) {
         let text = format!("a node will not start until this is fixed: {error}");
         file.warn(&mut config, &text);

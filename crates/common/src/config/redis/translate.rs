@@ -80,8 +80,8 @@ pub(in crate::config) enum Origin {
 pub(in crate::config) struct Translator {
     origin: Origin,
     seen: Seen,
-    /// The policy before the first directive about persistence.
-    wal_before: Option<WalPolicy>,
+    /// The policy that was chosen before the first directive about persistence, if any was.
+    wal_before: Option<Option<WalPolicy>>,
     /// Rules against the commands that `rename-command` takes away.
     denials: Vec<String>,
 }
@@ -108,7 +108,8 @@ impl Translator {
             "user" => permissions::add_user(config, directive),
             "rename-command" => permissions::rename(config, directive, &mut self.denials),
             "appendonly" | "appendfsync" | "save" => {
-                let before = *self.wal_before.get_or_insert(config.wal.policy);
+                let chosen = config.given.has(key).then_some(config.wal.policy);
+                let before = *self.wal_before.get_or_insert(chosen);
                 directive.set(config, key, persistence::policy(&self.seen, before)?.name())
             }
             "requirepass" | "aclfile" | "dir" | "io-threads" | "tls-auth-clients-user" => {
@@ -181,10 +182,10 @@ impl Translator {
     pub(in crate::config) fn finish(
         self,
         config: &mut Config,
-        data_dir: &str,
+        default_dir: &Path,
     ) -> Result<(), ConfigError> {
         self.resolve_paths(config)?;
-        persistence::finish(config, &self.seen, self.origin, data_dir)?;
+        persistence::finish(config, &self.seen, self.origin, default_dir)?;
         permissions::finish(config, &self.seen, &self.denials)?;
         network::finish(config, &self.seen, self.origin)?;
         let is_limited = matches!(config.memory.max_memory, MaxMemory::Bytes(_));
@@ -192,9 +193,9 @@ impl Translator {
             && is_limited
             && !config.given.has("memory.policy")
         {
-            let text = "keys are evicted at this limit; for Redis's default, which refuses writes \
-                        instead, add --maxmemory-policy noeviction";
-            limit.warn(config, text);
+            let text = "cache entries are evicted at this limit; for Redis's default, which \
+                        refuses writes instead, add --maxmemory-policy noeviction";
+            limit.note(config, Severity::Info, text);
         }
         Ok(())
     }

@@ -139,8 +139,7 @@ static GAPS: &[Gap] = &[
         names: "shutdown-on-sigint shutdown-on-sigterm",
         harmless: &["default"],
         stops_start: false,
-        consequence: "a node with data.dir always keeps its data when it stops, and one without \
-                      never does",
+        consequence: "a node always keeps its data when it stops, unless data.dir is empty",
     },
     Gap {
         names: "daemonize",

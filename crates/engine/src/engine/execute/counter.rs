@@ -1,5 +1,5 @@
 //! INCR, DECR, INCRBY, DECRBY and INCRBYFLOAT. A missing key counts as 0; the deadline and the
-//! client flags are kept.
+//! client flags are kept. A counter without client flags is marked as state.
 
 use super::number;
 use super::{Full, Held, Item, ItemValue, Target, write_count};
@@ -41,7 +41,7 @@ fn put(at: &mut Target<'_>, value: Value<'_>, deadline: Option<Time>) -> Result<
     let metadata = at.metadata().after_change();
     // An item that has expired has no flags to keep.
     if metadata.stored().is_none() || at.peek().is_none() {
-        return at.put(value, deadline);
+        return at.put_state(value, deadline);
     }
     at.put_with(value, deadline, false, &metadata)
 }

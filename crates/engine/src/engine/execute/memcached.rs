@@ -116,8 +116,13 @@ impl Call<'_> {
         let compares = options.compare.is_some() && verb != Verb::Add;
         let mut expiry = self.new_deadline(None);
         let (is_stale, is_claimed) = self.op.imported_marks();
-        let mut metadata =
-            Metadata { flags: options.flags, cas: self.new_token(compares), is_stale, is_claimed };
+        let mut metadata = Metadata {
+            flags: options.flags,
+            cas: self.new_token(compares),
+            is_stale,
+            is_claimed,
+            is_state: false,
+        };
         if compares {
             let (item, old) = string(at).ok_or(Status::NotFound)?;
             match self.compare(&item, &old) {

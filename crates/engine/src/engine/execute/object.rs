@@ -75,7 +75,7 @@ pub(super) fn freq<W: ReplyWriter>(at: &Target<'_>, out: &mut W) {
         return out.null();
     }
     match at.store.policy() {
-        Policy::TinyLfu | Policy::AllKeysLfu | Policy::VolatileLfu => {
+        Policy::CacheEntries | Policy::TinyLfu | Policy::AllKeysLfu | Policy::VolatileLfu => {
             out.integer(at.store.frequency(at.key).into());
         }
         Policy::NoEviction

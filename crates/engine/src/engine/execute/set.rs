@@ -43,7 +43,7 @@ fn set_looking<W: ReplyWriter>(at: &mut Target<'_>, op: &SetOp<'_>, out: &mut W)
         SetExpiry::At(deadline) => Some(deadline),
     };
     let held = old.filter(|_| op.get).map(|item| Held::of(item.value));
-    match (at.put(op.value, deadline), held) {
+    match (at.put_after_look(op.value, deadline, op.condition), held) {
         (Err(_), _) => out.error(at.store.out_of_memory()),
         (Ok(()), Some(held)) => held.write(out),
         (Ok(()), None) if op.get => out.null(),
@@ -63,7 +63,7 @@ pub(super) fn set_nx<W: ReplyWriter>(at: &mut Target<'_>, value: Value<'_>, out:
         at.count_access();
         return out.integer(0);
     }
-    write_count(at.put(value, None), 1, at, out);
+    write_count(at.put_state(value, None), 1, at, out);
 }
 
 /// GETDEL.

@@ -53,7 +53,7 @@ pub(super) fn set(
         SetCondition::IfAbsent => locked.count(|at| at.peek().is_some()) == 0,
         SetCondition::IfPresent => locked.count(|at| at.peek().is_none()) == 0,
     };
-    if is_wanted { set_all(locked, pairs, mode.expiry).map(|()| true) } else { Ok(false) }
+    if is_wanted { set_all(locked, pairs, mode).map(|()| true) } else { Ok(false) }
 }
 
 /// Writes the reply of MSET.
@@ -99,7 +99,8 @@ pub(in crate::engine) fn make_room<'e, 'v>(
 }
 
 /// Sets all keys or none.
-fn set_all(locked: &mut Locked<'_, '_>, pairs: Args<'_>, expiry: SetExpiry) -> Result<(), Full> {
+fn set_all(locked: &mut Locked<'_, '_>, pairs: Args<'_>, mode: MsetMode) -> Result<(), Full> {
+    let MsetMode { condition, expiry } = mode;
     let (bytes, items) = (total(each(pairs)), pairs.len() as u64 / 2);
     let plenty = |guard: &mut ShardGuard<'_>| guard.store().has_plenty(bytes, items);
     let room = if locked.guards.iter_mut().all(plenty) {
@@ -117,7 +118,13 @@ fn set_all(locked: &mut Locked<'_, '_>, pairs: Args<'_>, expiry: SetExpiry) -> R
             SetExpiry::At(deadline) => Some(deadline),
         };
         let expires = matches!(expiry, SetExpiry::At(deadline) if deadline > at.now);
-        at.put(pairs.value(2 * i + 1), deadline)?;
+        let value = pairs.value(2 * i + 1);
+        match (condition, expiry) {
+            (SetCondition::Always, SetExpiry::Clear | SetExpiry::At(_)) => {
+                at.put(value, deadline)?
+            }
+            _ => at.put_after_look(value, deadline, condition)?,
+        }
         if expires {
             locked.announce(i, "expire");
         }

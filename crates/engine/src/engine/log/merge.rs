@@ -31,6 +31,18 @@ impl LogPiece {
         pieces.truncate(kept);
     }
 
+    /// Appends a later piece if both are small, and returns whether it did. Only for pieces that
+    /// no replica will receive.
+    pub fn absorb(&mut self, later: &LogPiece) -> bool {
+        let is_plain = |piece: &LogPiece| piece.splices.is_empty() && piece.restarts.is_empty();
+        let fits = self.bytes.len() + later.bytes.len() <= LOG_MERGED_BYTES_MAX;
+        let absorbs = fits && is_plain(self) && is_plain(later);
+        if absorbs {
+            self.append(later);
+        }
+        absorbs
+    }
+
     /// Pinned databases keep their own pieces, so that a lagging one retains no records of others.
     fn is_small(&self) -> bool {
         self.bytes.len() <= LOG_SMALL_PIECE_BYTES_MAX

@@ -77,7 +77,7 @@ impl Admission {
     /// The statistics that a policy needs for about `items` items, if it needs any.
     pub(super) fn of(policy: Policy, items: usize) -> Option<Admission> {
         match policy {
-            Policy::TinyLfu => Some(Admission::adaptive(items)),
+            Policy::CacheEntries | Policy::TinyLfu => Some(Admission::adaptive(items)),
             Policy::AllKeysLfu => Some(Admission::by_frequency(items)),
             _ => None,
         }

@@ -231,7 +231,9 @@ impl Store {
         self.segments.count(|work| work.segments += count);
         for id in self.segments.ids_from(weighing.at, count) {
             // The primary decides which items of a replica have expired, not the time here.
-            let replica = self.segments.get(id).region == Region::Replica;
+            let region = self.segments.get(id).region;
+            let replica =
+                region == Region::Replica || region == Region::State && self.roles.has_replicas();
             let at = if replica { Time(0) } else { now };
             let bytes = self.segments.get(id).reclaimable(at);
             weighing.reclaimable += u64::from(bytes);
@@ -250,7 +252,8 @@ impl Store {
         self.relocate(offset, &found.at, region, None, now)
     }
 
-    /// Moves an item to the end of a region, and returns whether there was a block for it.
+    /// Moves an item to the end of a region, unless it is state and belongs to that one. Returns
+    /// whether there was a block for it.
     pub(super) fn relocate(
         &mut self,
         offset: u64,
@@ -270,7 +273,7 @@ impl Store {
         let metadata = self.metadata_at(offset);
         let metadata = metadata.stored();
         let draft = Draft { key, value, kind, big, edited, deadline, metadata };
-        let moved = self.segments.append(region, &draft, now);
+        let moved = self.segments.append(self.region_for(&draft, region), &draft, now);
         if let Some(to) = moved {
             let word = self.index.get(at).at(to);
             let references = references.unwrap_or(word.references());

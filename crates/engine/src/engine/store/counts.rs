@@ -2,7 +2,7 @@
 //! write. Here the item only has a mark, which it loses when it is changed or moved.
 
 use super::{Item, ItemValue, Key, Store, item};
-use crate::limits::SKETCH_COUNTS_KEPT;
+use crate::limits::{SKETCH_COUNTS_KEPT, STATE_STRING_BYTES_MAX};
 use crabcache_protocol::command::Time;
 
 impl Store {
@@ -27,7 +27,7 @@ impl Store {
         }
         let item = self.view(offset);
         let counted = count(item)?;
-        if let ItemValue::Inline(_) = item.value {
+        if matches!(item.value, ItemValue::Inline(bytes) if bytes.len() > STATE_STRING_BYTES_MAX) {
             if self.counts.len() >= SKETCH_COUNTS_KEPT {
                 // Entries of items that no longer exist would otherwise stay forever.
                 self.counts.clear();

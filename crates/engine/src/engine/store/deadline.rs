@@ -1,7 +1,7 @@
 //! Changes deadlines without changing values.
 
 use super::item::Draft;
-use super::{Full, Key, Store};
+use super::{Full, Key, Policy, Store};
 use crabcache_protocol::command::Time;
 
 impl Store {
@@ -31,6 +31,11 @@ impl Store {
         let raw = self.segments.item(word.offset());
         let (kind, big, outside) = (raw.kind(), raw.big(), raw.outside().is_some());
         let (edited, old) = (raw.is_edited(), raw.deadline);
+        // Whoever applies the log may have evicted a cache entry that now becomes state.
+        let becomes_state = self.policy == Policy::CacheEntries
+            && kind.is_some()
+            && deadline.is_none()
+            && !self.keeps_item(&raw);
         let metadata = self.metadata_at(word.offset());
         let metadata = metadata.stored();
         let mut value = std::mem::take(&mut self.scratch);
@@ -42,7 +47,8 @@ impl Store {
         if result == Ok(true) {
             self.sample_ttl(key, deadline, now);
             // Making room may have evicted it.
-            let whole = self.may_lack_elsewhere(key, old) && self.find(key).is_some();
+            let may_lack = becomes_state || self.may_lack_elsewhere(key, old);
+            let whole = may_lack && self.find(key).is_some();
             match (big, kind) {
                 (_, Some(_)) if whole => self.log_collection(key, deadline, None),
                 (Some(id), _) if whole => self.log_set_big(key, id, deadline, metadata),
@@ -83,7 +89,7 @@ impl Store {
         // Making space may have evicted the item itself.
         let Some(at) = self.find(key) else { return Ok(true) };
         let word = self.index.get(&at);
-        let region = self.region_of(local, word.offset());
+        let region = self.region_for(draft, self.region_of(local, word.offset()));
         let offset = self.segments.append(region, draft, now).ok_or(Full)?;
         self.index.set(&at, word.at(offset).with_deadline(draft.deadline.is_some()));
         self.segments.kill(word.offset());

@@ -89,10 +89,12 @@ impl Store {
         }
     }
 
-    /// Evicts a certain key, if the node serves it and may evict any key.
+    /// Evicts a certain key, if the node serves it and it is a cache entry.
     pub(in crate::engine) fn evict_key(&mut self, key: &Key<'_>, now: Time) {
-        let may_evict = self.policy.evicts_all() && self.serves(key.group());
-        let Some(at) = self.find(key).filter(|_| may_evict) else { return };
+        let may_evict = self.policy.is_for_cache() && self.serves(key.group());
+        let is_state =
+            |at: &SlotRef| self.keeps_item(&self.segments.item(self.index.get(at).offset()));
+        let Some(at) = self.find(key).filter(|at| may_evict && !is_state(at)) else { return };
         if let Some(journal) = self.journal() {
             journal.begin(now);
         }
@@ -112,7 +114,7 @@ impl Store {
             let mut at = 0;
             while let Some((offset, raw)) = self.segments.item_at(id, at) {
                 at += raw.len as u32;
-                if raw.is_dead() || raw.big_bytes() <= bytes {
+                if raw.is_dead() || raw.big_bytes() <= bytes || self.keeps_item(&raw) {
                     continue;
                 }
                 // The items of a flushed group stay in their segments for a while.
@@ -135,7 +137,7 @@ impl Store {
         let moved_before = self.segments.work().bytes;
         let has_found = match self.policy {
             Policy::NoEviction => false,
-            Policy::TinyLfu | Policy::AllKeysLfu => self.evict_by_duel(now),
+            Policy::CacheEntries | Policy::TinyLfu | Policy::AllKeysLfu => self.evict_by_duel(now),
             Policy::AllKeysLru => self.evict_main(now, true),
             Policy::AllKeysRandom => self.evict_main(now, false),
             Policy::VolatileTtl => self.evict_first_to_expire(now),
@@ -172,7 +174,7 @@ impl Store {
                     || self.is_near_item_limit()
                     || self.has_memory_limit() && self.is_near_memory_limit()
             }
-            policy => policy == Policy::TinyLfu,
+            policy => matches!(policy, Policy::CacheEntries | Policy::TinyLfu),
         };
         if !self.tracking || !learns {
             return;
@@ -233,7 +235,7 @@ impl Store {
             _ => u64::from(segment.live_items),
         };
         if self.size(Region::Window) >= target + head_size {
-            self.segments.promote_head();
+            self.segments.promote_head(Region::Window);
         }
     }
 
@@ -461,8 +463,9 @@ impl Store {
                 continue;
             }
             let (deadline, found) = (raw.deadline, self.locate(offset));
-            if self.roles.is_replica(found.group) {
-                // The item arrived here when this node was primary of its group.
+            if self.roles.is_replica(found.group) || self.keeps_item(&raw) {
+                // The item arrived here when this node was primary of its group, or under other
+                // settings.
                 if !self.set_aside(&found, now) {
                     return None;
                 }
@@ -489,8 +492,8 @@ impl Store {
         self.evicting.queues[region as usize].at = at;
     }
 
-    /// Moves an item of a group that this node no longer leads out of the way, since the primary
-    /// decides about it. Returns whether the search for a victim may continue in this step.
+    /// Moves state, or an item of a group that this node no longer leads, out of the way. Returns
+    /// whether the search for a victim may continue in this step.
     pub(super) fn set_aside(&mut self, found: &Found, now: Time) -> bool {
         self.relocate(found.offset, &found.at, Region::Replica, None, now)
             && !self.segments.work().is_enough()

@@ -96,7 +96,7 @@ impl Account {
 impl Store {
     /// The pool as this shard's database sees it.
     #[inline]
-    pub(super) fn share(&self) -> Share<'_> {
+    pub(in crate::engine) fn share(&self) -> Share<'_> {
         self.account.pool.share(self.account.database)
     }
 
@@ -202,7 +202,7 @@ impl Store {
         self.granted_bytes -= owed;
         self.account.overdrawn_bytes += owed;
         self.account.largest_write = self.account.largest_write.max(owed);
-        if may_stay && !self.policy.evicts_all() && !self.is_covered(self.block_bytes()) {
+        if may_stay && !self.is_cache() && !self.is_covered(self.block_bytes()) {
             // The value has its memory, so it is not refused for the few bytes of its key.
             self.force(self.block_bytes());
         }
@@ -233,8 +233,8 @@ impl Store {
         signed(self.charged_bytes()) - signed(self.used_bytes())
     }
 
-    /// Whether an overdraft for `bytes` could be repaid. Under a policy that may evict any key,
-    /// small writes qualify even if replicas fill the node.
+    /// Whether an overdraft for `bytes` could be repaid. In a cache, small writes qualify even if
+    /// replicas fill the node.
     pub(in crate::engine) fn is_repayable(&mut self, bytes: u64) -> bool {
         self.is_small_and_evictable(bytes) || self.can_obtain(bytes)
     }
@@ -258,9 +258,13 @@ impl Store {
         }
     }
 
-    /// Whether a write fits into the reserve, under a policy that may evict any key.
+    /// Whether a write fits into the reserve of a cache. Eviction does not bound the growth of
+    /// state, so beside any of that the debt must be within the overdraft.
     fn is_small_and_evictable(&self, bytes: u64) -> bool {
-        self.policy.evicts_all() && bytes <= self.part_of_limit(RESERVE_PART)
+        let has_state = self.segments.sums(Region::State).items > 0;
+        self.is_cache()
+            && bytes <= self.part_of_limit(RESERVE_PART)
+            && (!has_state || self.share().debt() <= self.overdraft_max())
     }
 
     /// Whether `bytes` more stay within the overdraft of operations that must not fail halfway. A
@@ -424,7 +428,9 @@ impl Store {
         let (unused_bytes, evictable_bytes) = (self.unused_bytes(), self.evictable_bytes());
         let (turns, next_turn) = self.join_rotation(evictable_bytes > 0);
         let replica_bytes = self.shrinkable_replica_bytes();
-        let offer = Offer { unused_bytes, evictable_bytes, replica_bytes, turns, next_turn };
+        let state_bytes = self.segments.sums(Region::State).total_bytes();
+        let offer =
+            Offer { unused_bytes, evictable_bytes, replica_bytes, state_bytes, turns, next_turn };
         self.account.pool.publish(self.account.shard, offer);
         if self.account.database.is_pinned() {
             let is_following = self.is_loading() || self.roles.has_replicas();
@@ -435,7 +441,7 @@ impl Store {
     /// See [`Offer::replica_bytes`].
     fn shrinkable_replica_bytes(&self) -> u64 {
         let sums = self.segments.sums(Region::Replica);
-        let shrinks = self.policy.evicts_all() && !self.account.database.is_pinned();
+        let shrinks = self.policy.is_for_cache() && !self.account.database.is_pinned();
         if shrinks { sums.bytes + sums.big_bytes } else { 0 }
     }
 
@@ -456,7 +462,7 @@ impl Store {
         if self.policy.only_volatile() {
             return self.volatile_size_for_writes().0;
         }
-        if !self.policy.evicts_all() || self.is_reserve_only(0) {
+        if !self.policy.is_for_cache() || self.is_reserve_only(0) {
             return 0;
         }
         let regions: &[Region] = match self.roles.is_promoting() {

@@ -32,7 +32,9 @@ impl Store {
     fn next_turn(&self) -> u64 {
         let items = match self.policy.only_volatile() {
             true => self.segments.with_deadline[0],
-            false => self.segments.live_items() - self.segments.sums(Region::Replica).items,
+            false => {
+                self.segments.sums(Region::Window).items + self.segments.sums(Region::Main).items
+            }
         };
         self.rotation.turns.saturating_add(TURN.div_ceil(items.max(1)))
     }

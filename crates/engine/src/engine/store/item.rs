@@ -1,6 +1,7 @@
 //! The bytes of an item in a segment: `flags | key_len varint | key | value_len varint | value |
 //! [metadata] | [deadline]`, packed. Knows neither segments nor index.
 
+use crate::limits::STATE_STRING_BYTES_MAX;
 use crabcache_protocol::command::metadata::OWNER_MASK;
 use crabcache_protocol::command::{Metadata, Time};
 use values::Kind;
@@ -17,6 +18,8 @@ const PADDED: u8 = 7 << KIND_SHIFT;
 pub(super) const TRAILER_BYTES: usize = 2;
 /// A string that is unchanged since the store remembered its count.
 const COUNTED: u8 = 6 << KIND_SHIFT;
+/// A string with [`Metadata::STATE`]. It shares the number, since only longer strings are counted.
+const STATE: u8 = COUNTED;
 /// JSON documents share the numbers that are otherwise unused with and without [`BIG`]: a stream is
 /// always big, and a counted string never is.
 const SMALL_DOCUMENT: u8 = (Kind::Stream as u8) << KIND_SHIFT;
@@ -100,8 +103,14 @@ impl<'a> Raw<'a> {
 
     /// Whether the string is unchanged since [`mark_counted`].
     pub(super) fn is_counted(&self) -> bool {
-        self.flags & (BIG | KIND_MASK) == COUNTED
+        self.flags & (BIG | KIND_MASK) == COUNTED && !self.is_state()
             || self.trailer().is_some_and(|trailer| trailer & TRAILER_COUNTED != 0)
+    }
+
+    /// Whether the string has [`Metadata::STATE`].
+    #[inline]
+    pub(super) fn is_state(&self) -> bool {
+        self.flags & (BIG | KIND_MASK) == STATE && self.value.len() <= STATE_STRING_BYTES_MAX
     }
 
     #[inline]
@@ -178,11 +187,19 @@ pub(super) struct Draft<'a> {
     pub(super) edited: bool,
     /// When the item expires.
     pub(super) deadline: Option<Time>,
-    /// What a memcached client stores beside a string.
+    /// What is stored beside a string.
     pub(super) metadata: Option<&'a Metadata>,
 }
 
 impl Draft<'_> {
+    /// Whether it is a short string with [`Metadata::STATE`].
+    #[inline]
+    pub(super) fn is_state(&self) -> bool {
+        self.metadata == Some(&Metadata::STATE)
+            && !self.big
+            && self.value.len() <= STATE_STRING_BYTES_MAX
+    }
+
     /// Memory used by the large value outside of the segment.
     #[inline]
     pub(super) fn big_bytes(&self) -> u64 {
@@ -197,7 +214,7 @@ impl Draft<'_> {
             + varint_len(self.value.len())
             + self.value.len()
             + deadline_len(deadline_kind(self.deadline))
-            + self.metadata.map_or(0, metadata_len)
+            + self.metadata.filter(|_| !self.is_state()).map_or(0, metadata_len)
     }
 
     #[inline]
@@ -218,8 +235,10 @@ impl Draft<'_> {
         let mut at = 1;
         at = put(out, at, self.key);
         at = put(out, at, self.value);
-        if let Some(metadata) = self.metadata {
-            at = put_metadata(out, at, metadata, kind);
+        match self.metadata {
+            None => {}
+            Some(_) if self.is_state() => out[0] |= STATE,
+            Some(metadata) => at = put_metadata(out, at, metadata, kind),
         }
         if let Some(deadline) = self.deadline {
             put_deadline(&mut out[at..], kind, deadline);
@@ -251,6 +270,9 @@ pub(super) fn parse(bytes: &[u8]) -> Raw<'_> {
 /// The metadata of the item at the start of `bytes`.
 #[inline]
 pub(super) fn metadata(bytes: &[u8]) -> Metadata {
+    if bytes[0] & KIND_MASK == STATE && parse(bytes).is_state() {
+        return Metadata::STATE;
+    }
     metadata_position(bytes).and_then(|at| Metadata::read(&bytes[at..])).unwrap_or_default()
 }
 
@@ -310,7 +332,7 @@ pub(super) fn kill(bytes: &mut [u8]) {
 pub(super) fn edit(bytes: &mut [u8], len: usize) -> &mut [u8] {
     let raw = parse(bytes);
     let len = len.max(raw.unpadded().len());
-    // A remembered count becomes invalid, so its mark is cleared in the trailer or the flags.
+    // The mark of a remembered count or of state is cleared, in the trailer or the flags.
     match raw.trailer() {
         Some(_) => set_padded_len(bytes, len),
         None => bytes[0] &= !KIND_MASK,
@@ -328,7 +350,8 @@ pub(super) fn set_padded_len(bytes: &mut [u8], len: usize) {
     value[capacity..].copy_from_slice(&((capacity - len) as u16).to_le_bytes());
 }
 
-/// Marks the small string at the start of `bytes` until it changes; [`overwrite`] refuses it.
+/// Marks the small string at the start of `bytes` until it changes; [`overwrite`] refuses it. It
+/// must be longer than [`STATE_STRING_BYTES_MAX`].
 pub(super) fn mark_counted(bytes: &mut [u8]) {
     match (parse(bytes).trailer(), value_mut(bytes).last_chunk_mut()) {
         (Some(trailer), Some(last)) => *last = (trailer | TRAILER_COUNTED).to_le_bytes(),
@@ -359,11 +382,13 @@ pub(super) fn value_mut(bytes: &mut [u8]) -> &mut [u8] {
 /// and returns whether they are.
 #[inline]
 pub(super) fn overwrite(bytes: &mut [u8], draft: &Draft<'_>) -> bool {
-    if let Some(metadata) = draft.metadata {
-        return overwrite_with_metadata(bytes, draft, metadata);
-    }
+    let mark = match draft.metadata {
+        None => 0,
+        Some(_) if draft.is_state() => STATE,
+        Some(metadata) => return overwrite_with_metadata(bytes, draft, metadata),
+    };
     let kind = deadline_kind(draft.deadline);
-    let flags = draft.flags(kind);
+    let flags = draft.flags(kind) | mark;
     if (bytes[0] ^ flags) & !EDITED != 0 {
         return false;
     }
@@ -490,7 +515,7 @@ mod tests {
         let long = vec![b'x'; 20_000];
         let times = [None, Some(Time(DEADLINE_EPOCH_MS + 5)), Some(Time(3)), Some(Time(u64::MAX))];
         let flags = Metadata { flags: 1, ..Metadata::NONE };
-        let full = Metadata { flags: u32::MAX, cas: 9, is_stale: true, is_claimed: true };
+        let full = Metadata { flags: u32::MAX, cas: 9, is_stale: true, is_claimed: true, ..flags };
         let all = [None, Some(&flags), Some(&full)];
         for key in [&b""[..], b"k", &long[..127], &long[..128], &long[..16384]] {
             for value in [&b""[..], b"v", &long[..300], &long] {

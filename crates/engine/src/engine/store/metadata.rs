@@ -1,4 +1,4 @@
-//! Reads and writes strings with the [`Metadata`] of memcached clients.
+//! Reads and writes strings with [`Metadata`].
 
 use super::{Full, Item, Key, Store, item};
 use crabcache_protocol::command::{Metadata, Time, Value};
@@ -21,8 +21,9 @@ impl Store {
         if self.has_metadata { self.find_metadata(key) } else { Metadata::NONE }
     }
 
+    /// Like [`Store::metadata`], but also finds [`Metadata::STATE`], which that may overlook.
     #[inline(never)]
-    fn find_metadata(&self, key: &Key<'_>) -> Metadata {
+    pub fn find_metadata(&self, key: &Key<'_>) -> Metadata {
         self.find(key).map_or(Metadata::NONE, |at| self.metadata_at(self.index.get(&at).offset()))
     }
 
@@ -43,7 +44,7 @@ impl Store {
         now: Time,
     ) -> Result<(), Full> {
         let metadata = metadata.stored();
-        self.has_metadata |= metadata.is_some();
+        self.has_metadata |= metadata.is_some_and(|it| *it != Metadata::STATE);
         self.set_string(key, value, (deadline, edited), metadata, now)
     }
 }

@@ -34,6 +34,7 @@ mod several;
 mod short;
 mod simulation;
 mod sketch;
+mod state;
 mod stats;
 mod strings;
 mod view;
@@ -84,6 +85,7 @@ use roles::Roles;
 use sampler::{Sampler, Trigger};
 use searchable::SearchIndexes;
 use segments::{Region, Segments};
+use state::KeepPrefixes;
 use stats::Counters;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -133,7 +135,7 @@ pub struct Store {
     keeps_field_values: bool,
     /// Whether the account must be settled when the shard is unlocked.
     is_unsettled: bool,
-    /// Whether any item may have metadata. If not, commands need not look for it.
+    /// Whether any item may have memcached's metadata. If not, commands need not look for it.
     has_metadata: bool,
     pub(in crate::engine) unit: Unit,
     trigger: Trigger,
@@ -145,6 +147,7 @@ pub struct Store {
     extents: Arc<Extents>,
     seed: HashSeed,
     policy: Policy,
+    keep_prefixes: KeepPrefixes,
     /// Memory that the shard has taken from the pool, or [`NO_LIMIT`].
     granted_bytes: u64,
     limit_items: u64,
@@ -197,6 +200,7 @@ impl Store {
             groups,
             seed: HashSeed::new(options.hash_seed),
             policy: options.policy,
+            keep_prefixes: KeepPrefixes::default(),
             granted_bytes: NO_LIMIT,
             limit_items: u64::MAX,
             is_editing: false,
@@ -272,7 +276,7 @@ impl Store {
             self.policy = policy;
             self.set_admission(None);
             self.tracking = policy.is_lfu();
-            self.is_unsettled = true;
+            self.release_state();
         }
     }
 
@@ -445,6 +449,7 @@ impl Store {
             None if self.roles.is_replica(local) => Region::Replica,
             None => self.arrival_region(key.hash),
         };
+        let region = self.region_for(draft, region);
         let offset = self.segments.append(region, draft, now).ok_or(Full)?;
         match found {
             Some(at) => self.replace(&at, offset, draft, key.hash),

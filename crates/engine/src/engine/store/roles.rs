@@ -129,6 +129,8 @@ pub(in crate::engine) struct Led {
     pub(in crate::engine) groups: u64,
     /// Approximate size of their items with their part of the index, …
     pub(in crate::engine) bytes: u64,
+    /// … and of those among them that are not state, …
+    pub(in crate::engine) cache_bytes: u64,
     /// … out of the size of all items in the shard.
     pub(in crate::engine) of: u64,
 }
@@ -280,7 +282,7 @@ impl Store {
         now.min(Time(time.0))
     }
 
-    /// Where an item of the group that stands at `offset` is written again.
+    /// Where the group's item at `offset` is written again, if it is a cache entry then.
     #[inline]
     pub(super) fn region_of(&self, local: usize, offset: u64) -> Region {
         if self.roles.is_replica(local) {
@@ -289,6 +291,7 @@ impl Store {
         match self.segments.get(self.segments.segment_of(offset)).region {
             Region::Window => Region::Window,
             Region::Main | Region::Replica => Region::Main,
+            Region::State => self.default_region(),
         }
     }
 
@@ -301,7 +304,8 @@ impl Store {
         now: Time,
     ) -> Result<bool, Full> {
         self.segments.begin_step();
-        let blocks = u64::from(self.segments.needs_block(Region::Replica, draft, now))
+        let region = self.region_for(draft, Region::Replica);
+        let blocks = u64::from(self.segments.needs_block(region, draft, now))
             + u64::from(!self.index.is_ready());
         if self.has_memory_limit() && blocks > 0 {
             let bytes = blocks * self.block_bytes();
@@ -415,7 +419,12 @@ impl Store {
             u64::try_from(part).unwrap_or(bytes)
         };
         let of_items = held.saturating_sub(copies.bytes + copies.big_bytes);
-        Led { groups, bytes: part(of_items, others) + part(index, all), of: held + index }
+        let bytes = part(of_items, others) + part(index, all);
+        let cache_bytes = match self.state_size().0 {
+            0 => bytes,
+            state => (held + index).saturating_sub(state + copies.total_bytes()),
+        };
+        Led { groups, bytes, cache_bytes, of: held + index }
     }
 
     /// Approximate size of all replicas with their part of the index. Items of recently led groups

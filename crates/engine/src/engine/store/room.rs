@@ -95,6 +95,7 @@ impl Store {
                 changed |= self.free_addresses_step(now);
             }
             let region = if is_new { self.default_region() } else { Region::Main };
+            let region = self.region_for(draft, region);
             let blocks = u64::from(self.segments.needs_block(region, draft, now))
                 + u64::from(!self.index.is_ready());
             if blocks > 0 {
@@ -273,12 +274,13 @@ impl Store {
 
     /// Whether the groups that the node leads, with `items` more, are within the reserve that
     /// eviction leaves alone. Replicas that fill the memory must not block writes, and their
-    /// primaries will soon reduce them.
+    /// primaries will soon reduce them. State counts too, or it could grow without bound.
     pub(super) fn is_reserve_only(&self, items: u64) -> bool {
-        if !self.roles.has_replicas() || !self.policy.evicts_all() || self.roles.is_promoting() {
+        if !self.roles.has_replicas() || !self.policy.is_for_cache() || self.roles.is_promoting() {
             return false;
         }
-        let led = [Region::Window, Region::Main].map(|region| self.segments.sums(region));
+        let led =
+            [Region::Window, Region::Main, Region::State].map(|region| self.segments.sums(region));
         let bytes: u64 = led.iter().map(|sums| sums.bytes + sums.big_bytes).sum();
         let items: u64 = led.iter().map(|sums| sums.items).sum::<u64>() + items;
         let shards = self.account.pool.shard_count() as u64;
@@ -331,7 +333,7 @@ impl Store {
             if self.evict_led(now) || self.counters.expiries > expiries {
                 return true;
             }
-        } else if self.policy.evicts_all() {
+        } else if self.is_cache() {
             // Evicting elsewhere or later is much cheaper than cleaning nearly full segments.
             return false;
         }

@@ -31,7 +31,7 @@ impl Store {
         now: Time,
     ) -> Result<(), Full> {
         let (bytes, metadata) = (value.bytes(), metadata.stored());
-        self.has_metadata |= metadata.is_some();
+        self.has_metadata |= metadata.is_some_and(|it| *it != Metadata::STATE);
         let shared = if bytes.len() > self.inline_max() {
             let id = self.write_big(key, value, deadline, metadata, now)?;
             Some(self.bigs.get(id).clone())
@@ -147,7 +147,7 @@ impl Store {
             return Ok(());
         };
         let (value, marks) = (Held::of(value), (deadline, self.is_edited(&from)));
-        let metadata = self.metadata(&from).after_change();
+        let metadata = self.find_metadata(&from).after_move();
         let set = |store: &mut Store| store.set_with(key, value.value(), marks, &metadata, now);
         if !is_move {
             return set(self);

@@ -1,7 +1,8 @@
 //! Statistics of a store.
 
-use super::Store;
 use super::admission::Admission;
+use super::segments::Region;
+use super::{Policy, Store};
 use crate::engine::budget::Use;
 use crate::engine::division::Demand;
 use crate::engine::quotas::Demands;
@@ -41,6 +42,10 @@ pub struct StoreStats {
     pub big_bytes: u64,
     /// Bytes in segments that hold nothing any more now.
     pub dead_bytes: u64,
+    /// Current number of the items that the policy `auto` keeps as state, …
+    pub state_items: u64,
+    /// … and their part of `live_bytes`.
+    pub state_bytes: u64,
 }
 
 impl StoreStats {
@@ -97,8 +102,11 @@ impl Store {
         Use { held: self.len(), limit: self.limit_items }
     }
 
-    /// Like [`Store::item_use`], without items that may be evicted because they have a TTL.
+    /// Like [`Store::item_use`], without the items that a policy which keeps some may evict.
     pub(in crate::engine) fn unevictable_item_use(&self) -> Use {
+        if self.policy == Policy::CacheEntries {
+            return Use { held: self.segments.sums(Region::State).items, limit: self.limit_items };
+        }
         let volatile =
             if self.policy.only_volatile() { self.volatile_size_for_writes().1 } else { 0 };
         Use { held: self.len().saturating_sub(volatile), limit: self.limit_items }
@@ -112,12 +120,13 @@ impl Store {
         let (evictable_bytes, evictable_items) = if self.policy.only_volatile() {
             let mean = bytes.saturating_sub(self.larges.bytes()) / items.max(1);
             (self.segments.volatile_bytes[0] + followed * mean, led + followed)
-        } else if self.policy.evicts_all() {
-            (bytes, items)
+        } else if self.policy.is_for_cache() {
+            let (state_bytes, state_items) = self.state_size();
+            (bytes.saturating_sub(state_bytes), items.saturating_sub(state_items))
         } else {
             (0, 0)
         };
-        let is_cache = self.policy.evicts_all() || evictable_items > 0;
+        let is_cache = self.policy.is_for_cache() || evictable_items > 0;
         let demand = |all: u64, evictable: u64| Demand {
             firm: all.saturating_sub(evictable),
             evictable: evictable.min(all),
@@ -178,6 +187,8 @@ impl Store {
             index_bytes: index_bytes as u64,
             big_bytes: self.bigs.bytes(),
             dead_bytes: self.segments.len_sum() - self.segments.live_bytes(),
+            state_items: self.segments.sums(Region::State).items,
+            state_bytes: self.segments.sums(Region::State).total_bytes(),
         }
     }
 }

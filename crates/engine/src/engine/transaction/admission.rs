@@ -80,7 +80,7 @@ impl Transaction<'_> {
         let (share, now) = (self.engine.pool.share(self.engine.database), self.when.now);
         let mut stores = self.guards.iter_mut().map(|shard| shard.store());
         let Some(first) = stores.find(|store| store.database() == share.database) else {
-            return share.evicts_all() || share.obtainable() >= signed(bytes);
+            return share.is_cache() || share.obtainable() >= signed(bytes);
         };
         if first.is_repayable(bytes) {
             return true;
@@ -156,7 +156,7 @@ impl Transaction<'_> {
         let share = self.engine.pool.share(self.engine.database);
         let mut others = 0;
         if (self.engine.arena.block_bytes() as u64..share.bound()).contains(&bytes)
-            && !share.evicts_all()
+            && !share.is_cache()
         {
             self.promised_bytes += bytes;
             others = self.engine.pool.promise(bytes);

@@ -4,7 +4,7 @@ use super::{Done, Refusal};
 use crate::engine::execute::{Held, Target};
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::{Compare, ConditionalOp};
-use crabcache_protocol::command::{SetExpiry, Value};
+use crabcache_protocol::command::{SetCondition, SetExpiry, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Executes `op` and writes its reply.
@@ -52,7 +52,7 @@ fn set(
             SetExpiry::Keep => at.peek().and_then(|item| item.deadline),
             SetExpiry::At(deadline) => Some(deadline),
         };
-        at.put(value, deadline)?;
+        at.put_after_look(value, deadline, SetCondition::IfPresent)?;
     }
     match (get, held) {
         (true, Some(held)) => out.bulk(held.bytes()),

@@ -32,7 +32,7 @@ pub fn show(words: &[Vec<u8>]) -> String {
 
 /// The value of an item, followed by its metadata if it has any.
 pub fn stored(engine: &Engine, store: &Store, key: &[u8], item: &Item<'_>) -> Vec<u8> {
-    let metadata = store.metadata(&engine.key(key)).stored().map(|it| format!("{it:?}"));
+    let metadata = store.find_metadata(&engine.key(key)).stored().map(|it| format!("{it:?}"));
     [item.value.bytes(), metadata.unwrap_or_default().as_bytes()].concat()
 }
 

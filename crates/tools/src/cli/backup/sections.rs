@@ -46,7 +46,9 @@ impl Section {
             }
             Section::Settings => {
                 let Settings { mut settings, fixed } = document::read(&reply.into_text()?)?;
-                settings.retain(|name, _| !fixed.contains(name));
+                // Where the cluster chooses one of its own settings, the next one does so too.
+                let is_auto = |name: &str, value: &str| value == "auto" && !name.contains('.');
+                settings.retain(|name, value| !fixed.contains(name) && !is_auto(name, value));
                 appendix.settings = Some(settings);
             }
             Section::Indexes => {

@@ -12,6 +12,8 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+const SYNC: &str = "sync_databases";
+
 /// Options of `config`. Without a subcommand, it shows all settings.
 #[derive(Args, Clone, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -86,6 +88,44 @@ fn names_and_values(words: &[String]) -> Result<Vec<(&str, &str)>, CallError> {
 
 impl Change {
     fn send(&self, pairs: &[(&str, &str)]) -> CallResult {
+        match self.request(pairs) {
+            Err(CallError::Refused(text))
+                if text.contains("heartbeat cannot change") && self.has_default_mode(pairs)? =>
+            {
+                self.send_while_asynchronous(pairs)
+            }
+            result => result,
+        }
+    }
+
+    /// Whether no operator has asked for synchronous databases, now or before.
+    fn has_default_mode(&self, pairs: &[(&str, &str)]) -> Result<bool, CallError> {
+        let SettingsReport { sources, .. } = read(&self.target.ask(&["SETTINGS", "NODES"])?)?;
+        let is_default = |(name, value): (&str, &str)| {
+            sources.iter().any(|row| row.name == name && row.value == value)
+                && pairs.iter().all(|pair| pair.0 != name || pair.1 == value)
+        };
+        Ok([(SYNC, "auto"), ("replication", "async")].into_iter().all(is_default))
+    }
+
+    /// The leases of synchronous databases last some heartbeats, so none may exist meanwhile.
+    fn send_while_asynchronous(&self, pairs: &[(&str, &str)]) -> CallResult {
+        let ask = |words: &[&str]| {
+            self.retry.run(CallError::is_temporary, || self.target.ask(words).map(drop))
+        };
+        eprintln!("crabcache: databases 1 to 16 are asynchronous while the heartbeat changes");
+        let others = Vec::from_iter(pairs.iter().copied().filter(|pair| pair.0 != SYNC));
+        let changed = ask(&["SETTINGS", SYNC, ""]).and_then(|()| self.request(&others));
+        ask(&["SETTINGS", SYNC, "auto"]).map_err(|error| {
+            let remedy = "run `crabcache cluster config set sync_databases=auto`";
+            CallError::Other(format!(
+                "databases 1 to 16 may still be asynchronous ({error}): {remedy}"
+            ))
+        })?;
+        changed
+    }
+
+    fn request(&self, pairs: &[(&str, &str)]) -> CallResult {
         let mut words = vec!["SETTINGS"];
         words.extend(pairs.iter().flat_map(|(name, value)| [*name, *value]));
         words.extend(self.force.then_some("FORCE"));

@@ -250,7 +250,6 @@ impl Plan {
             let mut node = NewNode::new(id, place, &seeds);
             node.set_list("server.users", &users);
             node.set("http.bind", place.bind);
-            node.set("wal.policy", "async");
             if place.ports.api != 0 {
                 node.set("api.bind", place.bind);
             }

@@ -213,9 +213,11 @@ fn headline(status: &Status, text: &mut String) {
     }
     if groups.lost > 0 {
         let lost = plural(groups.lost, "group was", "groups were");
-        let restart =
-            if status.sync.is_some() { "recovered or recreated" } else { "recreated empty" };
-        let _ = writeln!(text, "{lost} lost and {restart} since the cluster was formed");
+        let _ = writeln!(
+            text,
+            "{lost} recovered or recreated since the cluster was formed\n  after a crash of all \
+             nodes, a recovered group lacks writes only if their machines went down too"
+        );
     }
 }
 

@@ -35,9 +35,9 @@ pub(super) fn run(place: &DemoSite, login: &Login) -> Result<(), CallError> {
     let free = check_ports(number, ports, "Stop the program that uses it")?;
     let authority = Authority::load(&dir.join("ca"));
     let authority = authority.map_err(|error| CallError::Other(error.to_string()))?;
-    let (max_memory, durable) = as_first(&dir.join("node-1").join(NODE_FILE));
+    let max_memory = max_memory_in(&dir.join("node-1").join(NODE_FILE));
     let seeds: Vec<String> = status.nodes.iter().map(|node| node.control.clone()).collect();
-    let mut node = place.node(id, &seeds, has_tls, durable)?;
+    let mut node = place.node(id, &seeds, has_tls)?;
     if let Some(limit) = max_memory {
         node.set("memory.max_memory", limit);
     }
@@ -84,26 +84,25 @@ fn who_answers(place: &DemoSite, login: &Login, dir: &Path) -> Result<(u16, Stat
     Err(why.unwrap_or_else(none))
 }
 
-/// Memory limit of the demo's first node, and whether it stores data on disk: the nodes of a
-/// cluster should be alike.
-fn as_first(settings: &Path) -> (Option<String>, bool) {
+/// Memory limit of the demo's first node: the nodes of a cluster should be alike.
+fn max_memory_in(settings: &Path) -> Option<String> {
     let text = fs::read_to_string(settings).unwrap_or_default();
     let table: toml::Table = text.parse().unwrap_or_default();
     let memory = table.get("memory").and_then(|memory| memory.get("max_memory")?.as_str());
-    (memory.map(str::to_owned), table.contains_key("wal"))
+    memory.map(str::to_owned)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::as_first;
+    use super::max_memory_in;
     use std::fs;
 
     #[test]
     fn a_node_more_is_as_the_first() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         fs::write(file.path(), "[memory]\nmax_memory = \"32MiB\"\n[wal]\n").expect("written");
-        assert_eq!(as_first(file.path()), (Some("32MiB".into()), true));
+        assert_eq!(max_memory_in(file.path()), Some("32MiB".into()));
         fs::write(file.path(), "[server]\nport = 1\n").expect("written");
-        assert_eq!(as_first(file.path()), (None, false));
+        assert_eq!(max_memory_in(file.path()), None);
     }
 }

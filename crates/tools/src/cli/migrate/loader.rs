@@ -254,11 +254,7 @@ impl Writer {
                 };
                 match self.target.check_length(value.len()) {
                     Ok(()) => {
-                        return Ok(self.set_command(
-                            (name, value),
-                            key.deadline_ms,
-                            key.metadata,
-                        )?);
+                        return self.set_command((name, value), key.deadline_ms, key.metadata);
                     }
                     Err(outcome) if has_metadata => return Err(outcome.into()),
                     // The compressed payload may still fit.
@@ -281,17 +277,22 @@ impl Writer {
     }
 
     fn set_command(
-        &self,
+        &mut self,
         (name, value): (Vec<u8>, Vec<u8>),
         deadline_ms: Option<u64>,
         metadata: Metadata,
-    ) -> Result<Words<'static>, Outcome> {
-        let WriteOptions { replace, has_relative_ttls, .. } = self.options;
-        if metadata != Metadata::NONE && self.target.server.is_crabcache {
+    ) -> Result<Words<'static>, KeyError> {
+        let WriteOptions { mut replace, has_relative_ttls, .. } = self.options;
+        if metadata == Metadata::STATE {
+            // Only SET with NX marks a new string as state.
+            if self.target.server.is_crabcache && std::mem::take(&mut replace) {
+                self.target.server.call(&[b"DEL", &name])?;
+            }
+        } else if metadata != Metadata::NONE && self.target.server.is_crabcache {
             let command = metadata::store_command(metadata, deadline_ms, replace);
             return Ok(vec![command.into_bytes().into(), name.into(), value.into()]);
         } else if metadata.is_stale || metadata.is_claimed {
-            return Err(Outcome::Failed(OUTDATED.into()));
+            return Err(Outcome::Failed(OUTDATED.into()).into());
         }
         let mut words: Words<'_> = vec![b"SET".into(), name.into(), value.into()];
         let option: &[u8] = if has_relative_ttls { b"PX" } else { b"PXAT" };

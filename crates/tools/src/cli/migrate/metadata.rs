@@ -36,7 +36,7 @@ fn decode(reply: Reply, value: &[u8]) -> Option<Metadata> {
     let [details] = reply.into_tuple().ok()?;
     let Details { flags, cas, is_stale, was_claimed, .. } =
         Details::decode(&details.into_bulk().ok()?)?;
-    let plain = Metadata { flags, cas: 0, is_stale, is_claimed: was_claimed };
+    let plain = Metadata { flags, is_stale, is_claimed: was_claimed, ..Metadata::NONE };
     // A token that is computed from the value need not be stored.
     Some(if plain.token(value) == cas { plain } else { Metadata { cas, ..plain } })
 }
@@ -48,7 +48,7 @@ fn may_serve_memcached(source: &mut Server) -> Result<bool, MigrateError> {
 
 /// The first word of the command that stores a string with its metadata.
 pub(super) fn store_command(metadata: Metadata, deadline_ms: Option<u64>, replace: bool) -> String {
-    let Metadata { flags, cas, is_stale, is_claimed } = metadata;
+    let Metadata { flags, cas, is_stale, is_claimed, .. } = metadata;
     let (verb, seconds) =
         (if replace { "set" } else { "add" }, deadline_ms.unwrap_or(0).div_ceil(1000));
     let stale = if is_stale { IMPORT_STALE } else { "" };

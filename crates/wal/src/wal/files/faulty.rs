@@ -1,6 +1,7 @@
 //! For tests: a file system in which chosen calls fail.
 
 use super::{AlignedBytes, Files, Listed, LogFile, ReadFile};
+use crate::limits::WAL_BLOCK_BYTES;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
@@ -201,8 +202,11 @@ struct FaultyFile {
 
 impl FaultyFile {
     /// Writes the first `keep` bytes and leaves the rest of the file unchanged.
-    fn write_some(&mut self, bytes: &[u8], offset: u64, keep: usize) -> io::Result<()> {
+    fn write_some(&self, bytes: &[u8], offset: u64, keep: usize) -> io::Result<()> {
         let keep = keep.min(bytes.len());
+        if !offset.is_multiple_of(WAL_BLOCK_BYTES as u64) {
+            return self.inner.write_at(&bytes[..keep], offset);
+        }
         let mut some = AlignedBytes::zeroed(keep);
         let mut held = 0;
         while held < some.len() {
@@ -217,7 +221,11 @@ impl FaultyFile {
 }
 
 impl LogFile for FaultyFile {
-    fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
+    fn use_cache(&self) -> io::Result<()> {
+        self.inner.use_cache()
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         match outcome(&self.state, Call::Write) {
             None => self.inner.write_at(bytes, offset),
             Some(Outcome::Error(code)) => Err(io::Error::from_raw_os_error(code)),
@@ -232,7 +240,7 @@ impl LogFile for FaultyFile {
         }
     }
 
-    fn sync(&mut self) -> io::Result<()> {
+    fn sync(&self) -> io::Result<()> {
         pass(&self.state, Call::Sync)?;
         self.inner.sync()
     }

@@ -105,11 +105,15 @@ struct StuckFile {
 }
 
 impl LogFile for StuckFile {
-    fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
+    fn use_cache(&self) -> io::Result<()> {
+        self.inner.use_cache()
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.inner.write_at(bytes, offset)
     }
 
-    fn sync(&mut self) -> io::Result<()> {
+    fn sync(&self) -> io::Result<()> {
         let mut state = self.gate.state.lock();
         state.held += 1;
         while state.shut {

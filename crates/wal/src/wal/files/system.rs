@@ -1,4 +1,4 @@
-//! The system's files: past the page cache where the file system takes that, else through it.
+//! The system's files. They bypass the page cache if that is wanted and the file system allows it.
 
 use super::{Files, Listed, LogFile, ReadFile};
 use crate::limits::WAL_BLOCK_BYTES;
@@ -7,7 +7,12 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+/// Synced pages leave the page cache in steps of this size. The page that is being appended to must
+/// stay, or the next write would wait until it has been read.
+const CACHE_STEP_BYTES: u64 = 256 * 1024;
 
 /// The system's files.
 #[derive(Clone, Copy, Debug, Default)]
@@ -98,40 +103,45 @@ fn reserve(file: &File, bytes: u64) -> io::Result<()> {
 
 struct SystemFile {
     file: File,
-    path: PathBuf,
-    direct: bool,
+    is_direct: AtomicBool,
+    /// Where the last write through the page cache began.
+    cached_until: AtomicU64,
 }
 
 impl SystemFile {
     fn open(path: &Path, mut options: OpenOptions) -> io::Result<SystemFile> {
-        let path = path.to_owned();
-        match options.clone().custom_flags(libc::O_DIRECT).open(&path) {
-            Ok(file) => Ok(SystemFile { file, path, direct: true }),
+        let (file, is_direct) = match options.clone().custom_flags(libc::O_DIRECT).open(path) {
+            Ok(file) => (file, true),
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
-                let file = options.custom_flags(0).open(&path)?;
-                Ok(SystemFile { file, path, direct: false })
+                (options.custom_flags(0).open(path)?, false)
             }
-            Err(error) => Err(error),
-        }
+            Err(error) => return Err(error),
+        };
+        Ok(SystemFile { file, is_direct: is_direct.into(), cached_until: AtomicU64::new(0) })
     }
 
-    /// Switches to the page cache. Some file systems accept the flag for direct writes but refuse
-    /// the writes.
-    fn go_through_the_cache(&mut self) -> io::Result<()> {
-        self.file = OpenOptions::new().write(true).open(&self.path)?;
-        self.direct = false;
-        Ok(())
+    fn is_direct(&self) -> bool {
+        self.is_direct.load(Relaxed)
     }
 }
 
 impl LogFile for SystemFile {
-    fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
+    fn use_cache(&self) -> io::Result<()> {
+        // SAFETY: the descriptor is open for as long as `self` is borrowed; no memory is involved.
+        if unsafe { libc::fcntl(self.file.as_raw_fd(), libc::F_SETFL, 0) } != 0 {
+            return Err(io::Error::last_os_error());
+        }
+        self.is_direct.store(false, Relaxed);
+        Ok(())
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut written = 0;
         while written < bytes.len() {
             match self.file.write_at(&bytes[written..], offset + written as u64) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 // The rest of a block would not be aligned, so write the whole block again.
-                Ok(some) if self.direct && written + some < bytes.len() => {
+                Ok(some) if self.is_direct() && written + some < bytes.len() => {
                     let blocks = some / WAL_BLOCK_BYTES * WAL_BLOCK_BYTES;
                     if blocks == 0 {
                         return Err(io::ErrorKind::WriteZero.into());
@@ -140,17 +150,30 @@ impl LogFile for SystemFile {
                 }
                 Ok(some) => written += some,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if self.direct && error.raw_os_error() == Some(libc::EINVAL) => {
-                    self.go_through_the_cache()?;
+                // Some file systems accept the flag for direct writes but refuse the writes.
+                Err(error) if self.is_direct() && error.raw_os_error() == Some(libc::EINVAL) => {
+                    self.use_cache()?;
                 }
                 Err(error) => return Err(error),
             }
         }
+        if !self.is_direct() {
+            self.cached_until.store(offset, Relaxed);
+        }
         Ok(())
     }
 
-    fn sync(&mut self) -> io::Result<()> {
-        self.file.sync_data()
+    fn sync(&self) -> io::Result<()> {
+        let until = self.cached_until.load(Relaxed) / CACHE_STEP_BYTES * CACHE_STEP_BYTES;
+        self.file.sync_data()?;
+        // Nobody reads these pages, and they count towards the memory of a container.
+        if let Ok(until @ 1..) = libc::off_t::try_from(until) {
+            // SAFETY: as in `use_cache`.
+            unsafe {
+                libc::posix_fadvise(self.file.as_raw_fd(), 0, until, libc::POSIX_FADV_DONTNEED)
+            };
+        }
+        Ok(())
     }
 
     fn bytes(&self) -> io::Result<u64> {
@@ -185,20 +208,20 @@ mod tests {
         let path = folder.path().join("file");
         let mut block = AlignedBytes::zeroed(4096);
         block.fill(7);
-        let mut file = SystemFiles.create(&path, 3 * 4096).expect("a file");
+        let file = SystemFiles.create(&path, 3 * 4096).expect("a file");
         file.write_at(&block, 0).expect("a block");
         drop(file);
 
         let mut options = OpenOptions::new();
         options.write(true);
-        let mut file = SystemFile::open(&path, options).expect("the file");
+        let file = SystemFile::open(&path, options).expect("the file");
         // With direct I/O, an unaligned write fails just as on a file system without support for
         // it.
         file.write_at(&[9; 100], 4096).expect("through the cache");
-        let cached = !file.direct;
+        let cached = !file.is_direct();
         file.write_at(&block, 2 * 4096).expect("a block");
         file.sync().expect("a sync");
-        assert_eq!((file.bytes().expect("its length"), !file.direct), (3 * 4096, cached));
+        assert_eq!((file.bytes().expect("its length"), !file.is_direct()), (3 * 4096, cached));
         let rest = vec![0; 3996];
         let expected = [&[7; 4096][..], &[9; 100], &rest, &[7; 4096]].concat();
         assert!(read_all(&SystemFiles, &path).expect("the file") == expected);

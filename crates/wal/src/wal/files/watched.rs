@@ -6,14 +6,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Counts the starts and ends of one thread's calls, so the count is odd during a call.
+/// Counts the starts and ends of calls, so a count is odd during one. Writes have a count of their
+/// own, because a worker may write while the log's thread syncs.
 #[derive(Clone, Default)]
-pub(in crate::wal) struct CallCounter(Arc<AtomicU64>);
+pub(in crate::wal) struct CallCounter {
+    writes: Arc<AtomicU64>,
+    others: Arc<AtomicU64>,
+}
 
 impl CallCounter {
-    /// A number that identifies the call in progress.
+    /// A number that identifies a call in progress.
     pub(in crate::wal) fn current(&self) -> Option<u64> {
-        Some(self.0.load(Ordering::Relaxed)).filter(|count| count % 2 == 1)
+        let current =
+            |calls: &AtomicU64| Some(calls.load(Ordering::Relaxed)).filter(|n| n % 2 == 1);
+        current(&self.others).or_else(|| current(&self.writes).map(|count| count + 1))
     }
 
     /// Wraps a file system, so that its calls are counted.
@@ -26,11 +32,15 @@ impl CallCounter {
     }
 
     fn count<T>(&self, call: impl FnOnce() -> T) -> T {
-        self.0.fetch_add(1, Ordering::Relaxed);
-        let result = call();
-        self.0.fetch_add(1, Ordering::Relaxed);
-        result
+        count(&self.others, call)
     }
+}
+
+fn count<T>(calls: &AtomicU64, call: impl FnOnce() -> T) -> T {
+    calls.fetch_add(1, Ordering::Relaxed);
+    let result = call();
+    calls.fetch_add(1, Ordering::Relaxed);
+    result
 }
 
 struct Watched<T> {
@@ -77,11 +87,15 @@ impl Files for Watched<Arc<dyn Files>> {
 }
 
 impl LogFile for Watched<Box<dyn LogFile>> {
-    fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.calls.count(|| self.inner.write_at(bytes, offset))
+    fn use_cache(&self) -> io::Result<()> {
+        self.inner.use_cache()
     }
 
-    fn sync(&mut self) -> io::Result<()> {
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        count(&self.calls.writes, || self.inner.write_at(bytes, offset))
+    }
+
+    fn sync(&self) -> io::Result<()> {
         self.calls.count(|| self.inner.sync())
     }
 

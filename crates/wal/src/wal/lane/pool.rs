@@ -57,10 +57,6 @@ impl Pool {
         Ok(Pool { files, folder, segment_bytes, configured_bytes: segment_bytes, spares })
     }
 
-    pub(super) fn folder(&self) -> &Path {
-        &self.folder
-    }
-
     pub(super) fn spare_bytes(&self) -> u64 {
         self.spares.len() as u64 * self.segment_bytes
     }
@@ -98,7 +94,7 @@ impl Pool {
             }
         };
         let path = self.folder.join(file_name(header.number));
-        let made = found.and_then(|mut file| {
+        let made = found.and_then(|file| {
             let mut block = AlignedBytes::zeroed(HEADER_BYTES);
             header.encode(&mut block);
             file.write_at(&block, 0)?;

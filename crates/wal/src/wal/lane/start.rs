@@ -16,11 +16,15 @@ use std::sync::Arc;
 struct NoFile;
 
 impl LogFile for NoFile {
-    fn write_at(&mut self, _: &[u8], _: u64) -> io::Result<()> {
+    fn use_cache(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn write_at(&self, _: &[u8], _: u64) -> io::Result<()> {
         Err(io::ErrorKind::StorageFull.into())
     }
 
-    fn sync(&mut self) -> io::Result<()> {
+    fn sync(&self) -> io::Result<()> {
         Err(io::ErrorKind::StorageFull.into())
     }
 
@@ -75,26 +79,28 @@ impl Lane {
         salts: Salts,
         now_ms: NowMs,
     ) -> Result<Lane, LaneError> {
-        let LaneOptions { folder, first_number, segment_bytes, fill } = options;
+        let LaneOptions { folder, first_number, segment_bytes, is_direct } = options;
         let pool = Pool::open(files, folder.clone(), segment_bytes, first_number)?;
         let salt = Salt::new(1).unwrap_or_else(|| unreachable!("it is not 0"));
         let segment = Segment {
-            file: Box::new(NoFile),
-            path: folder,
+            file: Arc::new(NoFile),
+            path: folder.clone(),
             header: Header { salt, number: first_number.wrapping_sub(1), created_ms: 0 },
             bytes: 0,
             synced: HEADER_BYTES as u64,
+            written: 0,
             noted: 0,
             marked: 0,
             filled: 0,
         };
         Ok(Lane {
-            pool,
+            pool: Arc::new(pool.into()),
+            folder,
             salts,
             now_ms,
             segment,
-            buffer: Buffer::new(),
-            zeros: fill.then(|| AlignedBytes::zeroed(WAL_FILL_STEP_BYTES)),
+            buffer: Buffer::new(is_direct),
+            zeros: is_direct.then(|| AlignedBytes::zeroed(WAL_FILL_STEP_BYTES)),
             frame_left: 0,
             failed: true,
             first_frame: None,

@@ -5,6 +5,7 @@ use crate::limits::{WAL_PIECE_OVERHEAD_BYTES, WAL_PIECES_KEPT_MAX};
 use cluster::replication::Piece;
 use crabcache_engine::engine::{Collect, Engine, LogPiece};
 use parking_lot::Mutex;
+use std::collections::VecDeque;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// thread that has collected them.
 pub type Tap = Box<dyn Fn(&[LogPiece], &[usize]) + Send + Sync>;
 
-/// Collected pieces that the log's thread has not taken yet.
+/// Collected pieces that the writer has not taken yet.
 #[derive(Default)]
 pub(super) struct Queue {
     /// Locked while collecting, so that the disk and the tap receive the same order.
@@ -48,11 +49,20 @@ impl Queue {
         Some(held)
     }
 
-    /// Moves all waiting pieces to the end of `out`.
-    pub(super) fn take(&self, out: &mut Vec<LogPiece>) {
-        let mut pieces = self.pieces.lock();
-        out.append(&mut pieces.waiting);
+    /// Moves all waiting pieces to the end of `out`, and keeps the `emptied` ones for reuse.
+    /// Returns false if another thread is collecting and `mode` does not allow waiting for it.
+    pub(super) fn take(
+        &self,
+        mode: Collect,
+        out: &mut VecDeque<LogPiece>,
+        emptied: &mut Vec<LogPiece>,
+    ) -> bool {
+        let Some(mut pieces) = mode.lock(&self.pieces) else { return false };
+        out.extend(pieces.waiting.drain(..));
+        emptied.truncate(WAL_PIECES_KEPT_MAX.saturating_sub(pieces.spare.len()));
+        pieces.spare.append(emptied);
         self.bytes.store(0, Ordering::Relaxed);
+        true
     }
 
     /// Empties `used`, and keeps up to `bytes_max` of buffers for reuse.
@@ -86,6 +96,10 @@ impl Queue {
 
 /// The size with which a piece counts. The unused capacity of reused buffers has its own limit.
 fn weight(piece: &LogPiece) -> u64 {
-    let frames: usize = (0..piece.frames()).map(|frame| piece.frame_bytes(frame)).sum();
-    (frames + WAL_PIECE_OVERHEAD_BYTES) as u64
+    (size(piece) + WAL_PIECE_OVERHEAD_BYTES) as u64
+}
+
+/// The size of a piece's frames.
+pub(super) fn size(piece: &LogPiece) -> usize {
+    (0..piece.frames()).map(|frame| piece.frame_bytes(frame)).sum()
 }

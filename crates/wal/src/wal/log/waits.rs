@@ -7,7 +7,7 @@ use cluster::record::{Epoch, Seq};
 use cluster::slot::Group;
 use crabcache_common::clock;
 use std::io;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 impl Log {
@@ -64,10 +64,35 @@ impl Log {
     /// Whether a group's record and all records before it are on disk.
     #[inline]
     pub fn is_durable(&self, group: Group, seq: Seq) -> bool {
+        self.has_reached(&self.durable, group, seq)
+    }
+
+    /// Whether they are stored as the policy requires for a reply: on disk, or under `async` with
+    /// the system, where they survive the end of the process.
+    #[inline]
+    pub fn is_stored(&self, group: Group, seq: Seq) -> bool {
+        if self.is_gating() {
+            return self.has_reached(&self.durable, group, seq);
+        }
+        let is_written = self.has_reached(&self.written, group, seq);
+        // Only a sync completes the restart of a group's log.
+        if !is_written && self.engine.log_restarts(group) {
+            self.request_sync();
+        }
+        is_written
+    }
+
+    #[inline]
+    fn has_reached(&self, positions: &[AtomicU64], group: Group, seq: Seq) -> bool {
         // Check in this order: the last durable record of the log before a restart says nothing of
         // records behind the restart, which may be on disk by the time of the second check.
         !self.engine.log_restarts(group)
-            && seq.0 <= self.durable[usize::from(group.number())].load(Ordering::Acquire)
+            && seq.0 <= positions[usize::from(group.number())].load(Ordering::Acquire)
+    }
+
+    /// Whether the last attempt to write or sync has failed.
+    pub fn is_failing(&self) -> bool {
+        self.failing.load(Ordering::Relaxed)
     }
 
     /// The last record for which [`Log::is_durable`] holds, or 0.

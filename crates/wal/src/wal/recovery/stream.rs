@@ -319,7 +319,7 @@ mod tests {
 
     /// A file with a frame and much space behind it that was never written, all of it in memory.
     fn blank_in_memory(path: &Path, frame: &[u8], bytes: u64) -> File {
-        let mut file = SystemFiles.create(path, bytes).expect("a file");
+        let file = SystemFiles.create(path, bytes).expect("a file");
         let mut block = AlignedBytes::zeroed(WAL_BLOCK_BYTES);
         block[..frame.len()].copy_from_slice(frame);
         file.write_at(&block, 0).expect("written");

@@ -39,7 +39,7 @@ impl Store {
         }
         // Writes reserve nothing for the older part of a document, so its entry may not be charged
         // to the pool yet.
-        let overdraft = if self.share().evicts_all() { self.overdraft_max() } else { 0 };
+        let overdraft = if self.share().is_cache() { self.overdraft_max() } else { 0 };
         signed(self.missing_for(0)) <= self.share().free() + signed(overdraft)
     }
 

@@ -8,8 +8,8 @@ use std::ops::Bound;
 /// No segment.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// Regions of items. The eviction policy uses two of them, or only `Main`, and never evicts from
-/// the third.
+/// Regions of items. The eviction policy uses the first two, or only `Main`, and never evicts from
+/// the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::engine::store) enum Region {
     /// New items.
@@ -18,10 +18,12 @@ pub(in crate::engine::store) enum Region {
     Main = 1,
     /// Items of replicas, which only their primary can evict.
     Replica = 2,
+    /// Items that the policy keeps because they are no cache entries, including those of replicas.
+    State = 3,
 }
 
 /// Number of regions.
-pub(super) const REGIONS: usize = 3;
+pub(super) const REGIONS: usize = 4;
 
 /// The first and last segment of a region.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +41,13 @@ pub(in crate::engine::store) struct Sums {
     pub(in crate::engine::store) big_bytes: u64,
     /// Number of live items.
     pub(in crate::engine::store) items: u64,
+}
+
+impl Sums {
+    /// Size of live items with their large values.
+    pub(in crate::engine::store) fn total_bytes(&self) -> u64 {
+        self.bytes + self.big_bytes
+    }
 }
 
 impl Segments {
@@ -112,9 +121,9 @@ impl Segments {
         segment.open && segment.next != NONE
     }
 
-    /// Moves the oldest segment of the window to the end of the main region, without copying.
-    pub(in crate::engine::store) fn promote_head(&mut self) -> bool {
-        let Some(id) = self.head(Region::Window) else { return false };
+    /// Moves the oldest segment of a region to the end of the main region, without copying.
+    pub(in crate::engine::store) fn promote_head(&mut self, region: Region) -> bool {
+        let Some(id) = self.head(region) else { return false };
         if self.get(id).open {
             return false;
         }
@@ -122,7 +131,7 @@ impl Segments {
         let segment = &mut self.list[id as usize];
         segment.region = Region::Main;
         let (bytes, items) = (u64::from(segment.live_bytes), u64::from(segment.live_items));
-        let from = &mut self.sums[Region::Window as usize];
+        let from = &mut self.sums[region as usize];
         from.bytes -= bytes;
         from.big_bytes -= segment.big_bytes;
         from.items -= items;

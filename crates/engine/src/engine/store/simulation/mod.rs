@@ -55,7 +55,8 @@ pub struct Simulation {
 impl Simulation {
     /// Whether a policy can be simulated.
     pub fn supports(policy: Policy) -> bool {
-        matches!(policy, Policy::TinyLfu | Policy::AllKeysLfu | Policy::AllKeysLru)
+        use Policy::{AllKeysLfu, AllKeysLru, CacheEntries, TinyLfu};
+        matches!(policy, CacheEntries | TinyLfu | AllKeysLfu | AllKeysLru)
     }
 
     /// Simulates the share `rate` of all keys, of which the current size holds about `keys`.
