@@ -28,7 +28,7 @@ fn commands_reach_the_nodes_of_their_keys() {
 }
 
 #[test]
-fn keyspace_commands_cover_the_cluster_or_say_that_they_do_not() {
+fn keyspace_commands_cover_the_cluster_unless_one_node_is_asked_for() {
     let nodes = Nodes::start(3, &[]);
     let file = nodes.folder(1).join("commands");
     fs::write(&file, (0..300).map(|key| format!("set key:{key} 1\n")).collect::<String>()).unwrap();
@@ -46,9 +46,11 @@ fn keyspace_commands_cover_the_cluster_or_say_that_they_do_not() {
     assert_eq!(run(port, &["--whole-cluster", "dbsize"]), whole);
     assert_eq!(run(nodes.forward_port(1), &["dbsize"]), whole);
     assert_eq!(run(port, &["-n", "3", "dbsize"]).2, "");
-    let (is_success, out, err) = run(port, &["-r", "2", "dbsize"]);
-    assert!(is_success && !out.contains("300"), "{out}");
-    assert!(err.lines().count() == 1 && err.contains("covers only one node"), "{err}");
+    assert_eq!(run(port, &["-r", "2", "dbsize"]).1, "300\n300\n");
+    assert_eq!(run(port, &["keys", "*"]).1.lines().count(), 300);
+    let own = |node| run(nodes.port(node), &["--one-node", "dbsize"]).1.trim().parse::<u32>();
+    let own = [1, 2, 3].map(|node| own(node).expect("a number"));
+    assert!(own.iter().sum::<u32>() == 300 && own[0] < 300, "{own:?}");
 
     let rules = ["acl", "setuser", "reader", "on", "nopass", "~*", "+@read"];
     testkit::eventually("the user", || run(port, &rules).0);
@@ -56,4 +58,16 @@ fn keyspace_commands_cover_the_cluster_or_say_that_they_do_not() {
     assert!(!is_success && out.is_empty() && err.contains("forwarding port"), "{err}");
     let (_, out, _) = run(nodes.forward_port(1), &["--user", "reader", "--scan"]);
     assert_eq!(out.lines().count(), 300);
+    let (is_success, _, err) = run(port, &["--user", "reader", "dbsize"]);
+    assert!(!is_success && err.contains("--one-node"), "{err}");
+
+    // Clearing the cache on any port leaves the other databases alone.
+    assert!(run(port, &["-n", "1", "rpush", "jobs", "1"]).0);
+    for port in [port, nodes.forward_port(2)] {
+        assert!(run(port, &["--pipe"]).0 && run(port, &["flushall"]).0);
+        assert_eq!(run(port, &["dbsize"]).1, "0\n");
+        assert_eq!(run(port, &["-n", "1", "llen", "jobs"]).1, "1\n");
+    }
+    assert!(run(port, &["--pipe"]).0 && run(nodes.forward_port(3), &["-n", "2", "flushall"]).0);
+    assert_eq!([&["dbsize"][..], &["-n", "1", "dbsize"]].map(|it| run(port, it).1), ["0\n"; 2]);
 }

@@ -51,7 +51,8 @@ fn run_commands(options: &ShellOptions, endpoint: Endpoint) -> Result<ExitCode, 
         true => Format::Raw,
         false => Format::Readable,
     };
-    let state = State::new(endpoint, options.is_resp3(), options.forwards());
+    let mut state = State::new(endpoint, options.is_resp3(), options.forwards());
+    state.is_for_one_node = options.one_node;
     let mut session = Session::open(state, format).map_err(|failure| failure.to_string())?;
     if options.scan {
         until_output_closes(scan(&mut session, options, format))?;

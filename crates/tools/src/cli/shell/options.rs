@@ -54,10 +54,12 @@ pub(in crate::cli) struct ShellOptions {
     /// Start with RESP2, also with --json.
     #[arg(short = '2', conflicts_with = "resp3")]
     resp2: bool,
-    /// Let the node forward commands, so that DBSIZE, KEYS, SCAN, RANDOMKEY, FLUSHDB and FLUSHALL
-    /// cover all nodes.
+    /// Let the node forward every command instead of redirecting it, as a forwarding port does.
     #[arg(long)]
     whole_cluster: bool,
+    /// Apply DBSIZE, KEYS, SCAN, RANDOMKEY, FLUSHDB and FLUSHALL only to this node of a cluster.
+    #[arg(long, conflicts_with_all = ["whole_cluster", "scan", "pipe"])]
+    pub(super) one_node: bool,
     /// List the keys of the whole cluster with SCAN.
     #[arg(long, conflicts_with_all = NOT_WITH_SCAN)]
     pub(super) scan: bool,

@@ -66,10 +66,9 @@ impl Request {
         self.name().ends_with("subscribe")
     }
 
-    /// Whether the command is about all keys of a database. Of a SCAN, only the first call counts.
+    /// Whether the command is about all keys of a database.
     pub(super) fn covers_keyspace(&self) -> bool {
-        matches!(self.name(), "dbsize" | "keys" | "randomkey" | "flushdb" | "flushall")
-            || self.name() == "scan" && self.has_word(1, "0")
+        matches!(self.name(), "dbsize" | "keys" | "scan" | "randomkey" | "flushdb" | "flushall")
     }
 
     /// Whether the command can change the connection's user, database or routing.

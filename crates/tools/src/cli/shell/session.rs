@@ -16,8 +16,8 @@ use std::io;
 const PINNED: &str = "crabcache: a transaction cannot move to another node. End it, run a command \
     on one of its keys to get to their node, and start it again";
 
-const ONE_NODE: &str = "crabcache: this covers only one node of the cluster. For all nodes, use \
-    --whole-cluster, or send CLIENT ROUTING FORWARD first";
+const WITHOUT_ROUTING: &str =
+    "to reach all nodes without CLIENT ROUTING, connect to a forwarding port";
 
 /// Why a command has no reply.
 #[derive(Debug, thiserror::Error)]
@@ -53,8 +53,6 @@ pub(super) struct Session {
     pub(super) is_interactive: bool,
     /// Whether any reply was an error.
     pub(super) has_error: bool,
-    /// Whether the user has been told that a reply covers one node.
-    has_noted_scope: bool,
     /// Whether the server has refused to forward on this connection, as it does before a login.
     pub(super) is_forwarding_refused: bool,
     /// Whether HELLO reports cluster mode on this connection; `None` until that is needed.
@@ -80,7 +78,6 @@ impl Session {
             format,
             is_interactive: false,
             has_error: false,
-            has_noted_scope: false,
             is_forwarding_refused,
             is_cluster_mode: None,
         })
@@ -154,6 +151,9 @@ impl Session {
         let is_shutdown = request.name() == "shutdown" && !self.state.is_in_transaction();
         if is_shutdown {
             self.exchange(&mut client, &Request::new(vec![b"PING".to_vec()]), false)?;
+        }
+        if self.needs_all_nodes(&mut client, request)? {
+            return self.on_all_nodes(client, request);
         }
         let (mut is_ask, mut redirects) = (false, 0);
         loop {
@@ -253,21 +253,6 @@ impl Session {
                 let accepted = request_forwarding(&mut client, self.is_spread());
                 self.is_forwarding_refused = !accepted.map_err(|it| Failure::Connect(it.into()))?;
             }
-        } else if request.covers_keyspace() && self.may_note_scope() {
-            if self.is_cluster_mode.is_none() {
-                let hello = Request::new(vec![b"HELLO".to_vec()]);
-                // The command has its reply, whatever happens to this one.
-                let Ok(reply) = self.exchange(&mut client, &hello, false) else {
-                    self.disconnect();
-                    return Ok(());
-                };
-                self.is_cluster_mode =
-                    reply.first_error().is_none().then(|| is_cluster_mode(&reply));
-            }
-            if self.is_cluster_mode == Some(true) {
-                self.has_noted_scope = true;
-                note(ONE_NODE);
-            }
         }
         self.client = Some(client);
         Ok(())
@@ -278,11 +263,37 @@ impl Session {
         self.state.endpoint.database.unwrap_or(0) == 0
     }
 
-    /// Without a prompt, one note is enough.
-    fn may_note_scope(&self) -> bool {
-        let forwards = self.state.forwards && !self.is_forwarding_refused;
-        let is_due = self.is_interactive || !self.has_noted_scope;
-        self.is_spread() && is_due && !forwards && !self.state.is_queueing()
+    /// Whether the command is about all keys, of which the node would cover only its own.
+    fn needs_all_nodes(&mut self, client: &mut Client, request: &Request) -> Result<bool, Failure> {
+        let State { forwards, is_for_one_node, .. } = self.state;
+        let is_chosen = forwards || is_for_one_node;
+        if !request.covers_keyspace() || is_chosen || !self.is_spread() || self.state.is_queueing()
+        {
+            return Ok(false);
+        }
+        if self.is_cluster_mode.is_none() {
+            let reply = self.exchange(client, &Request::new(vec![b"HELLO".to_vec()]), false)?;
+            self.is_cluster_mode = reply.first_error().is_none().then(|| is_cluster_mode(&reply));
+        }
+        Ok(self.is_cluster_mode == Some(true))
+    }
+
+    /// Lets the node forward this one command.
+    fn on_all_nodes(&mut self, mut client: Client, request: &Request) -> Result<(), Failure> {
+        let routing = |mode: &str| Request::new(["CLIENT", "ROUTING", mode].map(Vec::from).into());
+        if let Frame::Error(text) = self.exchange(&mut client, &routing("FORWARD"), false)? {
+            let refusal = format!("{text}; {WITHOUT_ROUTING}, or pass --one-node");
+            return self.finish(client, request, &Frame::Error(refusal));
+        }
+        let watch = self.is_interactive.then(|| Interrupt::watch(client.socket()));
+        let reply = self.exchange(&mut client, request, false)?;
+        let restored = self.exchange(&mut client, &routing("REDIRECT"), false);
+        drop(watch);
+        self.finish(client, request, &reply)?;
+        if restored.is_err() {
+            self.disconnect();
+        }
+        Ok(())
     }
 
     /// Prints messages until the connection or the last subscription ends.
@@ -333,8 +344,7 @@ pub(super) fn request_forwarding(
     let hello = exchange_within_rate(client, &[b"HELLO"])?;
     let is_mode_hidden = hello.first_error().is_some_and(|it| it.starts_with("NOPERM"));
     if is_spread && (is_mode_hidden || is_cluster_mode(&hello)) {
-        let advice = "to reach all nodes without CLIENT ROUTING, connect to a forwarding port";
-        return Err(ClientError::Refused(format!("{text}; {advice}")));
+        return Err(ClientError::Refused(format!("{text}; {WITHOUT_ROUTING}")));
     }
     Ok(false)
 }

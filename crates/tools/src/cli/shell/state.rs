@@ -11,6 +11,8 @@ pub(super) struct State {
     pub(super) is_resp3: bool,
     /// Whether a node of a cluster forwards the commands for other nodes.
     pub(super) forwards: bool,
+    /// Whether the user wants commands on all keys to cover only the current node.
+    pub(super) is_for_one_node: bool,
     /// After MULTI, the commands that EXEC will reply to.
     queued: Option<Vec<Request>>,
     is_watching: bool,
@@ -21,7 +23,15 @@ pub(super) struct State {
 impl State {
     pub(super) fn new(endpoint: Endpoint, is_resp3: bool, forwards: bool) -> State {
         let (queued, is_watching, is_transaction_lost) = (None, false, false);
-        State { endpoint, is_resp3, forwards, queued, is_watching, is_transaction_lost }
+        State {
+            endpoint,
+            is_resp3,
+            forwards,
+            is_for_one_node: false,
+            queued,
+            is_watching,
+            is_transaction_lost,
+        }
     }
 
     /// Whether MULTI or WATCH ties the next commands to this connection.
