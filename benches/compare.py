@@ -31,6 +31,11 @@ NODE_LOADS = {
     "4 KiB values": LARGE_VALUES,
     "1,000 connections": "--connections 1000",
 }
+LOG_LOADS = {
+    "SET, 1 connection": "--connections 1",
+    "SET, 50 connections": "",
+    "SET, pipeline 16": "--pipeline 16",
+}
 # The command, the pipeline depth and the number of requests.
 CLUSTER_LOADS = {
     "SET": ("set", 1, 40_000),
@@ -86,7 +91,7 @@ class Comparison:
 
     def timed(self, server: Server, options: str) -> Any:
         # Opening many connections must be a small part of the turn.
-        seconds = self.seconds * (4 if "--connections" in options else 1)
+        seconds = self.seconds * (4 if "--connections 1000" in options else 1)
         return self.bench(server, f"--seconds {seconds} --warmup 0 --seed {self.seed} {options}")
 
     def fill(self, server: Server, options: str = "") -> None:
@@ -164,19 +169,24 @@ class Comparison:
         return compare_applications.compare(stack, self.builds, self.valkey, self.selection, self.turns, self.seconds)
 
     def log(self, stack: ExitStack) -> list[Table]:
-        table = Table("SETs per second at pipeline 16", is_cost=False)
+        cpu, latency = Table(CPU), Table("median latency in µs")
         servers = [
-            start.crabcache(stack, self.builds[OURS], "data.dir=data", f"wal.policy={it}", name=name)
-            for it, name in (("async", OURS), ("none", f"{OURS} without a log"))
+            start.crabcache(stack, self.builds[OURS], "data.dir=data", "wal.policy=async"),
+            start.crabcache(stack, self.builds[OURS], name=f"{OURS} without a log"),
+            start.redis(stack, self.valkey, start.APPEND_ONLY),
         ]
         for server in servers:
             self.fill(server)
-        for server in self.turns(servers):
-            # A snapshot that compacts the log must not slow down the other server's turn.
-            start.wait_until("an idle server", servers[0].is_idle)
-            found = self.timed(server, "--pipeline 16 --reads 0")
-            table.add("`wal.policy = async`", server.name, found["requests_per_second"])
-        return [table]
+        for name, options in LOG_LOADS.items():
+            for server in self.turns(servers):
+                # A snapshot that compacts the log must not slow down another server's turn.
+                start.wait_until("an idle server", servers[0].is_idle)
+                began = server.cpu_seconds()
+                found = self.timed(server, f"--reads 0 {options}")
+                cpu.add(name, server.name, (server.cpu_seconds() - began) / found["requests"] * 1e6)
+                if name.endswith("1 connection"):
+                    latency.add(name, server.name, found["p50_us"])
+        return [cpu, latency]
 
     def moderate_rate(self, servers: list[Server]) -> int:
         """A third of the rate that the fastest of these servers reaches without a pipeline."""

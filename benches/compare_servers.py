@@ -105,8 +105,9 @@ def spawn(stack: ExitStack, name: str, port: int, words: list[str]) -> Server:
 
 
 def crabcache(stack: ExitStack, program: str, *settings: str, name: str = OURS) -> Server:
+    """Starts a single node. Persistence is off, as for the other servers, unless the settings turn it on."""
     port = free_port()
-    settings = (f"server.port={port}", "http.port=0", *settings)
+    settings = (f"server.port={port}", "http.port=0", "data.dir=", "wal.policy=none", *settings)
     return spawn(stack, name, port, [program, "server", *(f"--set={it}" for it in settings)])
 
 

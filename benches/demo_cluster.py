@@ -1,6 +1,7 @@
 """A running `crabcache demo` for benchmarks."""
 
 import json
+import os
 import signal
 import subprocess
 import time
@@ -48,9 +49,14 @@ class Demo:
 
 @contextmanager
 def demo(program: str, count: int = 3, factor: int = 2, more_options: str = "", base: int = BASE) -> Iterator[Demo]:
-    """Starts the nodes and waits until each has its share."""
+    """Starts the nodes and waits until each has its share.
+
+    No database is synchronous until a benchmark asks for that, and only a demo with --dir has a log.
+    """
+    settings = {"CRABCACHE_CLUSTER__SYNC_DATABASES": ""}
+    settings["CRABCACHE_WAL__POLICY"] = "async" if "--dir" in more_options else "none"
     options = f"demo --port-base {base} --nodes {count} --factor {factor} {more_options}".split()
-    with subprocess.Popen([program, *options], stdout=subprocess.DEVNULL) as process:
+    with subprocess.Popen([program, *options], stdout=subprocess.DEVNULL, env=os.environ | settings) as process:
         try:
             cluster, deadline = Demo(program, process.pid, base), time.monotonic() + 40
             while not cluster.is_balanced(count):

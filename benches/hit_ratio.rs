@@ -249,7 +249,7 @@ fn replay(trace: &[Access], max_memory: Option<u64>, max_items: Option<u64>) -> 
         hash_seed: 1,
         max_memory,
         max_items,
-        policy: Policy::TinyLfu,
+        policy: Policy::CacheEntries,
     });
     let largest = trace.iter().filter_map(|a| a.size).max().unwrap_or(0);
     let value = vec![b'v'; if max_memory.is_some() { largest as usize } else { 0 }];

@@ -2,8 +2,8 @@
 
 Usage: instructions.py [--restricted] [--cluster] BINARY [BINARY ...]
 
-With --restricted, the client's user may access only keys with one prefix. With --cluster, the node
-forms a cluster of its own, so it routes commands and records writes.
+Persistence is off. With --restricted, the client's user may access only keys with one prefix. With
+--cluster, the node forms a cluster of its own, so it routes commands and records writes.
 """
 
 import hashlib
@@ -103,6 +103,7 @@ def instructions(binary: str, workload: str, rounds: int, options: list[str]) ->
         args += ["--toggle-collect=crabcache::worker::scheduler::event_loop::round"]
         args += [f"--callgrind-out-file={directory}/out", binary, "server"]
         settings = ["server.port=0", "http.port=0", "server.workers=1", "memory.max_memory=256MiB"]
+        settings += ["data.dir=", "wal.policy=none"]
         if "--restricted" in options:
             settings.append("server.users=default on nopass ~key:* +@all")
         if "--cluster" in options:

@@ -93,7 +93,7 @@ fn replay(ids: &[u64], setup: Setup, cached: u64, scale: f64, hash_seed: u64) ->
         hash_seed,
         max_memory: setup.has_mixed_sizes.then_some((scale * NODE_BYTES as f64) as u64),
         max_items: (!setup.has_mixed_sizes).then_some((scale * cached as f64) as u64),
-        policy: Policy::TinyLfu,
+        policy: Policy::CacheEntries,
     };
     let cluster = Cluster::new(setup.nodes, &options);
     let insights: Vec<_> = cluster.engines.iter().map(|_| Insight::new(true, &[])).collect();

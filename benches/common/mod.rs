@@ -114,7 +114,7 @@ pub(crate) fn engine(max_memory: Option<u64>) -> Engine {
         hash_seed: 0x5eed,
         max_memory,
         max_items: None,
-        policy: Policy::TinyLfu,
+        policy: Policy::CacheEntries,
     })
 }
 

@@ -110,7 +110,7 @@ fn quiet(world: &mut World, ms: u64) {
 }
 
 fn grow(table: &mut Table, keys: u64) -> World {
-    let mut world = World::new(None, Policy::TinyLfu);
+    let mut world = World::new(None, Policy::CacheEntries);
     fill(&mut world, keys, None);
     row(table, "index growth", "SET", &mut world.writes);
     row(table, "index growth", "upkeep", &mut world.upkeep);
@@ -157,7 +157,7 @@ fn evict(table: &mut Table, policy: Policy, name: &str, keys: u64) {
 
 /// `mortal` of the keys expire, evenly over `over_ms`, the others never.
 fn expire(table: &mut Table, when: &str, immortal: u64, mortal: u64, over_ms: u64) {
-    let mut world = World::new(None, Policy::TinyLfu);
+    let mut world = World::new(None, Policy::CacheEntries);
     let total = immortal + mortal;
     let first_ms = total / WRITES_PER_MS + 10_000;
     for i in 0..total {

@@ -27,7 +27,7 @@ struct Model {
 
 impl Model {
     fn new(max_memory: Option<u64>) -> Model {
-        let (world, expiring) = (World::new(max_memory, Policy::TinyLfu), Vec::new());
+        let (world, expiring) = (World::new(max_memory, Policy::CacheEntries), Vec::new());
         Model { world, expiring, expired: vec![0], written: 0, due: 0.0 }
     }
 
@@ -243,7 +243,7 @@ pub(crate) fn measure_bounded(options: &Options, report: &mut Report) {
 fn bounded((name, mean_ms, longest_ms, draw): Mix, keys: u64) -> Vec<Cell> {
     const READ_EVERY_MS: u64 = 2_500;
     let bound = keys * (ITEM_BYTES + 16) / 2;
-    let mut world = World::new(Some(bound), Policy::TinyLfu);
+    let mut world = World::new(Some(bound), Policy::CacheEntries);
     let rate = keys as f64 / mean_ms as f64;
     let (mut due, mut expired_most, mut late_most, mut dead_most) = (0.0, 0, 0, 0);
     let end_ms = (longest_ms * 2).min(longest_ms + 4 * mean_ms);
