@@ -26,6 +26,7 @@ pub enum Mutant {
     RecreateLostGroup,
     TimeoutDiscardsDisks,
     StaleReplicaTakesOver,
+    LongerLearnerIsChosen,
     RecreationKeepsStaleReplica,
     SwitchKeepsProposals,
     DiscardWhileInSync,

@@ -58,9 +58,14 @@ pub(crate) fn fail_over(
     let has_caught_up = |member: &Member| {
         config.primary.is_some_and(|it| health.reachability.running.contains(&it.node))
             && health.caught_up.contains(&(member.node, group))
+            && state.promotes_learners(group)
             && !Mutant::CaughtUpIsIgnored.is_on()
     };
     let in_sync = copies.iter().any(|(it, _)| config.in_sync.contains(it) || has_caught_up(it));
+    // A restarted primary may have more records, but none of those was committed.
+    if in_sync && !state.promotes_learners(group) && !Mutant::LongerLearnerIsChosen.is_on() {
+        copies.retain(|(member, _)| config.in_sync.contains(member));
+    }
     if !state.has_dead_primary(config, health) {
         state.keep_best_successors(group, health, &mut copies);
         if !in_sync || copies.is_empty() {

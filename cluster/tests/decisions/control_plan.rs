@@ -184,21 +184,29 @@ impl World {
         !planned.is_empty()
     }
 
-    /// Nothing begins anew while a complete copy is up, and the best one is promoted.
+    /// Nothing begins anew while a copy is up that is not stale, and the best one is promoted.
     fn check_promotion(&mut self, change: &GroupChange) {
         let config = self.state.group(change.group);
         let mine = |(id, group): &(NodeId, Group)| {
             *group == change.group && self.health.is_up(*id) && config.is_holder(*id)
         };
         let copies = self.copies.iter().filter(|(key, _)| mine(key));
-        let best = copies.map(|(_, position)| *position).max();
+        let best = copies.clone().map(|(_, position)| *position).max();
+        let is_fresh = |id: NodeId| {
+            let mut restarted = self.state.restarted_replicas(change.group);
+            change.group.is_pinned()
+                || config.in_sync(id).is_some()
+                || restarted.any(|it| it.node == id)
+        };
+        let best_fresh = copies.filter(|((id, _), _)| is_fresh(*id)).map(|(_, at)| *at).max();
         match &change.change {
             Change::Recreate { .. } => {
-                assert_eq!(best, None, "{change:?} {config:?}");
+                assert_eq!(best_fresh, None, "{change:?} {config:?}");
                 self.lost += 1;
             }
             Change::Failover { to, .. } => {
-                assert_eq!(self.copies.get(&(to.node, change.group)).copied(), best);
+                let chosen = self.copies.get(&(to.node, change.group)).copied();
+                assert!(chosen == best || chosen.is_some() && chosen == best_fresh, "{change:?}");
             }
             _ => {}
         }

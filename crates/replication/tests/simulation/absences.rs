@@ -2,7 +2,7 @@
 
 use super::scenarios::{check, check_mutants};
 use super::seeds::{run_seeds, seeds};
-use super::world::{World, id};
+use super::world::{World, id, pinned_group};
 use cluster::control::Settings;
 use cluster::mutant::Mutant;
 use cluster::node::NodeId;
@@ -73,6 +73,21 @@ fn two_nodes_are_away(seed: u64) {
 fn no_absence_loses_what_a_disk_holds() {
     run_seeds(seeds(SEEDS), two_nodes_are_away);
     check_mutants(two_nodes_are_away, &[Mutant::TimeoutDiscardsDisks]);
+}
+
+#[test]
+fn a_synchronous_primary_returns_at_once_with_an_uncommitted_write() {
+    let scenario = |seed| {
+        let mut settings = Settings::default();
+        settings.fit_to_nodes(5);
+        let (mut world, group) = (World::with_disks(seed, settings), pinned_group(1));
+        world.run_for(500);
+        let primary = id(world.holders(group)[0]);
+        world.write(primary, group);
+        world.restart(primary, 0, Some(0));
+        world.recover();
+    };
+    check(scenario, &[Mutant::LongerLearnerIsChosen]);
 }
 
 #[test]
