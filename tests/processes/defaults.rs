@@ -50,6 +50,24 @@ fn a_large_queue_in_database_0_leaves_the_cache_the_rest_of_the_memory() {
 }
 
 #[test]
+fn a_cluster_that_is_full_of_state_stops_growing_and_can_be_emptied() {
+    let nodes = Nodes::start(3, &["memory.max_memory=16MiB"]);
+    let (client, job) = (&mut nodes.plain(1), "j".repeat(500));
+    let keys: Vec<String> = (0..60_000).map(|number| format!("jobs:{number}")).collect();
+    for keys in keys.chunks(100) {
+        client.run_all(&Vec::from_iter(keys.iter().map(|key| ["RPUSH", key, &job, &job])));
+    }
+    for number in 1..=3 {
+        let used = nodes.client(number).info("used_memory");
+        assert!((14 << 20..18 << 20).contains(&used), "{used}");
+    }
+    for key in &keys[..200] {
+        client.check(&["EXPIRE", key, "3600"], ":1\r\n");
+        assert_eq!(client.text(&["LPOP", key]), job);
+    }
+}
+
+#[test]
 fn the_first_write_to_a_synchronous_database_does_not_wait_for_the_periodic_sync() {
     let mut nodes = prepare(3, &["wal.interval=1h"]);
     (1..=3).for_each(|number| nodes.start_one(number));

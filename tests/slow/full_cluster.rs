@@ -176,7 +176,10 @@ mod quiet {
     #[test]
     fn skewed_pushes_through_a_forwarding_port_evict_and_never_fail() {
         println!("CRABCACHE_SEED={}", seed());
-        let nodes = Nodes::start(3, &["memory.max_memory=32MiB", "data.dir="]);
+        let nodes = Nodes::start(
+            3,
+            &["memory.max_memory=32MiB", "memory.policy=allkeys-tinylfu", "data.dir="],
+        );
         let (mut client, mut random) = (nodes.plain(1), Rng::with_seed(seed()));
         let element = "e".repeat(3000);
         // Five times what the cluster can hold.

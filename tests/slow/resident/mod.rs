@@ -203,7 +203,8 @@ mod quiet {
     fn many_pipelining_clients_on_forwarding_ports() {
         const PIPELINE: usize = 10;
         let _slots = Slots::all();
-        let nodes = Nodes::start(3, &[MEMORY, "server.workers=2", "wal.policy=async"]);
+        let policy = "memory.policy=allkeys-tinylfu";
+        let nodes = Nodes::start(3, &[MEMORY, policy, "server.workers=2", "wal.policy=async"]);
         let growths = [1, 2, 3].map(|node| Growth::of(nodes.process(node)));
         let connect = |number: u16| Client::connect(nodes.forward_port(1 + number % 3));
         let mut clients = Vec::from_iter((0..1500).map(connect));

@@ -100,6 +100,8 @@ impl Store {
                 + u64::from(!self.index.is_ready());
             if blocks > 0 {
                 changed |= self.free_bytes(blocks * self.block_bytes(), now)?;
+            } else if region == Region::State {
+                self.check_room_beside_replicas(draft.len() as u64)?;
             }
         }
         while !self.index.is_ready() {

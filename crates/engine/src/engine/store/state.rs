@@ -3,7 +3,7 @@
 
 use super::item::{Draft, Raw};
 use super::segments::Region;
-use super::{Key, Policy, Store};
+use super::{Full, Key, Policy, Store};
 use crabcache_protocol::command::effect::Effect;
 use crabcache_protocol::command::{Metadata, Time};
 use values::Kind;
@@ -81,6 +81,14 @@ impl Store {
             _ => keeps_stored(key),
         };
         self.policy.is_for_cache() && !self.keeps(key.bytes, is_state_value)
+    }
+
+    /// Replicas are never refused, and their state opens blocks in the same region. If the node's
+    /// own writes could always fill those, full nodes would keep each other growing.
+    pub(super) fn check_room_beside_replicas(&mut self, bytes: u64) -> Result<(), Full> {
+        let is_exempt = self.unlimited || self.unit.is_admitted() || !self.roles.has_replicas();
+        let fits = is_exempt || self.share().debt() == 0 || self.is_repayable(bytes);
+        fits.then_some(()).ok_or(Full)
     }
 
     /// Changes the prefixes. The hands move the keys of a new one when they reach them.
