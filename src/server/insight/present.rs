@@ -13,8 +13,8 @@ use crabcache_engine::limits::insight::EXAMPLE_REVEALED_BYTES_MAX;
 use crabcache_engine::limits::insight::SCALES;
 
 const NO_CURVE: &str = "No estimate for other sizes: it needs a memory limit of at least 2 MiB \
-                        and a policy that evicts cache entries: auto in database 0, allkeys-tinylfu, \
-                        allkeys-lfu or allkeys-lru.";
+                        and a policy that evicts cache entries: auto in database 0, \
+                        allkeys-tinylfu, allkeys-lfu or allkeys-lru.";
 const HOUR_SECONDS: u64 = 3600;
 
 /// The document as JSON. Without a user, nothing is withheld.
