@@ -303,12 +303,12 @@ impl Log {
 
     #[inline]
     fn takes_writes(&self) -> bool {
-        !self.failing.load(Ordering::Relaxed) && !self.is_offline()
+        !self.is_failing() && !self.is_offline()
     }
 
     /// Whether the log takes nothing more until the disk recovers.
     pub fn is_stuck(&self) -> bool {
-        let is_broken = self.failing.load(Ordering::Relaxed) || self.is_stalled();
+        let is_broken = self.is_failing() || self.is_stalled();
         self.is_offline() || is_broken && self.holds_too_much()
     }
 

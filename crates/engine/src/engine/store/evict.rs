@@ -92,9 +92,7 @@ impl Store {
     /// Evicts a certain key, if the node serves it and it is a cache entry.
     pub(in crate::engine) fn evict_key(&mut self, key: &Key<'_>, now: Time) {
         let may_evict = self.policy.is_for_cache() && self.serves(key.group());
-        let is_state =
-            |at: &SlotRef| self.keeps_item(&self.segments.item(self.index.get(at).offset()));
-        let Some(at) = self.find(key).filter(|at| may_evict && !is_state(at)) else { return };
+        let Some(at) = self.find(key).filter(|_| may_evict && !self.keeps_key(key)) else { return };
         if let Some(journal) = self.journal() {
             journal.begin(now);
         }

@@ -57,6 +57,12 @@ impl Store {
         self.keeps(raw.key, || raw.is_state() || is_state_type(raw.kind(), raw.deadline))
     }
 
+    /// Whether a key exists and the policy keeps it as state.
+    pub(super) fn keeps_key(&self, key: &Key<'_>) -> bool {
+        let raw = self.find(key).map(|at| self.segments.item(self.index.get(&at).offset()));
+        raw.is_some_and(|raw| self.keeps_item(&raw))
+    }
+
     /// The region of an item that would be written to `region` if it were a cache entry.
     #[inline]
     pub(super) fn region_for(&self, draft: &Draft<'_>, region: Region) -> Region {
@@ -66,19 +72,15 @@ impl Store {
 
     /// Whether the policy could evict a key as soon as this effect has changed it.
     pub(in crate::engine) fn may_evict_result(&self, effect: &Effect<'_>, key: &Key<'_>) -> bool {
-        let keeps_stored = |key: &Key<'_>| {
-            let raw = self.find(key).map(|at| self.segments.item(self.index.get(&at).offset()));
-            raw.is_some_and(|raw| self.keeps_item(&raw))
-        };
         let is_state_value = || match *effect {
             Effect::Set { .. } => false,
             Effect::SetWith { metadata, .. } => metadata == Metadata::STATE,
             Effect::Put { kind, deadline, .. } => is_state_type(Some(kind), deadline),
             Effect::Deadline { deadline: None, .. } => true,
             Effect::Copy { from, .. } | Effect::CopyString { from, .. } => {
-                keeps_stored(&self.key(from))
+                self.keeps_key(&self.key(from))
             }
-            _ => keeps_stored(key),
+            _ => self.keeps_key(key),
         };
         self.policy.is_for_cache() && !self.keeps(key.bytes, is_state_value)
     }

@@ -74,7 +74,7 @@ impl LogThread {
         loop {
             free_memory::return_if_requested();
             let ending = self.log.ending.load(Ordering::Acquire);
-            if self.log.failing.load(Ordering::Relaxed) {
+            if self.log.is_failing() {
                 self.rest();
             } else if !ending {
                 self.wait(&mut alarm);
