@@ -38,8 +38,8 @@ impl Dispatch<'_> {
         }
     }
 
-    /// What FLUSHALL does for this caller. Whoever clears the cache of a cluster does not mean the
-    /// queues in its other databases.
+    /// What FLUSHALL does for this caller. In database 0 of a cluster it empties only that
+    /// database, so that clearing a cache deletes no queue.
     pub(super) fn flush_all(&self) -> SpaceOp<'static> {
         let with_spread = self.caller.numbering.shown(Database::SPREAD).is_some();
         // A forwarded FLUSHALL names no database, only the groups that it covers.

@@ -184,7 +184,7 @@ impl World {
         !planned.is_empty()
     }
 
-    /// Nothing begins anew while a copy is up that is not stale, and the best one is promoted.
+    /// No group is recreated while a fresh replica is up, and the best replica is promoted.
     fn check_promotion(&mut self, change: &GroupChange) {
         let config = self.state.group(change.group);
         let mine = |(id, group): &(NodeId, Group)| {

@@ -21,7 +21,7 @@ fn text(writer: Share<'_>) -> &'static str {
     let is_filling = |share: &Share<'_>| share.firm_bytes() >= writer.bound() / FILLING_PART;
     let is_explained = |share: &Share<'_>| match share.database.is_pinned() {
         true => !share.evicts_all(),
-        // Whoever has chosen a policy of Redis gets its error.
+        // An explicit policy gets Redis's plain error.
         false => share.has_cache_policy() && !share.evicts_all(),
     };
     let cause = match largest.filter(|share| !is_at_own_limit && is_filling(share)) {

@@ -27,7 +27,7 @@ pub(crate) struct Checks {
     replicated: BTreeMap<Group, (usize, Millis)>,
     /// Those that were lost in a way that is documented.
     excused: BTreeSet<u64>,
-    /// Those of them that nobody had in the end.
+    /// The excused writes that were missing at the end.
     lost: Vec<u64>,
     /// The replicas that were complete and in sync at the last check, with their epochs.
     complete: BTreeSet<(Member, Group, Epoch)>,

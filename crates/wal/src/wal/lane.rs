@@ -354,7 +354,7 @@ impl Lane {
     /// When that fails; the old segment then stays given up, and the call may be repeated.
     pub fn fail_over(&mut self) -> Result<u64, LaneError> {
         self.failed = true;
-        // Clients may have been told of what was written, so that stays if it can be synced.
+        // Written records may have been acknowledged, so keep them if they can be synced.
         let written = std::mem::take(&mut self.segment.written);
         if written > self.segment.synced && !self.buffer.is_direct {
             let sync = PendingSync { file: self.segment.file.clone(), position: written };

@@ -31,7 +31,7 @@ impl Store {
         let raw = self.segments.item(word.offset());
         let (kind, big, outside) = (raw.kind(), raw.big(), raw.outside().is_some());
         let (edited, old) = (raw.is_edited(), raw.deadline);
-        // Whoever applies the log may have evicted a cache entry that now becomes state.
+        // Replaying the log may have evicted a cache entry that now becomes state.
         let becomes_state = self.policy == Policy::CacheEntries
             && kind.is_some()
             && deadline.is_none()

@@ -166,7 +166,7 @@ impl LogFile for SystemFile {
     fn sync(&self) -> io::Result<()> {
         let until = self.cached_until.load(Relaxed) / CACHE_STEP_BYTES * CACHE_STEP_BYTES;
         self.file.sync_data()?;
-        // Nobody reads these pages, and they count towards the memory of a container.
+        // These pages are not read again, and they count towards the memory of a container.
         if let Ok(until @ 1..) = libc::off_t::try_from(until) {
             // SAFETY: as in `use_cache`.
             unsafe {
