@@ -57,6 +57,37 @@ fn only_one_of_two_identical_swaps_wins() {
 }
 
 #[test]
+fn repeating_a_store_never_restores_a_token() {
+    let (node, port) = start(&[]);
+    let mut client = connect(port);
+    let long = format!("set k 0 0 20000|{}|append k 0 0 1|b", "a".repeat(20_000));
+    for (stores, replies) in [
+        ("set k 0 0 7|DELETED", "STORED"),
+        ("replace k 0 0 1|a", "STORED"),
+        ("delete k|add k 0 0 1|a", "DELETED|STORED"),
+        ("ms k 1|5", "HD"),
+        ("incr k 1|decr k 1", "6|5"),
+        ("append k 0 0 0|", "STORED"),
+        ("set k 0 0 1|a|prepend k 0 0 1|b", "STORED|STORED"),
+        ("set k 0 0 1|a|append k 0 0 1|b", "STORED|STORED"),
+        (&long, "STORED|STORED"),
+        ("append k 0 0 1|b", "STORED"),
+        ("ms k 1 E7|a|append k 0 0 1|b", "HD|STORED"),
+        ("md k|ms k 1 MA N0|a", "HD|HD"),
+        ("md k|ma k N0", "HD|HD"),
+    ] {
+        check(&mut client, stores, replies);
+        let old = token(&mut client, "k");
+        check(&mut client, stores, replies);
+        check(&mut client, &format!("cas k 0 0 3 {old}|old|md k C{}", old as u32), "EXISTS|EX");
+    }
+    let mut binary = node.connect();
+    let [first, second] = [0; 2].map(|_| call(&mut binary, SET, [&[0; 8], b"k", b"v"]).cas);
+    assert_ne!(first, second);
+    check(&mut client, &format!("touch k 100|cas k 0 0 3 {second}|new"), "TOUCHED|STORED");
+}
+
+#[test]
 fn meta_tokens_have_32_bits_unless_a_client_has_chosen_them() {
     let (_node, port) = start(&[]);
     let mut client = connect(port);
@@ -313,7 +344,7 @@ fn redis_clients_observe_memcached_writes() {
 }
 
 #[test]
-fn only_items_with_flags_take_more_memory() {
+fn tokens_and_flags_take_few_bytes() {
     let (node, port) = start(&[]);
     let mut redis = node.connect();
     ok(&mut redis, "SET a v");
@@ -321,7 +352,7 @@ fn only_items_with_flags_take_more_memory() {
     let [a, b, c] = ["a", "b", "c"].map(|key| -> u64 {
         acl::call(&mut redis, &["MEMORY", "USAGE", key])[1..].parse().expect("a number")
     });
-    assert_eq!((b, c), (a, a + 2));
+    assert_eq!((b, c), (a + 9, a + 10));
 }
 
 fn open(directory: &Path) -> (Node, Client) {

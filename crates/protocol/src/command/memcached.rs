@@ -105,7 +105,7 @@ impl<'a> MemcachedOp<'a> {
         }
     }
 
-    /// Whether its outcome reveals the stored value, of which a CAS token is a hash.
+    /// Whether its outcome reveals the stored value, of which a CAS token can be a hash.
     pub fn reveals_value(&self) -> bool {
         let replaces = matches!(self.verb, Verb::Set | Verb::Add | Verb::Replace | Verb::Delete);
         Options::parse(self.options)

@@ -13,13 +13,17 @@ const STALE: u8 = 0x20;
 const CLAIMED: u8 = 0x40;
 /// The upper 16 bits of a random token, which distinguish it from one that a client has chosen.
 const RANDOM_TOKEN: u64 = 0x7cab << 48;
+/// Replaces [`RANDOM_TOKEN`] once the value has been changed in place. The rest is then the seed of
+/// a hash of the value, so that a patch yields a new token without recording one.
+const TOKEN_SEED: u64 = 0x7cac << 48;
+const PREFIX_MASK: u64 = 0xffff << 48;
 
 /// What is stored beside a string. The default takes no memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {
     /// The client's flags, which usually say how the value is serialised.
     pub flags: u32,
-    /// The stored CAS token; 0 if the token is computed from the value.
+    /// The stored CAS token or its seed; 0 if the token is computed from the value and the flags.
     pub cas: u64,
     /// Whether the value was invalidated, and may be served until it is replaced.
     pub is_stale: bool,
@@ -47,26 +51,37 @@ impl Metadata {
     /// What is left of it when the value gets another key.
     #[must_use]
     pub fn after_move(self) -> Metadata {
-        if self == Metadata::STATE { self } else { self.after_change() }
+        if self == Metadata::STATE { self } else { Metadata { cas: 0, ..self.after_change() } }
     }
 
     /// What is left of it when the value changes.
     #[must_use]
     #[inline]
     pub fn after_change(self) -> Metadata {
-        Metadata { flags: self.flags, ..Metadata::NONE }
+        let cas = if self.is_random() { TOKEN_SEED | self.cas & !PREFIX_MASK } else { 0 };
+        Metadata { flags: self.flags, cas, ..Metadata::NONE }
+    }
+
+    /// Whether its token is random, or is computed from a random seed.
+    #[inline]
+    pub fn is_random(&self) -> bool {
+        matches!(self.cas & PREFIX_MASK, RANDOM_TOKEN | TOKEN_SEED)
     }
 
     /// The CAS token of a value with this metadata. It is never 0.
     pub fn token(&self, value: &[u8]) -> u64 {
-        if self.cas != 0 { self.cas } else { token_of(value, self.flags.into()) }
+        match self.cas {
+            0 => token_of(value, self.flags.into()),
+            seed if seed & PREFIX_MASK == TOKEN_SEED => prefixed_hash(value, seed),
+            stored => stored,
+        }
     }
 
     /// The same token as the meta protocol shows it: in 32 bits, unless a client has chosen it.
     /// Memcached counts tokens from 1, so clients such as meta-memcache get away with keeping 32
     /// bits. They take a longer token for none, and then store without comparing.
     pub fn shorten(&self, token: u64) -> u64 {
-        let is_generated = self.cas == 0 || self.cas >> 48 == RANDOM_TOKEN >> 48;
+        let is_generated = self.cas == 0 || self.is_random();
         if is_generated { (token & u64::from(u32::MAX)).max(1) } else { token }
     }
 
@@ -116,8 +131,10 @@ impl Metadata {
     /// Applies [`Metadata::after_change`] to the encoding at the start of `bytes`, in its size.
     pub fn change_in_place(bytes: &mut [u8]) {
         let descriptor = bytes[0];
+        let cas = Metadata::read(bytes).map_or(0, |old| old.after_change().cas);
         bytes[0] &= !(STALE | CLAIMED);
-        bytes[1 + flags_bytes(descriptor)..Metadata::encoded_bytes(descriptor)].fill(0);
+        let field = &mut bytes[1 + flags_bytes(descriptor)..Metadata::encoded_bytes(descriptor)];
+        field.copy_from_slice(&cas.to_le_bytes()[..field.len()]);
     }
 }
 
@@ -128,7 +145,11 @@ fn token_of(bytes: &[u8], seed: u64) -> u64 {
 
 /// A token to store, made from two numbers of which at least one differs each time.
 pub fn random_token(chance: u64, seed: u64) -> u64 {
-    RANDOM_TOKEN | xxh3_64_with_seed(&chance.to_le_bytes(), seed) >> 16
+    prefixed_hash(&chance.to_le_bytes(), seed)
+}
+
+fn prefixed_hash(bytes: &[u8], seed: u64) -> u64 {
+    RANDOM_TOKEN | xxh3_64_with_seed(bytes, seed) >> 16
 }
 
 fn flags_bytes(descriptor: u8) -> usize {
@@ -142,7 +163,7 @@ mod tests {
     #[test]
     fn encoding_round_trips() {
         for (flags, len) in [(0, 1), (255, 2), (256, 3), (65_536, 5), (u32::MAX, 5)] {
-            for (cas, more) in [(0, 0), (u64::MAX - 1, 8)] {
+            for (cas, more) in [(0, 0), (u64::MAX - 1, 8), (random_token(1, 2), 8)] {
                 let (is_stale, is_claimed) = (cas == 0, true);
                 let metadata = Metadata { flags, cas, is_stale, is_claimed, ..Metadata::NONE };
                 let mut bytes = [0xff; 16];
@@ -153,6 +174,19 @@ mod tests {
                 assert_eq!(Metadata::read(&bytes), Some(metadata.after_change()));
                 assert_eq!(Metadata::encoded_bytes(bytes[0]), len + more);
             }
+        }
+    }
+
+    #[test]
+    fn a_changed_value_gets_a_token_of_its_own() {
+        let [a, b] = [1, 2].map(|it| Metadata { cas: random_token(it, 7), ..Metadata::NONE });
+        let changed = a.after_change();
+        // Recovery may apply a patch twice.
+        assert_eq!(changed.after_change(), changed);
+        let token = changed.token(b"xy");
+        assert!(u32::try_from(changed.shorten(token)).is_ok());
+        for other in [a.token(b"x"), changed.token(b"xyz"), b.after_change().token(b"xy")] {
+            assert_ne!(token, other);
         }
     }
 

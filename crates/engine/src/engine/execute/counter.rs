@@ -40,7 +40,7 @@ pub(super) fn incr_by_float<W: ReplyWriter>(at: &mut Target<'_>, by: LongDouble,
 fn put(at: &mut Target<'_>, value: Value<'_>, deadline: Option<Time>) -> Result<(), Full> {
     let metadata = at.metadata().after_change();
     // An item that has expired has no flags to keep.
-    if metadata.stored().is_none() || at.peek().is_none() {
+    if metadata.flags == 0 || at.peek().is_none() {
         return at.put_state(value, deadline);
     }
     at.put_with(value, deadline, false, &metadata)

@@ -103,7 +103,7 @@ impl Call<'_> {
         out: &mut dyn ReplyWriter,
     ) -> Outcome {
         let expiry = self.new_deadline(deadline(expiry, self.now));
-        let metadata = Metadata { cas: self.new_token(true), is_claimed: true, ..Metadata::NONE };
+        let metadata = Metadata { cas: self.new_token(), is_claimed: true, ..Metadata::NONE };
         at.put_with(Value::Slice(b""), expiry, false, &metadata)?;
         let details = self.details(b"", expiry, &metadata);
         reply_with(&Details { was_claimed: false, has_won: true, ..details }, b"", out);
@@ -118,7 +118,7 @@ impl Call<'_> {
         let (is_stale, is_claimed) = self.op.imported_marks();
         let mut metadata = Metadata {
             flags: options.flags,
-            cas: self.new_token(compares),
+            cas: self.new_token(),
             is_stale,
             is_claimed,
             is_state: false,
@@ -153,7 +153,7 @@ impl Call<'_> {
         let Some((item, old)) = string(at) else {
             let expiry = self.options.create.filter(|_| at.peek().is_none());
             let expiry = deadline(expiry.ok_or(Status::NotStored)?, self.now);
-            let (flags, cas) = (self.options.flags, self.new_token(false));
+            let (flags, cas) = (self.options.flags, self.new_token());
             let metadata = Metadata { flags, cas, ..Metadata::NONE };
             at.put_with(self.op.value, expiry, false, &metadata)?;
             reply_with(&self.details(more, expiry, &metadata), b"", out);
@@ -163,12 +163,13 @@ impl Call<'_> {
         if more.len() + item.value.bytes().len() > at.store.value_bytes_max() {
             return Err(Failure::Error(errors::TOO_LONG));
         }
-        let cas = self.new_token(self.options.compare.is_some());
-        let metadata = Metadata { cas, ..old.after_change() };
-        if self.op.verb == Verb::Append && cas == 0 && !more.is_empty() {
-            // This records only the new bytes of a long value.
+        let mut metadata = old.after_change();
+        let is_plain = self.op.verb == Verb::Append && self.options.new_cas == 0;
+        if is_plain && metadata.is_random() && !more.is_empty() {
+            // This records only the new bytes of a long value, and they change its token.
             text::change(at, Change::append(more)).map_err(Failure::Error)?;
         } else {
+            metadata.cas = self.new_token();
             let old = item.value.bytes();
             let (head, tail) = if self.op.verb == Verb::Append { (old, more) } else { (more, old) };
             let new = Held::changed(at.store, head, Change::append(tail));
@@ -186,7 +187,7 @@ impl Call<'_> {
             self.compare(&item, &old)?;
             if self.options.invalidates {
                 let (held, expiry) = (Held::of(item.value), self.new_deadline(item.deadline));
-                let cas = self.new_token(true);
+                let cas = self.new_token();
                 let metadata = Metadata { cas, is_stale: true, ..old.after_change() };
                 at.put_with(held.value(), expiry, false, &metadata)?;
                 out.integer(Status::Done as i64);
@@ -225,8 +226,7 @@ impl Call<'_> {
         };
         let mut digits = itoa::Buffer::new();
         let (value, expiry) = (digits.format(number).as_bytes(), self.new_deadline(expiry));
-        let cas = self.new_token(options.compare.is_some());
-        let metadata = Metadata { cas, ..old.after_change() };
+        let metadata = Metadata { cas: self.new_token(), ..old.after_change() };
         at.put_with(Value::Slice(value), expiry, false, &metadata)?;
         reply_with(&self.details(value, expiry, &metadata), value, out);
         Ok(())
@@ -249,12 +249,12 @@ impl Call<'_> {
         if self.op.wants_short_token() { metadata.shorten(token) } else { token }
     }
 
-    /// The token to store, or 0. It `must_differ` from all earlier ones where the value may not:
-    /// otherwise two identical swaps would both succeed.
+    /// The token to store. It is new even if the value is not, because clients store constant
+    /// markers to invalidate the tokens that others hold.
     #[inline]
-    fn new_token(&self, must_differ: bool) -> u64 {
+    fn new_token(&self) -> u64 {
         match self.options.new_cas {
-            0 if must_differ => random_token(self.op.chance, self.now.0),
+            0 => random_token(self.op.chance, self.now.0),
             given => given,
         }
     }
