@@ -21,7 +21,7 @@ use crabcache_common::metrics::RecoveryFacts;
 use crabcache_engine::engine::Engine;
 use crabcache_wal::wal::backup;
 use crabcache_wal::wal::collect::Collector;
-use crabcache_wal::wal::files::Files;
+use crabcache_wal::wal::files::{Files, is_out_of_space};
 use crabcache_wal::wal::lane::{Lane, LaneOptions};
 use crabcache_wal::wal::log::{Hooks, Log, LogState, OnState};
 use crabcache_wal::wal::recovery::Outcome;
@@ -238,7 +238,7 @@ impl Storage {
             && config.wal.on_error != OnError::ContinueWithoutWal;
         match if survives_crash { intact::write(&dir, start) } else { intact::remove(&dir) } {
             // The file then names an earlier run, so after a crash this one counts as not intact.
-            Err(error) if survives_crash && error.kind() == io::ErrorKind::StorageFull => {}
+            Err(error) if survives_crash && is_out_of_space(&error) => {}
             done => done?,
         }
         Ok(config.cluster.enabled.then_some(start))

@@ -3,10 +3,12 @@
 
 use crabcache::node::{Environment, NodeError, run_with};
 use crabcache_common::config::Config;
-use crabcache_wal::wal::files::{Call, Fault, FaultyFiles, Outcome, StuckFiles, SystemFiles};
-use std::io::{Read, Write};
+use crabcache_wal::wal::files::{
+    Call, Fault, FaultyFiles, Files, Listed, LogFile, Outcome, ReadFile, StuckFiles, SystemFiles,
+};
+use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -31,8 +33,12 @@ fn free_address() -> SocketAddr {
 
 impl Site {
     fn start(folder: &Path, sets: &[&str]) -> Site {
+        Site::start_on(Arc::new(SystemFiles), folder, sets)
+    }
+
+    fn start_on(system: Arc<dyn Files>, folder: &Path, sets: &[&str]) -> Site {
         let (address, http) = (free_address(), free_address());
-        let disk = StuckFiles::new(Arc::new(SystemFiles));
+        let disk = StuckFiles::new(system);
         let files = FaultyFiles::new(Arc::new(disk.clone()), Vec::new());
         let mut all: Vec<String> = sets.iter().map(|set| (*set).to_owned()).collect();
         all.extend([
@@ -318,6 +324,93 @@ fn save_holds_up_its_own_connection_only() {
     site.mend();
     saving.expect("+OK\r\n");
     waiting.expect("+OK\r\n");
+    site.stop().expect("well");
+}
+
+/// Limits the total size of the log and the snapshots, which `statvfs` does not show.
+struct Quota {
+    directory: PathBuf,
+    bytes: u64,
+}
+
+impl Quota {
+    fn used(directory: &Path) -> u64 {
+        let parts = ["wal", "snapshots", "previous-snapshots"].map(|name| directory.join(name));
+        let files = parts.iter().flat_map(|part| SystemFiles.list(part).unwrap_or_default());
+        files.map(|file| file.bytes).sum()
+    }
+
+    fn start(directory: &Path, bytes: u64) -> Site {
+        let quota = Quota { directory: directory.to_owned(), bytes };
+        Site::start_on(Arc::new(quota), directory, &["wal.policy=async"])
+    }
+}
+
+impl Files for Quota {
+    fn create(&self, path: &Path, bytes: u64) -> io::Result<Box<dyn LogFile>> {
+        if Quota::used(&self.directory) + bytes > self.bytes {
+            return Err(io::Error::from_raw_os_error(libc::EDQUOT));
+        }
+        SystemFiles.create(path, bytes)
+    }
+
+    fn reopen(&self, path: &Path) -> io::Result<Box<dyn LogFile>> {
+        SystemFiles.reopen(path)
+    }
+
+    fn open_read(&self, path: &Path) -> io::Result<Box<dyn ReadFile>> {
+        SystemFiles.open_read(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        SystemFiles.rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        SystemFiles.remove(path)
+    }
+
+    fn list(&self, folder: &Path) -> io::Result<Vec<Listed>> {
+        SystemFiles.list(folder)
+    }
+
+    fn truncate(&self, path: &Path, bytes: u64) -> io::Result<()> {
+        SystemFiles.truncate(path, bytes)
+    }
+
+    fn sync_dir(&self, folder: &Path) -> io::Result<()> {
+        SystemFiles.sync_dir(folder)
+    }
+
+    fn make_dir(&self, folder: &Path) -> io::Result<()> {
+        SystemFiles.make_dir(folder)
+    }
+}
+
+#[test]
+fn a_node_keeps_writing_under_a_quota_and_starts_when_it_is_used_up() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let site = Quota::start(folder.path(), 7800 << 10);
+    let (mut client, value) = (site.connect(), "v".repeat(50_000));
+    for index in 0..400 {
+        testkit::eventually("the write is accepted", || {
+            client.send_command(&["SET", &format!("key:{}", index % 4), &value]);
+            client.line() == "+OK"
+        });
+    }
+    set(&mut client, "last");
+    site.stop().expect("well");
+
+    let site = Quota::start(folder.path(), 0);
+    let mut client = site.connect();
+    has(&mut client, &["last"]);
+    client.send_command(&["SET", "refused", "v"]);
+    assert!(client.line().starts_with("-MISCONF"));
+    let _ = site.stop();
+
+    // Less than a segment is left.
+    let site = Quota::start(folder.path(), Quota::used(folder.path()) + (800 << 10));
+    set(&mut site.connect(), "after");
     site.stop().expect("well");
 }
 

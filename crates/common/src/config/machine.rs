@@ -144,14 +144,16 @@ fn one_group(group: &Path, limits: &[&str], usage: &Usage) -> Option<GroupMemory
     })
 }
 
-/// Free bytes for this process on the disk with this folder, and its size.
+/// Free bytes for this process on the disk with this folder, and its size; `None` if they are
+/// unknown, as on ramfs. Quotas may allow less.
 pub fn disk_bytes(folder: &Path) -> Option<(u64, u64)> {
     let path = std::ffi::CString::new(folder.as_os_str().as_bytes()).ok()?;
     // SAFETY: a statvfs is plain integers, for which all zeros is a value.
     let mut disk: libc::statvfs = unsafe { std::mem::zeroed() };
     // SAFETY: the path ends with a zero byte, and the call only writes to `disk`.
     let failed = unsafe { libc::statvfs(path.as_ptr(), &raw mut disk) } != 0;
-    (!failed).then(|| (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize))
+    let is_known = !failed && disk.f_blocks > 0;
+    is_known.then(|| (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize))
 }
 
 /// Host name of this machine or container; `localhost` if unknown.
@@ -191,6 +193,11 @@ mod tests {
         assert_eq!(fullest_group(dir.path(), "0::/a\n"), Some(found));
         let (free, total) = disk_bytes(dir.path()).expect("a disk");
         assert!(free > 0 && free <= total);
+    }
+
+    #[test]
+    fn a_file_system_without_a_size_is_not_full() {
+        assert_eq!(disk_bytes("/proc".as_ref()), None);
     }
 
     /// The fullest group of a process in `groups`, given these files below the mount.

@@ -127,6 +127,11 @@ pub struct Listed {
     pub bytes: u64,
 }
 
+/// Whether a call has failed because the disk is full or a quota is used up.
+pub fn is_out_of_space(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 /// Reads a whole file.
 ///
 /// # Errors

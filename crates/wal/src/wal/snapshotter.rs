@@ -3,7 +3,7 @@
 mod copies;
 mod history;
 
-use super::files::Files;
+use super::files::{Files, is_out_of_space};
 use super::snapshot::{self, Host, SnapshotDone, SnapshotError, Target};
 use crate::limits::{SNAPSHOT_PAUSE_MS_MAX, SNAPSHOT_PAUSE_US_MIN};
 use cluster::record::{Epoch, Salt, Seq};
@@ -415,7 +415,12 @@ impl Clerk {
         let mut pacer = Pacer { desk: &self.desk, options, due_nanos: 0, is_repeating: false };
         // The data may have grown since the history was last pruned.
         options.prune_history(options.previous_max, options.engine.used_bytes());
-        let done = write(&self.desk, options, Group::with_pinned(), &mut pacer)?;
+        let written = write(&self.desk, options, Group::with_pinned(), &mut pacer);
+        if matches!(&written, Err(SnapshotError::File(_, error)) if is_out_of_space(error)) {
+            // Under a quota, the disk may have reported enough space for the history.
+            options.prune_history(0, 0);
+        }
+        let done = written?;
         if self.remove_before(done.number) {
             (options.on_saved)(&done);
         }

@@ -4,7 +4,7 @@ use super::pool::Pool;
 use super::{Buffer, Lane, LaneError, LaneOptions, NowMs, Salts, Segment};
 use crate::limits::sync::WAL_FILL_STEP_BYTES;
 use crate::wal::budget::Budget;
-use crate::wal::files::{AlignedBytes, Files, LogFile};
+use crate::wal::files::{AlignedBytes, Files, LogFile, is_out_of_space};
 use crate::wal::segment::{HEADER_BYTES, Header};
 use cluster::record::Salt;
 use cluster::record::frame::stamp;
@@ -68,7 +68,7 @@ impl Lane {
             lane.resize(Budget { free, ..Budget::default() }.segment_bytes(configured));
         }
         match lane.fail_over() {
-            Err(error) if error.source.kind() != io::ErrorKind::StorageFull => Err(error),
+            Err(error) if !is_out_of_space(&error.source) => Err(error),
             _ => Ok(lane),
         }
     }

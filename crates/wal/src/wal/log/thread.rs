@@ -8,6 +8,7 @@ use super::{Log, LogState, WantSnapshot};
 use crate::limits;
 use crate::wal::bell::Alarm;
 use crate::wal::collect::{Ages, wants_snapshot};
+use crate::wal::files::is_out_of_space;
 use crate::wal::gather::Gather;
 use crate::wal::lane::{LaneError, PendingSync};
 use crabcache_common::config::{OnError, Wal, WalPolicy};
@@ -62,6 +63,10 @@ impl LogThread {
         if writer.lane.is_failed() {
             self.failing = true;
             logging::error!("cannot write the WAL: the disk is full");
+            // This chooses a shorter segment, which may fit.
+            self.space.note_shortage();
+            let closed = writer.collector.bytes();
+            self.space.check(&self.log, &mut writer.lane, closed);
             self.round(writer, false);
         } else {
             self.log.segment.store(writer.lane.number(), Ordering::Release);
@@ -90,8 +95,10 @@ impl LogThread {
                 return;
             }
             // If this fails, the next segment change tries again and reports the error.
-            if !self.failing && self.prepare(writer).is_err() {
-                self.log.figures.errors.fetch_add(1, Ordering::Relaxed);
+            if !self.failing
+                && let Err(error) = self.prepare(writer)
+            {
+                self.note_error(&error);
             }
         }
     }
@@ -267,6 +274,7 @@ impl LogThread {
         let saved = self.log.saved.lock().take();
         if let Some(needed_from) = saved {
             self.weigh_at_nanos = 0;
+            self.space.note_snapshot(&self.log);
             writer.collector.need_from(needed_from);
             writer.collector.saved(clock::now().0);
             for number in writer.collector.retirable() {
@@ -302,9 +310,19 @@ impl LogThread {
         }
     }
 
+    /// Counts an error. After a lack of space, the next round measures the disk.
+    #[cold]
+    fn note_error(&mut self, error: &LaneError) {
+        self.log.figures.errors.fetch_add(1, Ordering::Relaxed);
+        if is_out_of_space(&error.source) {
+            self.space.note_shortage();
+            self.weigh_at_nanos = 0;
+        }
+    }
+
     #[cold]
     fn failed(&mut self, error: &LaneError) {
-        self.log.figures.errors.fetch_add(1, Ordering::Relaxed);
+        self.note_error(error);
         let reason = error.to_string();
         if !self.failing {
             logging::error!("cannot write the WAL: {reason}");
