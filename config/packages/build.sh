@@ -42,7 +42,7 @@ stage() {
     # With this copy, a node's install.sh recognizes a server that nobody has configured.
     install -Dm 644 -t usr/share/crabcache "$here/crabcache.toml"
     install -Dm 644 -t "$1" "$root"/config/systemd/*
-    install -Dm 644 "$here/sysctl.conf" usr/lib/sysctl.d/30-crabcache.conf
+    install -Dm 644 "$here/sysctl.conf" usr/lib/sysctl.d/00-crabcache.conf
     install -Dm 644 "$root/docker/monitoring/rules.yaml" usr/share/crabcache/crabcache-alerts.yaml
     install -Dm 644 -t usr/share/doc/crabcache "$root/NOTICE" ${licenses:+"$licenses"}
     install -Dm 644 -t usr/share/doc/crabcache/examples "$root"/config/{crabcache.toml,load-balancers/*}

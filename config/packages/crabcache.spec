@@ -37,7 +37,7 @@ fi
 
 %files
 /usr/bin/crabcache
-/usr/lib/sysctl.d/30-crabcache.conf
+/usr/lib/sysctl.d/00-crabcache.conf
 /usr/lib/systemd/system/crabcache.service
 /usr/lib/systemd/system/crabcache-backup.service
 /usr/lib/systemd/system/crabcache-backup.timer

@@ -60,7 +60,10 @@ use_and_upgrade() {
     stop
     start
     [ "$(redis-cli -s $socket get greeting)" = hello ]
-    /lib/systemd/systemd-sysctl --cat-config | grep -x 'net.core.rmem_max = 4194304'
+    # The last line wins, so the package must not follow a larger limit.
+    mkdir -p /etc/sysctl.d && echo 'net.core.rmem_max = 8388608' > /etc/sysctl.d/10-network.conf
+    /lib/systemd/systemd-sysctl --cat-config | sed -n 's/^net.core.rmem_max = //p' | xargs \
+        | grep '^4194304 8388608'
     redis-cli -p 7001 config get maxclients | grep -x 77
     back_up
     stop
