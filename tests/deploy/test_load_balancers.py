@@ -2,6 +2,8 @@
 
 import contextlib
 import re
+import select
+import socket
 from pathlib import Path
 
 import redis
@@ -64,7 +66,7 @@ class LoadBalancers(Case):
         _, port = self.configure("haproxy.cfg", cluster)
         # On a busy machine, a health check that times out would also close the connection.
         config = self.dir / "haproxy.cfg"
-        config.write_text(config.read_text().replace("timeout connect 1s", "timeout connect 1s\n    timeout check 30s"))
+        config.write_text(config.read_text().replace("timeout connect 2s", "timeout connect 2s\n    timeout check 30s"))
         self.spawn("haproxy", "haproxy", "-n", 100, "-f", config)
 
         def move_to(node: int) -> None:
@@ -84,3 +86,31 @@ class LoadBalancers(Case):
         config.write_text(config.read_text().replace("primary=16", "primary=16&role=standby"))
         self.spawn("haproxy", "haproxy", "-n", 100, "-f", config)
         until("connections to all nodes", lambda: nodes_reached(port) == {1, 2, 3})
+
+    def test_haproxy_keeps_connections_when_a_syn_is_lost(self) -> None:
+        require("haproxy")
+        cluster = Cluster(self)
+        # The checks go to the real nodes, and the clients to this socket.
+        backend = self.enterContext(socket.create_server(("127.0.0.1", 0), backlog=0))
+        backend.settimeout(30)
+        for ports in cluster.ports.values():
+            ports["server.forward_port"] = backend.getsockname()[1]
+        port, other = self.configure("haproxy.cfg", cluster)
+        config = self.dir / "haproxy.cfg"
+        text = re.sub(r" +server crab[23] .*\n", "", config.read_text(), count=2)
+        config.write_text(text.replace("    mode tcp", "    mode tcp\n    timeout check 30s"))
+        self.spawn("haproxy", "haproxy", "-n", 100, "-f", config)
+        until("the load balancer", lambda: serves(other))
+
+        def dial(target: int) -> socket.socket:
+            return self.enterContext(socket.create_connection(("127.0.0.1", target), timeout=30))
+
+        first, served = dial(port), self.enterContext(backend.accept()[0])
+        # While this connection fills the backlog, Linux drops the SYN of the next one.
+        dial(backend.getsockname()[1])
+        second = dial(port)
+        self.assertEqual(select.select([first, second], [], [], 0.3)[0], [])
+        backend.accept()[0].close()
+        self.enterContext(backend.accept()[0]).sendall(b"2")
+        served.sendall(b"1")
+        self.assertEqual((first.recv(1), second.recv(1)), (b"1", b"2"))

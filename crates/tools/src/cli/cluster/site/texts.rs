@@ -17,7 +17,8 @@ const HAPROXY_DEFAULTS: &str = "global
 
 defaults
     mode tcp
-    timeout connect 1s
+    # Linux repeats a lost SYN after 1 s, and one failed attempt closes all connections to a node.
+    timeout connect 2s
     timeout check 5s
     # Subscribers and blocked clients are silent for a long time. Keepalives find dead peers.
     timeout client 24d
@@ -26,7 +27,9 @@ defaults
     balance leastconn
     option httpchk GET /ready
     option redispatch 1
-    default-server init-addr libc,none check inter 1s fall 2 rise 2
+    # HAProxy exits if a name does not resolve, so that its supervisor can try again. It would never
+    # use a server that it has started without, and its own resolver ignores /etc/hosts.
+    default-server init-addr libc check inter 1s fall 2 rise 2
     default-server observe layer4 error-limit 1 on-error mark-down on-marked-down shutdown-sessions
 ";
 
@@ -102,11 +105,13 @@ impl Inventory {
         let any = if is_ipv6 { "[::]" } else { "0.0.0.0" };
         let forward = self.servers(|node| node.server.forward_port);
         if !forward.is_empty() {
-            let _ = write!(text, "\nlisten cache\n    bind {any}:6379\n{forward}");
+            text += "\n# For all applications. Job queues end their URL with /1.\n";
+            let _ = write!(text, "listen cache\n    bind {any}:6379\n{forward}");
         }
         let standalone = self.servers(|node| node.server.standalone_port);
         if !standalone.is_empty() {
-            let _ = write!(text, "\nlisten standalone\n    bind {any}:6380\n{standalone}");
+            text += "\n# For job queues that can use only database 0.\n";
+            let _ = write!(text, "listen standalone\n    bind {any}:6380\n{standalone}");
             for (id, _) in self.nodes.iter().filter(|(_, it)| it.server.standalone_port != 0) {
                 let _ = writeln!(
                     text,
