@@ -4,13 +4,19 @@
 use crate::wire::{Command, Reply};
 
 /// XINFO STREAM lacks the field about XNACK, has no radix tree to describe, and has the six fields
-/// about IDMP at its end.
+/// about IDMP at its end, and only if the stream uses IDMP.
 pub(crate) fn remove_stream_internals(reply: &mut Reply) {
     remove_fields(reply, "radix-tree-keys radix-tree-nodes nacked-count");
-    let (items, first) = (reply.items_mut(), Reply::Bulk(b"idmp-duration".to_vec()));
+    let Reply::List(_, items) = reply else { return };
+    let first = Reply::Bulk(b"idmp-duration".to_vec());
     if let Some(at) = items.iter().position(|item| *item == first) {
         let count = 12.min(items.len() - at);
-        items[at..].rotate_left(count);
+        let values = items[at..at + count].iter().skip(1).step_by(2);
+        if values.eq(&[100, 100, 0, 0, 0, 0].map(Reply::Integer)) {
+            items.drain(at..at + count);
+        } else {
+            items[at..].rotate_left(count);
+        }
     }
 }
 

@@ -174,5 +174,21 @@ fn commands_that_add_no_entry_store_no_producer() {
     assert!(text(&command(&engine, "xadd full idmp p 1 * a b")).contains("exhausted"));
     assert_eq!(restore(&engine, "expired 1 absttl", payload_with_producers(&[1], 1)), "OK");
     assert_eq!(command(&engine, "dbsize"), Reply::Integer(1));
-    assert!(text(&command(&engine, "xinfo stream full")).contains("pids-tracked 0"));
+    assert!(!text(&command(&engine, "xinfo stream full")).contains("pids-tracked"));
+}
+
+#[test]
+fn only_streams_that_use_idmp_report_its_fields() {
+    let engine = Engine::new(&EngineOptions::default());
+    for line in ["xadd plain * a b", "xadd sent idmp p 1 * a b", "xadd tuned * a b"] {
+        command(&engine, line);
+    }
+    command(&engine, "xcfgset tuned idmp-maxsize 5");
+    for (key, has_fields) in [("plain", false), ("sent", true), ("tuned", true)] {
+        for form in ["", " full"] {
+            let info = text(&command(&engine, &format!("xinfo stream {key}{form}")));
+            assert!(info.starts_with("[length 1"), "{info}");
+            assert_eq!(info.contains("idmp") || info.contains("ids-"), has_fields, "{info}");
+        }
+    }
 }

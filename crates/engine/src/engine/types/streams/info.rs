@@ -9,7 +9,7 @@ use crate::limits::PRODUCERS_EXAMINED_MAX;
 use crabcache_protocol::command::Args;
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::types::streams::full_count;
-use values::stream::{Entry, Group, Id, Stream};
+use values::stream::{Entry, Group, Id, Idempotence, Stream};
 
 pub(super) fn stream(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
     let now = at.now.0;
@@ -19,7 +19,8 @@ pub(super) fn stream(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWri
     if let Some(count) = full {
         check_consumer_names(stream, count, out)?;
     }
-    out.map(if full.is_some() { 15 } else { 16 });
+    let idempotence = idempotence_fields(stream, now);
+    out.map(if full.is_some() { 9 } else { 10 } + idempotence.iter().flatten().count());
     let counters = stream.counters();
     number("length", stream.len(), out);
     number("radix-tree-keys", stream.blocks_len() as u64, out);
@@ -41,21 +42,24 @@ pub(super) fn stream(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWri
             entry_or_null(stream.range_back(Id::MIN, Id::MAX).next(), out);
         }
     }
-    write_idempotence(stream, now, out);
+    // These come last, because some clients read the others by position.
+    idempotence.into_iter().flatten().for_each(|(name, value)| number(name, value, out));
     Ok(())
 }
 
-/// These fields come last, because some clients read the others by position.
-fn write_idempotence(stream: &Stream, now: u64, out: &mut dyn ReplyWriter) {
+/// `None` for a stream that does not use IDMP, because go-redis before 9.18 rejects these fields.
+fn idempotence_fields(stream: &Stream, now: u64) -> Option<[(&'static str, u64); 6]> {
     let idempotence = stream.idempotence();
     let (producers, messages) =
         stream.producers().map_or((0, 0), |all| all.count(now, PRODUCERS_EXAMINED_MAX));
-    number("idmp-duration", idempotence.retention.seconds, out);
-    number("idmp-maxsize", idempotence.retention.messages, out);
-    number("pids-tracked", producers, out);
-    number("iids-tracked", messages, out);
-    number("iids-added", idempotence.added, out);
-    number("iids-duplicates", idempotence.duplicates, out);
+    (idempotence != Idempotence::default() || producers > 0).then_some([
+        ("idmp-duration", idempotence.retention.seconds),
+        ("idmp-maxsize", idempotence.retention.messages),
+        ("pids-tracked", producers),
+        ("iids-tracked", messages),
+        ("iids-added", idempotence.added),
+        ("iids-duplicates", idempotence.duplicates),
+    ])
 }
 
 fn number(name: &str, value: u64, out: &mut dyn ReplyWriter) {
