@@ -43,10 +43,14 @@ pub(super) fn is_lost(state: &ControlState, health: &Health, node: NodeId, now: 
         && !is_needed(state, health, node)
 }
 
+/// Whether no timeout gives up the writes on the disk of a node that is down.
+pub(super) fn waits_for_disks(state: &ControlState, health: &Health) -> bool {
+    health.has_disks && state.settings.waits_for_disks() && !Mutant::TimeoutDiscardsDisks.is_on()
+}
+
 /// How long a group waits for a node that is down and has writes which no live node has.
 pub(super) fn data_wait_ms(state: &ControlState, health: &Health, node: NodeId) -> u64 {
-    if health.has_disks && state.settings.waits_for_disks() && !Mutant::TimeoutDiscardsDisks.is_on()
-    {
+    if waits_for_disks(state, health) {
         return u64::MAX;
     }
     let wait_ms = state.settings.lost_group_after_ms;

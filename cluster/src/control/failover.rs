@@ -3,7 +3,7 @@
 //! contains.
 
 use super::command::Change;
-use super::departures::data_wait_ms;
+use super::departures::{data_wait_ms, waits_for_disks};
 use super::health::{Health, Position};
 use super::state::{ControlState, GroupConfig};
 use crate::database::Database;
@@ -72,10 +72,13 @@ pub(crate) fn fail_over(
             return None;
         }
     }
-    // An in-sync node that may return is better than any learner. But one that was in sync until it
-    // restarted lacks no more than after any failover.
+    // An in-sync node that may return is better than any learner. A learner that was in sync until
+    // it restarted takes over after a while, unless it may lack writes that the absent disk holds.
+    let has_primarys_log =
+        state.restarted_primary(group).is_some_and(|it| copies.iter().any(|(to, _)| *to == it));
     let is_overdue = |node| {
-        health.is_gone_for(node, state.settings.lost_group_after_ms, now)
+        (has_primarys_log || !waits_for_disks(state, health))
+            && health.is_gone_for(node, state.settings.lost_group_after_ms, now)
             && !is_stale(state, group, &copies)
     };
     let is_expected =
@@ -190,16 +193,20 @@ fn recreate(state: &ControlState, health: &Health, now: Millis, group: Group) ->
 
 impl ControlState {
     /// The nodes that a group is waiting for, given those that are up: the ones with its
-    /// latest writes or else any with a replica. Empty if a node with the latest writes is up,
-    /// because that takes over without an operator.
+    /// latest writes or else any with a replica. Empty if a node that is up can take over without
+    /// an operator.
     pub fn awaited_nodes(&self, group: Group, up: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let config = self.group(group);
-        if self.latest_holders(group).any(|member| up.contains(&member.node)) {
+        let is_down = |node: &NodeId| !up.contains(node);
+        let in_sync = config.in_sync.iter().filter(|member| self.is_current(**member));
+        let mut nodes: Vec<NodeId> = in_sync.map(|member| member.node).collect();
+        match nodes.is_empty() {
+            true => nodes.extend(self.restarted_replicas(group).map(|member| member.node)),
+            false => nodes.extend(self.restarted_primary(group).map(|member| member.node)),
+        }
+        if !nodes.iter().all(is_down) {
             return Vec::new();
         }
-        let is_down = |node: &NodeId| !up.contains(node);
-        let latest = self.latest_holders(group).map(|member| member.node);
-        let mut nodes: Vec<NodeId> = latest.filter(is_down).collect();
         if nodes.is_empty() && (group.is_pinned() || self.is_sync(group) || config.has_resigned()) {
             nodes.extend(config.learners.iter().copied().filter(is_down));
         }

@@ -5,7 +5,7 @@ use super::command::{Change, GroupChange};
 use super::state::ControlState;
 use crate::node::{Member, NodeId};
 use crate::slot::Group;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Replicas that were in sync until their node restarted with its data, and
 /// without which no primary has served since.
@@ -14,7 +14,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// some of them; the others count as stale. It must therefore never influence the outcome of a
 /// command, and states that differ only in it are equal.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Restarted(BTreeMap<Group, BTreeSet<NodeId>>);
+pub(super) struct Restarted(BTreeMap<Group, BTreeMap<NodeId, Role>>);
+
+/// What a replica was until its node restarted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Primary,
+    Replica,
+}
 
 impl PartialEq for Restarted {
     fn eq(&self, _: &Restarted) -> bool {
@@ -30,8 +37,14 @@ impl ControlState {
     pub fn restarted_replicas(&self, group: Group) -> impl Iterator<Item = Member> {
         let learners = self.group(group).learners.iter();
         let nodes = self.restarted.0.get(&group);
-        let restarted = learners.filter(move |node| nodes.is_some_and(|it| it.contains(node)));
+        let restarted = learners.filter(move |node| nodes.is_some_and(|it| it.contains_key(node)));
         restarted.filter_map(|node| self.member(*node))
+    }
+
+    /// The one of those that was the primary. No other node has a write that it did not log.
+    pub(super) fn restarted_primary(&self, group: Group) -> Option<Member> {
+        let roles = self.restarted.0.get(&group)?;
+        self.restarted_replicas(group).find(|it| roles.get(&it.node) == Some(&Role::Primary))
     }
 
     /// Notes that a node has started. Call this before its replicas leave the in-sync sets.
@@ -42,7 +55,9 @@ impl ControlState {
         let held = self.groups_with_pinned().filter(|(_, config)| config.in_sync(node).is_some());
         let held = held.filter(|(group, _)| !self.is_sync(*group));
         for group in held.map(|(group, _)| group).collect::<Vec<_>>() {
-            self.restarted.0.entry(group).or_default().insert(node);
+            let was_primary = self.group(group).primary.is_some_and(|it| it.node == node);
+            let role = if was_primary { Role::Primary } else { Role::Replica };
+            self.restarted.0.entry(group).or_default().insert(node, role);
         }
     }
 

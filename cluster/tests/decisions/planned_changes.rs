@@ -200,6 +200,28 @@ fn after_a_full_stop_only_the_groups_of_late_nodes_wait_for_an_hour() {
 }
 
 #[test]
+fn by_default_a_restarted_replica_waits_for_the_disk_of_its_primary() {
+    let mut world = World::new(&[3]);
+    let led_by_3 = |world: &World| {
+        let is_its =
+            |group: &Group| world.state.group(*group).primary.map(|it| it.node) == Some(node(3));
+        Group::all().filter(is_its).count()
+    };
+    let before = led_by_3(&world);
+    (1..=3).for_each(|number| world.kill(number));
+    (1..=2).for_each(|number| world.start(number));
+    world.wait(1_000 * MINUTE);
+    assert!(before > 300 && led_by_3(&world) == before);
+    let awaits_3 = |group: &Group| world.state.awaited_nodes(*group, &world.health.up) == [node(3)];
+    assert_eq!(Group::all().filter(awaits_3).count(), before);
+    let has_primary = |group: &Group| world.state.group(*group).primary.is_some();
+    assert!(Group::all().all(|group| has_primary(&group)), "restarted primaries do not wait");
+    world.start(3);
+    world.wait(0);
+    assert_eq!((world.groups_with(2), world.state.groups_lost), (1040, 0));
+}
+
+#[test]
 fn only_a_chosen_timeout_gives_up_a_disk_and_it_waits_longer_for_a_stopped_node() {
     for (chosen, has_disks, is_clean, waits) in [
         (None, true, false, true),
