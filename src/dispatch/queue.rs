@@ -5,7 +5,7 @@ use cluster::database::Database;
 use cluster::slot::Slot;
 use crabcache_protocol::command::parse::{self, Action, Request};
 use crabcache_protocol::command::session::{ClientOp, ConnectionOp, MessageOp, SessionOp};
-use crabcache_protocol::command::spec::{self, CommandId, Flag, Spec};
+use crabcache_protocol::command::spec::{self, CommandId, Spec};
 use crabcache_protocol::command::{Arg, Args, Time, Value};
 
 const FLUSHALL: CommandId = spec::id_of("flushall");
@@ -29,15 +29,12 @@ pub(crate) struct Queue {
     pub(crate) changes_tracking: bool,
     /// In a cluster, the slot of all keys so far.
     pub(crate) slot: Option<Slot>,
-    /// Whether there are keys of several slots, or a command that all nodes execute.
+    /// Whether there are keys of several slots.
     pub(crate) crosses_slots: bool,
     /// Whether a command is on all keys.
     pub(crate) is_on_all: bool,
     /// Whether a command is FLUSHALL.
     pub(crate) flushes_all: bool,
-    /// Whether a command is only executed with all others at once: a script, one that would wait
-    /// for a key if it was alone, or one for the session that is not [`is_simple`].
-    pub(crate) needs_all: bool,
     /// Whether a command is not a small one on a single key.
     pub(crate) needs_queue: bool,
 }
@@ -71,11 +68,8 @@ impl Queue {
     pub(crate) fn note(&mut self, spec: &Spec) {
         let is_script = matches!(spec.session_op(), Some(SessionOp::Run(_)));
         let is_on_data = spec.session_op().is_none() || is_script;
-        let is_simple = spec.session_op().is_some_and(is_simple);
         self.writes |= spec.is_write();
         self.flushes_all |= spec.id == FLUSHALL;
-        self.needs_all |=
-            is_script || !is_on_data && !is_simple || spec.flags.contains(Flag::Blocking);
         self.has_scripts |= is_script;
         self.has_session |= !is_on_data;
         self.changes_tracking |= spec.session_op().is_some_and(is_about_tracking);

@@ -14,10 +14,23 @@ use crabcache_protocol::command::{Args, Command, KeysOp, SpaceOp};
 use crabcache_protocol::resp::Scope;
 
 const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
-const CROSS_SLOT_FORWARDING: &str = "CROSSSLOT Keys in request don't hash to the same slot; use \
-    the standalone port or a database from 1 to 15";
-pub(crate) const NOT_IN_CLUSTER: &str =
-    "ERR Commands on the whole keyspace are not allowed inside a transaction in cluster mode";
+/// Adds the remedy to an error about the keys of several slots. Libraries match the beginning.
+macro_rules! with_remedy {
+    ($error:literal) => {
+        concat!(
+            $error,
+            ". Database 0 is spread over the cluster; for job queues and transactions, end the URL \
+             with /1"
+        )
+    };
+}
+const CROSS_SLOT_FORWARDING: &str =
+    with_remedy!("CROSSSLOT Keys in request don't hash to the same slot");
+pub(crate) const NOT_IN_CLUSTER: &str = with_remedy!(
+    "ERR Commands on the whole keyspace are not allowed inside a transaction in cluster mode"
+);
+pub(super) const NOT_LOCAL: &str =
+    with_remedy!("ERR Script attempted to access a non local key in a cluster node");
 const COPYING: &str = "LOADING This standby is copying the slot from the active cluster";
 const REMOVED: &str = "CLUSTERDOWN This node was removed from its cluster";
 

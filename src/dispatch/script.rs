@@ -1,6 +1,7 @@
 //! Runs scripts and functions, and checks and executes the commands that they call.
 
 use super::check::NOT_IN_SCRIPT;
+use super::route::NOT_LOCAL;
 use super::stats::command_index;
 use super::transaction::Running;
 use super::{Answer, ClientSession, Dispatch, Plan, Retry, SessionCommand, is_flush};
@@ -15,8 +16,6 @@ use crabcache_protocol::command::Args;
 use crabcache_protocol::command::session::{NodeOp, RunOp, SessionOp};
 use crabcache_protocol::command::spec::Spec;
 use crabcache_protocol::resp::{Output, Version, replay};
-
-const NOT_LOCAL: &str = "ERR Script attempted to access a non local key in a cluster node";
 
 impl Dispatch<'_> {
     /// Runs a script or function, on the shards of a running transaction if there is one.

@@ -33,6 +33,8 @@ pub struct Entrance {
     pub name: String,
     /// Whether its connections always forward.
     pub forwards: bool,
+    /// The name of the redirecting listener whose slot map a forwarding one announces.
+    pub partner: Option<String>,
     /// The numbers under which its connections see the databases.
     pub numbering: Numbering,
     /// Whether it answers like a Redis Sentinel, and offers no data.

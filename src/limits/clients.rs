@@ -15,3 +15,7 @@ pub const CLIENT_FILTER_BYTES_MAX: usize = 1024 * 1024;
 pub const CLIENTS_DOWN_WAIT_MS_MAX: u64 = 2000;
 /// Interval at which a node checks the receivers of its redirected invalidations on other nodes.
 pub const REDIRECT_CHECK_MS: u64 = 500;
+/// A node notes a blocking pop in database 0 at most this often.
+pub const CACHE_QUEUE_NOTE_MS: u64 = 1000;
+/// The finding `queue_in_cache` lasts this long after such a pop.
+pub const CACHE_QUEUE_SHOWN_MS: u64 = 60_000;

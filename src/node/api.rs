@@ -33,6 +33,7 @@ pub(super) fn open(
         // CLUSTER SLOTS reports the addresses of `server.port`.
         name: entrances.first().map(|main| main.name.clone()).unwrap_or_default(),
         forwards: true,
+        partner: None,
         numbering: Numbering::default(),
         is_sentinel: false,
         is_memcached: false,

@@ -95,6 +95,7 @@ fn entrance(config: &Config, listener: &Listener, clustered: bool) -> Entrance {
     Entrance {
         name: listener.registered_name(),
         forwards: listener.forward,
+        partner: listener.partner(&config.listeners(clustered)).map(Listener::registered_name),
         numbering: listener.service.numbering(),
         is_sentinel,
         is_memcached: listener.memcached,

@@ -88,6 +88,7 @@ pub(super) fn share(
         slowlog: Slowlog::new(config.slowlog.max_len),
         latency: Latency::new(config.slowlog.latency),
         hot: HotKeys::default(),
+        cache_queue: Default::default(),
         load: Load::new(workers, config.server.elastic),
         steering: Steering::default(),
         inboxes: Inboxes::new(workers),

@@ -1,4 +1,4 @@
-//! Supplies the clients' counters for the finding `noisy_client`.
+//! Supplies the clients for the findings `noisy_client` and `queue_in_cache`.
 
 use super::Server;
 use crate::worker::Client;
@@ -17,5 +17,11 @@ impl Server {
         };
         let senders = || self.shared.clients.all().iter().map(sender).collect();
         self.noisy_clients.lock().look(node, history, senders)
+    }
+
+    /// The finding, if a client of this node of a cluster waits for jobs in database 0.
+    pub(super) fn queue_in_cache(&self, node: Option<u64>) -> Option<Finding> {
+        let client = self.shared.cache_queue.recent(&self.shared.clients)?;
+        Some(Finding::queue_in_cache(node?, &client))
     }
 }

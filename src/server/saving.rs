@@ -60,7 +60,7 @@ async fn shed_others(shared: &Shared, sender: &Client) {
     shed(shared).await;
 }
 
-/// On a node of a cluster, sends standalone and Sentinel clients to the other nodes.
+/// On a node of a cluster, sends the clients of pinned databases and Sentinel to other nodes.
 async fn shed(shared: &Shared) {
     if shared.others.copies.get().is_some() {
         shared.shed_clients().await;

@@ -1,7 +1,7 @@
 //! Records a client's command in the audit log once its outcome is known, which may be only when
 //! another node has replied.
 
-use super::{Later, Session, Shared};
+use super::{Session, Shared};
 use crate::audit::{Event, Kind, OK, Via};
 use crate::dispatch::{Dispatch, audited_name, is_flush, outcome_of};
 use crabcache_protocol::command::spec::Spec;
@@ -77,22 +77,17 @@ impl Audited {
         });
     }
 
-    /// Records the command when the first part of its reply is there, before that is sent.
-    pub(super) fn end_with(self, reply: Later) -> Later {
-        let mut audited = Some(self);
-        Box::pin(reply.inspect(move |part| {
-            if let Some(audited) = audited.take().filter(|_| !part.is_empty()) {
-                audited.end(outcome_of(part));
-            }
-        }))
-    }
-
-    /// Records the command when the reply that the session waits for is there.
+    /// Records the command when the first part of the session's reply is there, before it is sent.
     pub(crate) fn end_later(self, session: &Session) {
         if let Some(pending) = &mut *session.client.pending.lock() {
             let reply =
                 std::mem::replace(&mut pending.answer, Box::pin(futures_util::stream::empty()));
-            pending.answer = self.end_with(reply);
+            let mut audited = Some(self);
+            pending.answer = Box::pin(reply.inspect(move |part| {
+                if let Some(audited) = audited.take().filter(|_| !part.is_empty()) {
+                    audited.end(outcome_of(part));
+                }
+            }));
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::messages::{Kind, Subscriber};
 use crate::trace::TraceContext;
 use cluster::group_set::GroupSet;
 use crabcache_common::clock;
-use crabcache_protocol::command::spec::CommandId;
+use crabcache_protocol::command::spec::{self, CommandId, Flag};
 use parking_lot::Mutex;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Deref;
@@ -64,6 +64,7 @@ pub struct Client {
     prefers_forwarding: AtomicBool,
     closes_in_outage: AtomicBool,
     closes_after_reply: AtomicBool,
+    has_read_info: AtomicBool,
     proxied: AtomicBool,
     stateless: AtomicBool,
     event_stream: AtomicBool,
@@ -193,6 +194,7 @@ impl Client {
             prefers_forwarding: AtomicBool::new(false),
             closes_in_outage: AtomicBool::new(false),
             closes_after_reply: AtomicBool::new(false),
+            has_read_info: AtomicBool::new(false),
             proxied: AtomicBool::new(false),
             stateless: AtomicBool::new(false),
             event_stream: AtomicBool::new(false),
@@ -259,6 +261,7 @@ impl Client {
     flag!(is_timed, set_timed, timed, "it waits for the server, and its timer is running");
     flag!(is_subscriber, set_subscriber, subscribed, "it has subscribed to anything");
     flag!(is_no_evict, set_no_evict, no_evict, "CLIENT NO-EVICT is on");
+    flag!(has_read_info, set_has_read_info, has_read_info, "it has sent INFO");
     flag!(closes_in_outage, set_closes_in_outage, closes_in_outage, "an outage closes it");
     flag!(closes_after_reply, set_closes_after_reply, closes_after_reply, "it has killed itself");
     flag!(is_no_touch, set_no_touch, no_touch, "CLIENT NO-TOUCH is on");
@@ -329,6 +332,11 @@ impl Client {
     pub fn last_command(&self) -> Option<CommandId> {
         let number = self.command.load(Ordering::Relaxed).checked_sub(1)?;
         CommandId::all().nth(number)
+    }
+
+    /// Whether its last command is one that may block.
+    pub(super) fn has_sent_blocking(&self) -> bool {
+        self.last_command().is_some_and(|id| spec::by_id(id).flags.contains(Flag::Blocking))
     }
 
     /// Records a command.

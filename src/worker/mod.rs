@@ -5,6 +5,7 @@
 mod admin;
 pub(crate) mod allocator;
 mod audited;
+mod cache_queue;
 mod client_ids;
 mod clients;
 mod connection;
@@ -27,6 +28,7 @@ mod traced;
 pub use admin::{ClusterAdmin, Librarian, LibraryChange, Ordered, Recovery};
 pub use allocator::Allocator;
 pub(crate) use audited::Audited;
+pub use cache_queue::CacheQueue;
 pub use client_ids::ClientIds;
 pub use clients::{Client, Clients, Names, Pulse};
 pub use connection::accept::{check_free, listen};
@@ -110,6 +112,8 @@ pub struct Shared {
     pub latency: Latency,
     /// The keys that are used most.
     pub hot: HotKeys,
+    /// A client that uses database 0 of a cluster as a job queue.
+    pub cache_queue: CacheQueue,
     /// The workers that serve connections.
     pub load: Load,
     /// Directs new connections to those workers.

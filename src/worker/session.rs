@@ -130,7 +130,6 @@ impl Session {
         let listener = shared.entrances.get(usize::from(entrance));
         let always = listener.is_some_and(|listener| listener.forwards);
         let numbering = listener.map(|listener| listener.numbering).unwrap_or_default();
-        client.set_closes_in_outage(numbering.zero.is_pinned());
         client.set_sentinel(listener.is_some_and(|listener| listener.is_sentinel));
         client.role.assume(entrance, shared);
         client.set_always_forwards(always);
@@ -161,8 +160,11 @@ impl Session {
         session
     }
 
-    /// Selects a database. A connection forwards while a pinned one is selected.
+    /// Selects a database. While a pinned one is selected, a connection forwards, and behaves like
+    /// that of a single Redis in an outage. Clients of HTTP and memcached expect errors instead.
     pub fn select(&mut self, database: Database) {
+        let speaks_resp = !self.client.is_memcached() && !self.client.is_stateless();
+        self.client.set_closes_in_outage(database.is_pinned() && speaks_resp);
         self.database = database;
         self.forwards = self.client.prefers_forwarding() || database.is_pinned();
         self.client.set_database(self.numbering.shown(database).unwrap_or(0));

@@ -1,5 +1,5 @@
-//! Sends standalone and Sentinel clients away from a node that stops or is being removed. They know
-//! no redirects, and look for another node only when their connection closes.
+//! Sends the clients of pinned databases and of Sentinel away from a node that stops or is being
+//! removed. They know no redirects, and look for another node only when their connection closes.
 //!
 //! The order matters to job queues, which use several connections. Celery records each job that
 //! BRPOP returns over a second connection, and loses the job if that closes in between. When the
@@ -12,12 +12,11 @@ use super::pipeline::pause::Pause;
 use super::session::Session;
 use crate::dispatch::{NodeFlags, Shedding};
 use crate::limits::{SHED_GRACE_MS, SHED_STAGE_MS_MAX, SHED_STEP_MS};
-use crabcache_protocol::command::spec::{self, Flag};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 impl Shared {
-    /// Closes all standalone and Sentinel connections, and new ones from now on. Every command that
+    /// Closes the connections of those clients, and new ones from now on. Every command that
     /// was executed gets its reply first. Waits for a limited time until they are closed.
     pub async fn shed_clients(&self) {
         self.status.shed(Shedding::NoJobs);
@@ -47,13 +46,11 @@ impl Shared {
 impl Client {
     /// Whether shedding has reached this connection.
     pub(super) fn is_shed(&self, flags: NodeFlags) -> bool {
-        let blocks = |id| spec::by_id(id).flags.contains(Flag::Blocking);
         match flags.shedding() {
             Shedding::Off | Shedding::NoJobs => false,
             Shedding::Ordinary => {
-                let is_last = self.is_sentinel()
-                    || self.is_subscriber()
-                    || self.last_command().is_some_and(blocks);
+                let is_last =
+                    self.is_sentinel() || self.is_subscriber() || self.has_sent_blocking();
                 self.closes_in_outage() && !is_last
             }
             Shedding::All => self.closes_in_outage() || self.is_sentinel(),

@@ -39,8 +39,8 @@ fn mistakes_are_told_as_on_one_node() {
     let mut client = world.nodes[0].connect(1);
     let unknown = "-NOSCRIPT No matching script. Please use EVAL.\r\n";
     client.check(&["EVALSHA", &"f".repeat(40), "1", HIGH], unknown);
-    let crossed = "-CROSSSLOT Keys in request don't hash to the same slot; use the \
-        standalone port or a database from 1 to 15\r\n";
+    let crossed = "-CROSSSLOT Keys in request don't hash to the same slot. Database 0 \
+        is spread over the cluster; for job queues and transactions, end the URL with /1\r\n";
     client.check(&["EVAL", ADD, "2", HIGH, LOW, "1"], crossed);
     client.check(&["SET", HIGH, "text"], "+OK\r\n");
     let place = format!("script: {ADD_SHA1}, on @user_script:1.");

@@ -6,8 +6,8 @@ use std::thread;
 use testkit::replies::Reply;
 use testkit::{Client, eventually};
 
-const CROSSED: &str = "-CROSSSLOT Keys in request don't hash to the same slot; use the \
-        standalone port or a database from 1 to 15\r\n";
+const CROSSED: &str = "-CROSSSLOT Keys in request don't hash to the same slot. Database 0 is spread \
+    over the cluster; for job queues and transactions, end the URL with /1\r\n";
 const ABORTED: &str = "-EXECABORT Transaction discarded because of previous errors.\r\n";
 const QUEUED: &str = "+QUEUED\r\n";
 
@@ -23,10 +23,8 @@ fn the_node_of_the_slot_executes_all_of_it() {
     client.expect("-ERR value is not an integer or out of range\r\n+OK\r\n+QUEUED\r\n");
     client.skip(1);
     client.expect(ABORTED);
-    client.send("MULTI\nFLUSHALL\nSET foo 3\nDBSIZE\nEXEC\nWATCH foo\nMULTI\nFLUSHALL\nEXEC\n");
-    client.expect(
-        ["+OK\r\n", &QUEUED.repeat(3), "*3\r\n+OK\r\n+OK\r\n:1\r\n+OK\r\n+OK\r\n"].concat(),
-    );
+    client.send("MULTI\nSET foo 3\nFLUSHALL\nEXEC\n");
+    client.expect("+OK\r\n+QUEUED\r\n");
     assert!(client.line().starts_with("-ERR Commands on the whole keyspace are not allowed"));
     client.expect(ABORTED);
     let large = "v".repeat(3 * 1024 * 1024);
@@ -37,33 +35,36 @@ fn the_node_of_the_slot_executes_all_of_it() {
 }
 
 #[test]
-fn keys_of_several_slots_are_for_many_commands_at_once() {
+fn only_a_cache_may_read_or_store_strings_of_several_slots() {
     let (world, _links) = linked(2);
     for node in 0..2 {
         let mut client = world.nodes[node].connect(1);
-        client.send("MULTI\nMSET foo 1 bar 2\nEXPIRE foo 100\nINCR bar\nINCRBY bar x\n");
-        client.send("MGET foo bar\nEXEC\nDEL foo bar\n");
-        client.expect(["+OK\r\n", &QUEUED.repeat(5), "*5\r\n+OK\r\n:1\r\n:3\r\n"].concat());
-        client.expect("-ERR value is not an integer or out of range\r\n");
-        client.expect("*2\r\n$1\r\n1\r\n$1\r\n3\r\n:2\r\n");
+        client
+            .send("MULTI\nMSET foo 1 bar 2\nEXPIRE foo 100\nSETEX bar 100 3\nPERSIST bar\nEXEC\n");
+        client.expect(["+OK\r\n", &QUEUED.repeat(4), "*4\r\n+OK\r\n:1\r\n+OK\r\n:1\r\n"].concat());
+        client.send("MULTI\nMGET foo bar\nTTL bar\nEXEC\nMULTI\nDEL foo\nUNLINK bar\nEXEC\n");
+        client.expect(["+OK\r\n", &QUEUED.repeat(2)].concat());
+        client.expect("*2\r\n*2\r\n$1\r\n1\r\n$1\r\n3\r\n:-1\r\n");
+        client.expect(["+OK\r\n", &QUEUED.repeat(2), "*2\r\n:1\r\n:1\r\n"].concat());
     }
     let mut client = world.nodes[0].connect(1);
-    client.send("MULTI\nSET foo 1\nSET bar 2\nPUBLISH news x\nGET foo\nEXEC\nDEL foo bar\n");
-    client.expect(
-        ["+OK\r\n", &QUEUED.repeat(4), "*4\r\n+OK\r\n+OK\r\n:0\r\n$1\r\n1\r\n:2\r\n"].concat(),
-    );
-    client.send("MULTI\nSELECT 0\nSET foo 1\nPING\nSET bar 2\nECHO x\nDEL foo bar\nEXEC\n");
-    client.expect(["+OK\r\n", &QUEUED.repeat(6), "*6\r\n+OK\r\n+OK\r\n+PONG\r\n+OK\r\n"].concat());
-    client.expect("$1\r\nx\r\n:2\r\n");
-    // Who watches a key, or sends what runs on the node of the client, needs all of it at once.
+    // A watch needs a transaction that is atomic.
     client.send("WATCH foo\nMULTI\nSET foo 3\nSET bar 3\nEXEC\n");
     client.expect(["+OK\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n", CROSSED].concat());
     client.send("WATCH foo\nMULTI\nMSET foo 3 bar 3\nEXEC\nMULTI\nMSETNX foo 3 bar 3\nEXEC\n");
     client.expect(["+OK\r\n+OK\r\n", CROSSED, ABORTED, "+OK\r\n", CROSSED, ABORTED].concat());
-    for command in ["TIME", "BLPOP list 0", "EVAL 'return 1' 1 foo"] {
+    let others = "TIME, BLPOP list 0, EVAL 'return 1' 1 foo, GET foo, INCR foo, SET foo 1 NX, \
+        SET foo 1 GET, EXPIRE foo 9 NX, GETDEL foo, HSET foo a b, RPUSH jobs a, PUBLISH news x";
+    for command in others.split(", ") {
         client.send(format!("MULTI\nSET foo 3\nSET bar 3\n{command}\nEXEC\nEXISTS foo bar\n"));
         client.expect(["+OK\r\n", &QUEUED.repeat(3), CROSSED, ":0\r\n"].concat());
     }
+    client.send("MULTI\nHGET foo a\nHGET bar a\nEXEC\n");
+    client.expect(["+OK\r\n", &QUEUED.repeat(2), CROSSED].concat());
+    // Such a database holds state, not a cache.
+    world.connect(0).check(&["CONFIG", "SET", "maxmemory-policy", "noeviction"], "+OK\r\n");
+    client.send("MULTI\nSET foo 3\nSET bar 3\nEXEC\nEXISTS foo bar\n");
+    client.expect(["+OK\r\n", &QUEUED.repeat(2), CROSSED, ":0\r\n"].concat());
 }
 
 #[test]

@@ -77,7 +77,7 @@ fn who_forwards_sees_one_cache() {
     let enabled = |is: &str| format!("*2\r\n$15\r\ncluster-enabled\r\n${}\r\n{is}\r\n", is.len());
     client.check(&["CONFIG", "GET", "cluster-enabled"], &enabled("no"));
     let disabled = "-ERR This instance has cluster support disabled\r\n";
-    for words in [&["CLUSTER", "SLOTS"][..], &["CLUSTER", "INFO"], &["ASKING"]] {
+    for words in [&["CLUSTER", "INFO"][..], &["ASKING"]] {
         client.check(words, disabled);
     }
     client.check(&["CLUSTER", "FAILOVER"], "-ERR use `crabcache cluster failover`\r\n");
@@ -188,8 +188,8 @@ fn keys_of_several_slots_go_together_only_where_nobody_minds() {
     client.check(&["MGET", "foo", "bar"], "*2\r\n$1\r\n1\r\n$1\r\n2\r\n");
     client.check(&["DEL", "foo", "bar"], ":2\r\n");
     client.check(&["DBSIZE"], ":0\r\n");
-    let cross = "-CROSSSLOT Keys in request don't hash to the same slot; use the \
-        standalone port or a database from 1 to 15\r\n";
+    let cross = "-CROSSSLOT Keys in request don't hash to the same slot. Database 0 \
+        is spread over the cluster; for job queues and transactions, end the URL with /1\r\n";
     client.check(&["RENAME", "foo", "bar"], cross);
     client.check(&["MSETNX", "foo", "1", "bar", "2"], cross);
 }

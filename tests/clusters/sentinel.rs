@@ -265,16 +265,16 @@ fn only_sentinel_subscribers_receive_switch_master() {
 }
 
 #[test]
-fn a_standalone_connection_is_closed_instead_of_getting_a_cluster_error() {
+fn a_connection_to_a_pinned_database_is_closed_instead_of_getting_a_cluster_error() {
     // These nodes cannot reach each other.
     let world = start(&[]);
     let plain = &mut world.connect(1);
     assert_eq!(ask(plain, "SELECT 16"), "+OK");
-    assert_has(&ask(plain, "GET a"), &["-CLUSTERDOWN"]);
-    let standalone = &mut world.nodes[1].connect(STANDALONE);
-    standalone.send("ECHO first\r\nGET a\r\nECHO last\r\n");
-    assert_eq!(next(standalone), "first");
-    standalone.expect_end();
+    for client in [plain, &mut world.nodes[1].connect(STANDALONE)] {
+        client.send("ECHO first\r\nGET a\r\nECHO last\r\n");
+        assert_eq!(next(client), "first");
+        client.expect_end();
+    }
 }
 
 #[test]

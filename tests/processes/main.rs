@@ -30,6 +30,7 @@ mod listed_replicas;
 mod memcached;
 mod messages;
 mod migrate;
+mod one_address;
 mod operator_api;
 mod outcomes;
 mod production;

@@ -169,6 +169,7 @@ impl Server {
         own.extend(self.shortage_finding());
         own.extend(self.balance.lock().findings.clone());
         own.extend(self.noisy_client(signs.node, &inner.history));
+        own.extend(self.queue_in_cache(signs.node));
         let syncs = facts.log.sync_latency.clone();
         let (items, traffic) = (sum(|shard| shard.items), counted);
         inner.counted = Some(Counted { totals, traffic, syncs, around, looks, items, used_bytes });

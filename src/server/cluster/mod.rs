@@ -2,6 +2,7 @@
 //! nothing; operators use CRABCACHE. Knows neither Raft nor other nodes.
 
 mod nodes;
+mod partner;
 mod refused;
 mod slot_stats;
 mod slots;
@@ -59,6 +60,15 @@ impl Server {
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
+        if let Some(kind) = topology_answer(op)
+            && let Some(entrance) = self.announced_entrance(kind, session)
+        {
+            match self.shared.views.get() {
+                Some(view) => self.topology(kind, &view, entrance, out),
+                None => out.error(STARTING),
+            }
+            return None;
+        }
         let args = call.args.from(2);
         let view = self.seen_by(session);
         let Some(view) = view.as_deref() else {
@@ -82,9 +92,9 @@ impl Server {
             }
             // Groups move as a whole between two commands, so ASKING has no effect.
             ClusterOp::Asking => out.simple("OK"),
-            ClusterOp::Slots => self.topology(TopologyAnswer::Slots, view, session, out),
-            ClusterOp::Shards => self.topology(TopologyAnswer::Shards, view, session, out),
-            ClusterOp::Nodes => self.topology(TopologyAnswer::Nodes, view, session, out),
+            ClusterOp::Slots | ClusterOp::Shards | ClusterOp::Nodes => {
+                unreachable!("a connection that redirects gets the map of its listener")
+            }
             ClusterOp::Info => out.verbatim(&nodes::info(view, session.entrance)),
             ClusterOp::MyId => {
                 let map = view.listener_map(session.entrance);
@@ -118,10 +128,10 @@ impl Server {
         &self,
         kind: TopologyAnswer,
         view: &ClusterView,
-        session: &Session,
+        entrance: u8,
         out: &mut Answer<'_>,
     ) {
-        let (entrance, version) = (session.entrance, out.version());
+        let version = out.version();
         let is_tls = self.shared.handshakes.transport(entrance).tls;
         let bytes = view.answer(kind, entrance, version, || {
             encoded(version, |encoder| match kind {
@@ -163,6 +173,15 @@ impl Server {
         }
         out.array(names.len());
         names.iter().for_each(|name| out.bulk(name));
+    }
+}
+
+fn topology_answer(op: ClusterOp) -> Option<TopologyAnswer> {
+    match op {
+        ClusterOp::Slots => Some(TopologyAnswer::Slots),
+        ClusterOp::Shards => Some(TopologyAnswer::Shards),
+        ClusterOp::Nodes => Some(TopologyAnswer::Nodes),
+        _ => None,
     }
 }
 

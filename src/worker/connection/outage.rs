@@ -1,4 +1,4 @@
-//! Closes connections of the standalone port when the node cannot serve them, as a Redis that died
+//! Closes connections to pinned databases when the node cannot serve them, as a Redis that died
 //! would. Their applications treat the cluster's errors as fatal, but know how to reconnect, and
 //! ask a Sentinel again only after a disconnect.
 

@@ -540,7 +540,7 @@ fn make_plans<'a>(
 }
 
 /// Whether a plan is of a command that waits for something to take.
-fn takes(plan: &Plan<'_>) -> bool {
+pub(super) fn takes(plan: &Plan<'_>) -> bool {
     plan.spec().is_some_and(|spec| spec.is_write() && spec.flags.contains(Flag::Blocking))
 }
 

@@ -1,7 +1,7 @@
 //! Passes the plans of a batch to `dispatch` in order, and turns what cannot run at once into a
 //! pause of the connection.
 
-use super::batch::Commands;
+use super::batch::{Commands, takes};
 use super::pause::Pause;
 use super::prefetch;
 use super::slow;
@@ -15,7 +15,7 @@ use crabcache_common::acl::Context;
 use crabcache_common::clock;
 use crabcache_engine::engine::{Prefetcher, Rest};
 use crabcache_protocol::command::reply::errors::HANDED_OVER;
-use crabcache_protocol::command::session::SessionOp;
+use crabcache_protocol::command::session::{NodeOp, SessionOp};
 use crabcache_protocol::command::spec::Spec;
 use std::ops::ControlFlow;
 
@@ -135,6 +135,12 @@ impl Batch<'_> {
     /// Executes any plan. Returns why the connection pauses, if it does.
     #[inline(never)]
     pub(crate) fn execute_one(&mut self, session: &mut Session, plan: &Plan<'_>) -> Option<Pause> {
+        if session.forwards
+            && !session.database.is_pinned()
+            && let Some(spec) = plan.spec().filter(|_| takes(plan))
+        {
+            self.worker.shared.cache_queue.note(&session.client, spec.name, self.dispatch.began);
+        }
         let spec = match plan {
             Plan::Key { spec, .. } | Plan::Data { spec, .. } => spec,
             Plan::Session { spec, op: SessionOp::Run(_), .. } => {
@@ -191,6 +197,9 @@ impl Batch<'_> {
     ) -> Option<Pause> {
         let since = clock::monotonic_nanos();
         session.client.set_last_command(spec.id);
+        if matches!(op, SessionOp::Node(NodeOp::Info)) {
+            session.client.set_has_read_info(true);
+        }
         let pause = if let SessionOp::Transaction(op) = op {
             self.transaction(session, op, spec, args)
         } else {

@@ -18,7 +18,7 @@ use cluster::database::Database;
 use cluster::slot::Group;
 use crabcache_control::limits::PEER_DATA_MESSAGE_BYTES_MAX;
 use crabcache_protocol::command::session::SessionOp;
-use crabcache_protocol::command::spec::{Flag, Spec};
+use crabcache_protocol::command::spec::{Family, Flag, Spec};
 use crabcache_protocol::command::{Arg, Args};
 use crabcache_protocol::resp::{Forwarding, Scope, split_command};
 use futures_util::FutureExt;
@@ -150,6 +150,7 @@ impl Batch<'_> {
         }
         let mut request = self.new_request();
         let forwarding = &mut request.commands;
+        let mut written = Written::Nothing;
         for (i, plan) in plans.iter().enumerate() {
             // The values of many keys are fetched in steps, apart from everything else.
             if commands.args(i).len() > FORWARD_VALUES_KEYS_MIN {
@@ -173,6 +174,12 @@ impl Batch<'_> {
                 break;
             }
             if spec.is_write() {
+                written = written.and(group);
+                // Groups execute their commands independently. A client that this command wakes
+                // must find the earlier writes, such as the payload of a job.
+                if written == Written::Several && may_wake(spec) {
+                    break;
+                }
                 session.note_write(group);
                 let others = self.dispatch.groups_across_databases(spec, commands.args(i));
                 session.note_writes(others.iter());
@@ -243,6 +250,31 @@ impl Batch<'_> {
             && !self.last.is_silent
             && !shared.tracer.is_on()
             && shared.others.direct.get().is_some()
+    }
+}
+
+/// The groups to which the commands of one request write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Written {
+    Nothing,
+    One(Group),
+    Several,
+}
+
+impl Written {
+    fn and(self, group: Group) -> Written {
+        let is_only = self == Written::Nothing || self == Written::One(group);
+        if is_only { Written::One(group) } else { Written::Several }
+    }
+}
+
+/// Whether a write can give a blocked client something: it adds to a list, sorted set or stream, or
+/// gives one a new name.
+fn may_wake(spec: &Spec) -> bool {
+    match spec.family {
+        Family::Lists | Family::SortedSets | Family::Streams => spec.flags.contains(Flag::DenyOom),
+        Family::Key => spec.key_specs.len() > 1,
+        _ => false,
     }
 }
 

@@ -263,9 +263,10 @@ struct Sender {
 }
 
 impl Sender {
-    /// Whether this is a standalone client that the node is about to disconnect.
+    /// Whether this is a client of a pinned database that the node is about to disconnect.
     fn gets_no_jobs(&self) -> bool {
-        self.caller.numbering.zero.is_pinned()
+        self.caller.database.is_pinned()
+            && !self.caller.is_http
             && self.shared.status.flags().shedding() >= Shedding::NoJobs
     }
 

@@ -28,14 +28,12 @@ pub(crate) struct Scratch {
 }
 
 impl Client {
-    /// Makes it a memcached client. Such clients know no redirections, and expect errors in an
-    /// outage.
+    /// Makes it a memcached client. Such clients know no redirections.
     pub(in crate::worker) fn speak_memcached(&self) {
         *self.translation.lock() = Some(Box::default());
         self.set_memcached(true);
         self.set_always_forwards(true);
         self.set_prefers_forwarding(true);
-        self.set_closes_in_outage(false);
     }
 
     /// Size of its translated requests.

@@ -33,7 +33,7 @@ impl Level {
 pub const REPLICAS_DO_NOT_FIT: &str = "replicas_do_not_fit";
 
 /// All codes, each with its level. Causes come before the symptoms that they explain.
-pub const CODES: [(&str, Level); 52] = [
+pub const CODES: [(&str, Level); 53] = [
     ("no_cluster", Level::Bad),
     ("no_majority", Level::Bad),
     ("node_impaired", Level::Bad),
@@ -82,6 +82,7 @@ pub const CODES: [(&str, Level); 52] = [
     ("imbalanced", Level::Notice),
     ("misplaced_primary", Level::Notice),
     ("noisy_client", Level::Notice),
+    ("queue_in_cache", Level::Notice),
     ("node_recovering", Level::Notice),
     ("moving", Level::Notice),
     ("standby_copying", Level::Notice),

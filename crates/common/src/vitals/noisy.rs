@@ -1,4 +1,5 @@
-//! Finds a client that sends most of a node's commands while its latency is far above normal.
+//! The findings that name a client: one that sends most of a node's commands while its latency is
+//! far above normal, and one that uses the cache as a job queue.
 
 use super::{Finding, History, Series};
 use crate::limits::board::{NOISY_COMMANDS_MIN, NOISY_P99_FACTOR, NOISY_POINTS_MIN};
@@ -50,6 +51,17 @@ impl NoisyClients {
                 most * 100 / all
             ))
         })
+    }
+}
+
+impl Finding {
+    /// Reports a blocking pop in database 0 of a cluster. `pop` names the client and its command.
+    pub fn queue_in_cache(node: u64, pop: &str) -> Finding {
+        let title = "a job queue uses database 0, which is meant for a cache".to_owned();
+        Finding::new("queue_in_cache", Some(node), title).detail(format!(
+            "{pop} there. Database 0 has no transactions across slots, and a failover can lose its \
+             last writes; end the queue's URL with /1"
+        ))
     }
 }
 

@@ -94,6 +94,11 @@ impl Engine {
         if applies { ceiling } else { quota }
     }
 
+    /// Whether the policy of this handle's database may evict some keys.
+    pub fn evicts(&self) -> bool {
+        self.pool.share(self.database).evicts()
+    }
+
     /// Whether the policy of this handle's database may evict any key.
     pub fn evicts_all(&self) -> bool {
         self.pool.share(self.database).evicts_all()

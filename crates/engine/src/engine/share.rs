@@ -29,6 +29,8 @@ pub(super) struct Ledger {
     evicts_all: AtomicBool,
     /// See [`Policy::is_for_cache`].
     has_cache_policy: AtomicBool,
+    /// Whether the policy is `noeviction`.
+    never_evicts: AtomicBool,
     /// Whether a pinned database follows a log. It must then stay complete, whatever its quota.
     is_following: AtomicBool,
 }
@@ -41,6 +43,7 @@ impl Default for Ledger {
             unit_debt: AtomicU64::new(0),
             evicts_all: AtomicBool::new(false),
             has_cache_policy: AtomicBool::new(false),
+            never_evicts: AtomicBool::new(true),
             is_following: AtomicBool::new(false),
         }
     }
@@ -95,7 +98,13 @@ impl<'a> Share<'a> {
         self.ledger().has_cache_policy.load(Relaxed)
     }
 
+    /// Whether its policy may evict some keys.
+    pub(super) fn evicts(self) -> bool {
+        !self.ledger().never_evicts.load(Relaxed)
+    }
+
     pub(super) fn set_policy(self, policy: Policy) {
+        self.ledger().never_evicts.store(policy == Policy::NoEviction, Relaxed);
         self.ledger().evicts_all.store(policy.evicts_all(), Relaxed);
         self.ledger().has_cache_policy.store(policy.is_for_cache(), Relaxed);
     }

@@ -33,7 +33,7 @@ impl Batch<'_> {
             self.abort_denied(session);
             return None;
         }
-        let is_split = transaction.comes_apart(session);
+        let is_split = transaction.comes_apart(session) && self.dispatch.engine.evicts();
         let elsewhere = self.dispatch.route_queue(queue, transaction.watched);
         let place = match &elsewhere {
             _ if is_split => ExecutedAt::Forwarded,

@@ -178,7 +178,7 @@ impl Batch<'_> {
         let (database, numbering) = (session.database, session.numbering);
         let selected = || numbering.real(number::any_database(args.get(1)).ok()?.number());
         let transaction = session.transaction.get_or_insert_default();
-        // Otherwise the commands may be executed one after the other.
+        // Otherwise EXEC decides whether the commands may span slots.
         let one_slot = !session.forwards || transaction.is_watching();
         let queue = transaction.queue.get_or_insert_default();
         let refusal = match plan {
@@ -203,7 +203,7 @@ impl Batch<'_> {
                 Elsewhere::Forward(Scope::Keys) if one_slot => {
                     Some(self.dispatch.cross_slot_error())
                 }
-                Elsewhere::Forward(Scope::Everywhere) if one_slot => Some(NOT_IN_CLUSTER),
+                Elsewhere::Forward(Scope::Everywhere) => Some(NOT_IN_CLUSTER),
                 Elsewhere::Forward(_) | Elsewhere::NoPrimary(_) => None,
             },
             Plan::Key { .. } | Plan::Data { .. } | Plan::Session { .. } => None,
@@ -228,13 +228,7 @@ impl Batch<'_> {
         let wrote = queue.writes;
         queue.note(spec);
         queue.needs_queue |= Piece::of(plan) != Piece::Command;
-        match plan {
-            Plan::Data { command: Command::Space(_), .. } => queue.is_on_all = true,
-            Plan::Elsewhere { elsewhere: Elsewhere::Forward(Scope::Everywhere), .. } => {
-                queue.crosses_slots = true;
-            }
-            _ => {}
-        }
+        queue.is_on_all |= matches!(plan, Plan::Data { command: Command::Space(_), .. });
         // This also compiles a script, so that the transaction takes less time.
         if self.dispatch.is_read_only_script(spec, args) {
             queue.writes = wrote;

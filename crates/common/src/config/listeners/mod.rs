@@ -217,6 +217,28 @@ impl Listener {
         ClientAddress { listener, host, port, forward }
     }
 
+    /// For a forwarding listener, the redirecting one among `all` that its cluster clients are sent
+    /// to. Both must serve the same network, for which a further listener has to advertise the same
+    /// host.
+    pub fn partner<'a>(&self, all: &'a [Listener]) -> Option<&'a Listener> {
+        let serves_slots = |it: &Listener| it.service == Service::Cluster && !it.memcached;
+        let is_further = |it: &Listener| it.setting == "server.listeners";
+        let shares_network = |it: &Listener| match is_further(self) {
+            true => it.reached_at(0).0 == self.reached_at(0).0,
+            false => !is_further(it),
+        };
+        let fits = |it: &&Listener| {
+            serves_slots(it)
+                && !it.forward
+                && !it.replicated
+                && (it.tls, it.local) == (self.tls, self.local)
+                && (self.proxy || !it.proxy)
+                && shares_network(it)
+        };
+        let partner = all.iter().filter(fits).min_by_key(|it| !is_further(it));
+        partner.filter(|_| self.forward && serves_slots(self) && self.path.is_none())
+    }
+
     /// The address advertised to clients when the listener is bound to `port`.
     pub fn reached_at(&self, port: u16) -> (String, u16) {
         let host = match (self.advertise.host.as_str(), self.address.ip()) {
@@ -400,6 +422,32 @@ mod tests {
         config.server.listeners = vec![Listener::parse("standalone [::]:1 database 16").unwrap()];
         let error = config.check_listeners().unwrap_err().to_string();
         assert!(error.contains("server.standalone_port"), "{error}");
+    }
+
+    #[test]
+    fn a_forwarding_listener_has_a_partner_on_its_own_network_with_its_own_transport() {
+        let mut config = Config::default();
+        config.server.advertise = Advertised::parse("crab1").unwrap();
+        config.server.forward_advertise = Advertised::parse("balancer").unwrap();
+        config.tls.port = 7601;
+        let further = [
+            ("outer 0.0.0.0:1 advertise localhost:1", None),
+            ("plain 0.0.0.0:2 advertise localhost:2 forward", Some("outer")),
+            ("inner 0.0.0.0:3 advertise crab1 forward", Some("")),
+            ("secure 0.0.0.0:4 advertise crab1 forward tls", Some("+tls")),
+            ("outer-tls 0.0.0.0:5 advertise localhost forward tls", None),
+            ("elsewhere 0.0.0.0:6 advertise gateway forward", None),
+            ("near 0.0.0.0:7 forward local", None),
+            ("billing 0.0.0.0:8 advertise crab1 database 3", None),
+            ("old 0.0.0.0:9 advertise crab1 memcached", None),
+        ];
+        config.server.listeners = further.map(|(text, _)| Listener::parse(text).unwrap()).into();
+        let all = config.listeners(true);
+        let partner = |listener: &Listener| listener.partner(&all).map(Listener::registered_name);
+        assert_eq!([partner(&all[0]), partner(&all[1])], [None, Some(String::new())]);
+        for (listener, (text, expected)) in all[2..].iter().zip(further) {
+            assert_eq!(partner(listener).as_deref(), expected, "{text}");
+        }
     }
 
     #[test]
