@@ -1,6 +1,7 @@
 //! Payloads of DUMP and RESTORE: `type u8, value, version u16, CRC-64`.
 
 use crate::input::Input;
+use crate::packed::{EDGE_STRING_BYTES, EdgeForm};
 use crate::part::{Collector, Sink};
 use crate::value::Value;
 use crate::write::{VERSION_OLDEST, number_for, put_value, version_for};
@@ -26,6 +27,29 @@ pub fn dump_for(value: &Value, version: u16) -> Option<Vec<u8>> {
     let needed = version_for(value);
     let valkey = version >= VERSION_VALKEY && needed > 11;
     payload(value, if valkey { VERSION_VALKEY } else { version.min(needed) })
+}
+
+/// Whether a payload may hold a value for which [`dump_with_edge_strings`] returns something. This
+/// does not decode it, and so requires that it is not compressed.
+pub fn may_have_edge_strings(payload: &[u8]) -> bool {
+    let is_edge = |head: &[u8]| {
+        head[0] == 0xf0 && EDGE_STRING_BYTES.iter().any(|it| head[1..] == it.to_le_bytes())
+    };
+    kind_of(payload) == "stream" && payload.windows(5).any(is_edge)
+}
+
+/// Redis from 8.8 on and Valkey from 9.1 on store a stream's strings of three particular lengths
+/// differently, and refuse what the other functions write for them. If `value` has such a string,
+/// this returns a payload of exactly this version that only those servers read.
+pub fn dump_with_edge_strings(value: &Value, version: u16) -> Option<Vec<u8>> {
+    let Value::Stream(stream) = value else { return None };
+    let fields = stream.entries.iter().flat_map(|entry| &entry.fields);
+    let mut lengths = fields.flat_map(|(name, text)| [name.len(), text.len()]);
+    lengths.find(|length| EDGE_STRING_BYTES.iter().any(|it| *it as usize == *length))?;
+    let number = number_for(value, version)?;
+    let mut out = vec![number];
+    crate::stream::put(&mut out, stream, number, EdgeForm::Short);
+    Some(seal(out, version))
 }
 
 fn payload(value: &Value, version: u16) -> Option<Vec<u8>> {

@@ -26,7 +26,8 @@ pub use aof::{parse_manifest, read_command};
 pub use bloom::{Bloom, BloomLayer};
 pub use crc64::Crc64;
 pub use dump::{
-    dump, dump_for, has_field_deadlines, kind_of, load, load_parts, load_within, may_have_producers,
+    dump, dump_for, dump_with_edge_strings, has_field_deadlines, kind_of, load, load_parts,
+    load_within, may_have_edge_strings, may_have_producers,
 };
 pub use error::Error;
 pub use file::{Item, Reader, Writer};

@@ -4,7 +4,7 @@
 use crate::Error;
 use crate::input::{ELEMENT_BYTES, Input};
 use crate::load::repeat;
-use crate::packed::{Element, Listpack, ListpackWriter};
+use crate::packed::{EdgeForm, Element, Listpack, ListpackWriter};
 use crate::part::{Part, Sink, has_duplicates};
 use crate::value::{Consumer, Entry, Group, Idempotence, Pending, Producer, Stream, StreamId};
 use crate::write::{put_number, put_string};
@@ -303,12 +303,12 @@ fn put_idempotence(out: &mut Vec<u8>, idempotence: &Idempotence) {
 }
 
 /// Writes a stream as type `number`: 15, 19, 21 or 26.
-pub(crate) fn put(out: &mut Vec<u8>, stream: &Stream, number: u8) {
+pub(crate) fn put(out: &mut Vec<u8>, stream: &Stream, number: u8, form: EdgeForm) {
     let mut packs = 0;
     let mut written = Vec::new();
     let mut rest = stream.entries.as_slice();
     while let [first, ..] = rest {
-        let (pack, entries) = pack_of(rest);
+        let (pack, entries) = pack_of(rest, form);
         put_raw_id_string(&mut written, first.id);
         put_number(&mut written, pack.len() as u64);
         written.extend_from_slice(&pack);
@@ -332,9 +332,9 @@ pub(crate) fn put(out: &mut Vec<u8>, stream: &Stream, number: u8) {
 }
 
 /// A listpack of the first entries, and how many they are.
-fn pack_of(entries: &[Entry]) -> (Vec<u8>, usize) {
+fn pack_of(entries: &[Entry], form: EdgeForm) -> (Vec<u8>, usize) {
     let first = &entries[0];
-    let mut written = ListpackWriter::new();
+    let mut written = ListpackWriter::new(form);
     let mut count = 0;
     for entry in entries {
         if count == PACK_ENTRIES_MAX || count > 0 && written.len() >= PACK_BYTES_MAX {
@@ -343,7 +343,7 @@ fn pack_of(entries: &[Entry]) -> (Vec<u8>, usize) {
         count += 1;
         put_entry(&mut written, entry, first);
     }
-    let mut pack = ListpackWriter::new();
+    let mut pack = ListpackWriter::new(form);
     pack.integer(count as i64);
     pack.integer(0);
     pack.integer(first.fields.len() as i64);

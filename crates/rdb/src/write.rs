@@ -1,6 +1,6 @@
 //! Writes values, in forms that as many versions as possible read.
 
-use crate::packed::integer_of;
+use crate::packed::{EdgeForm, integer_of};
 use crate::value::{Field, Idempotence, Value};
 use crate::{VERSION_VALKEY, bloom, module, stream};
 
@@ -67,7 +67,7 @@ pub(crate) fn put_value(out: &mut Vec<u8>, value: &Value, number: u8) {
             }
         }
         Value::Hash(fields) => put_fields(out, fields, number),
-        Value::Stream(stream) => stream::put(out, stream, number),
+        Value::Stream(stream) => stream::put(out, stream, number, EdgeForm::Padded),
         Value::Json(text) => module::put_json(out, text),
         Value::Bloom(filter) => bloom::put(out, filter),
     }

@@ -14,6 +14,20 @@ const UNCOUNTED: u16 = u16::MAX;
 
 const END: u8 = 0xff;
 
+/// The lengths of the strings whose size, with their five bytes of encoding, is the largest number
+/// that fits two, three or four bytes behind an element.
+pub(crate) const EDGE_STRING_BYTES: [u32; 3] = [16_378, 2_097_146, 268_435_450];
+
+/// How the size behind a string of [`EDGE_STRING_BYTES`] is written. Redis 8.8 and Valkey 9.1 have
+/// changed that without a new version of the format, and each server reads only its own form.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EdgeForm {
+    /// With a leading zero byte, as earlier servers do.
+    Padded,
+    /// In as few bytes as possible.
+    Short,
+}
+
 /// Reads a listpack from front to back.
 pub(crate) struct Listpack<'a> {
     rest: &'a [u8],
@@ -61,7 +75,8 @@ impl<'a> Listpack<'a> {
             0xf4 => Element::Integer(i64::from_le_bytes(take_array(rest)?)),
             _ => return None,
         };
-        let (size, length) = backwards(before.len() - rest.len());
+        let form = if rest.first() == Some(&0) { EdgeForm::Padded } else { EdgeForm::Short };
+        let (size, length) = backwards(before.len() - rest.len(), form);
         (take(rest, length)? == &size[..length]).then_some(element)
     }
 }
@@ -85,13 +100,13 @@ impl<'a> Iterator for Listpack<'a> {
 
 /// The size of an element as it stands behind it, and how many bytes that takes: seven bits each,
 /// the highest first, and all but the first marked.
-fn backwards(size: usize) -> ([u8; 5], usize) {
-    // The limits are those of Redis: the largest number of each length takes one byte more.
-    let length = match size {
+fn backwards(size: usize, form: EdgeForm) -> ([u8; 5], usize) {
+    let padding = usize::from(form == EdgeForm::Padded && size > 127);
+    let length = match size + padding {
         0..=127 => 1,
-        128..16_383 => 2,
-        16_383..2_097_151 => 3,
-        2_097_151..268_435_455 => 4,
+        128..=16_383 => 2,
+        16_384..=2_097_151 => 3,
+        2_097_152..=268_435_455 => 4,
         _ => 5,
     };
     let mut bytes = [0; 5];
@@ -105,11 +120,12 @@ fn backwards(size: usize) -> ([u8; 5], usize) {
 pub(crate) struct ListpackWriter {
     bytes: Vec<u8>,
     elements: usize,
+    form: EdgeForm,
 }
 
 impl ListpackWriter {
-    pub(crate) fn new() -> ListpackWriter {
-        ListpackWriter { bytes: vec![0; HEAD_BYTES], elements: 0 }
+    pub(crate) fn new(form: EdgeForm) -> ListpackWriter {
+        ListpackWriter { bytes: vec![0; HEAD_BYTES], elements: 0, form }
     }
 
     /// Bytes so far.
@@ -164,7 +180,7 @@ impl ListpackWriter {
     }
 
     fn end(&mut self, from: usize) {
-        let (size, length) = backwards(self.bytes.len() - from);
+        let (size, length) = backwards(self.bytes.len() - from, self.form);
         self.bytes.extend_from_slice(&size[..length]);
         self.elements += 1;
     }
@@ -193,7 +209,7 @@ pub(crate) fn integer_of(text: &[u8]) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Element, Listpack, ListpackWriter, backwards, integer_of};
+    use super::{EdgeForm, Element, Listpack, ListpackWriter, backwards, integer_of};
 
     #[test]
     fn elements_are_read_as_written() {
@@ -205,7 +221,7 @@ mod tests {
             .collect();
         let strings =
             [0, 1, 63, 64, 127, 4095, 4096, 16_375, 16_378, 70_000].map(|n| vec![b'x'; n]);
-        let mut writer = ListpackWriter::new();
+        let mut writer = ListpackWriter::new(EdgeForm::Padded);
         numbers.iter().for_each(|number| writer.integer(*number));
         strings.iter().for_each(|string| writer.string(string));
         writer.string(b"-17");
@@ -219,7 +235,7 @@ mod tests {
 
     #[test]
     fn more_elements_than_can_be_counted() {
-        let mut writer = ListpackWriter::new();
+        let mut writer = ListpackWriter::new(EdgeForm::Padded);
         (0..70_000).for_each(|number| writer.integer(number));
         let pack = writer.finish();
         assert_eq!(Listpack::new(&pack).unwrap().filter(Result::is_ok).count(), 70_000);
@@ -227,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_wrong_number_of_elements_is_noticed() {
-        let mut writer = ListpackWriter::new();
+        let mut writer = ListpackWriter::new(EdgeForm::Padded);
         writer.string(b"a");
         writer.string(b"b");
         let mut pack = writer.finish();
@@ -241,9 +257,10 @@ mod tests {
 
     #[test]
     fn sizes_have_the_lengths_of_redis() {
-        let length = |size| backwards(size).1;
-        assert_eq!([127, 128, 16_382, 16_383, 2_097_151].map(length), [1, 2, 2, 3, 4]);
-        assert_eq!(backwards(300), ([2, 0x80 | 44, 0, 0, 0], 2));
+        let sizes = [127, 128, 16_382, 16_383, 16_384, 2_097_151];
+        assert_eq!(sizes.map(|size| backwards(size, EdgeForm::Padded).1), [1, 2, 2, 3, 3, 4]);
+        assert_eq!(sizes.map(|size| backwards(size, EdgeForm::Short).1), [1, 2, 2, 2, 3, 3]);
+        assert_eq!(backwards(300, EdgeForm::Padded), ([2, 0x80 | 44, 0, 0, 0], 2));
     }
 
     #[test]

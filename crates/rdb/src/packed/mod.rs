@@ -3,7 +3,7 @@
 mod listpack;
 mod old;
 
-pub(crate) use listpack::{Listpack, ListpackWriter, integer_of};
+pub(crate) use listpack::{EDGE_STRING_BYTES, EdgeForm, Listpack, ListpackWriter, integer_of};
 
 use crate::Error;
 use old::{Intset, Ziplist, Zipmap};
