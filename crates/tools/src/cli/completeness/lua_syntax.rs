@@ -10,6 +10,26 @@ use std::collections::BTreeSet;
 const UPVALUES_MAX: usize = 60;
 /// `LUAI_MAXCCALLS` of Lua 5.1.
 const DEPTH_MAX: usize = 200;
+/// `LUAI_MAXVARS` of Lua 5.1, for each function.
+const LOCALS_MAX: usize = 200;
+/// `MAXSTACK` of Lua 5.1. A function must use fewer registers.
+const REGISTERS_MAX: usize = 250;
+/// `LFIELDS_PER_FLUSH` of Lua 5.1: how many items of a table constructor wait in registers.
+const ITEMS_PER_FLUSH: usize = 50;
+/// The unnamed local variables with which a `for` loop keeps its state.
+const LOOP_STATE: [&[u8]; 3] = [b""; 3];
+
+/// The binary operators, with their priorities towards the left and the right.
+const OPERATORS: [(&str, u8, u8); 7] = [
+    ("or", 1, 1),
+    ("and", 2, 2),
+    ("== ~= < <= > >=", 3, 3),
+    ("..", 5, 4),
+    ("+ -", 6, 6),
+    ("* / %", 7, 7),
+    ("^", 10, 9),
+];
+const UNARY_PRIORITY: u8 = 8;
 
 const KEYWORDS: &str = "and break do else elseif end false for function if in local nil not or \
     repeat return then true until while";
@@ -20,9 +40,12 @@ type Parsed<T = ()> = Result<T, &'static str>;
 /// The error names the first line that Lua 5.1 refuses.
 pub(super) fn check(code: &[u8]) -> Result<(), String> {
     // The first line names the library.
-    let rest = &code[span(code, |byte| byte != b'\n')..];
+    let (header, rest) = code.split_at(span(code, |byte| byte != b'\n'));
+    if header.contains(&b'\x0c') {
+        return Err("line 1 has a form feed instead of a space".into());
+    }
     let (locals, functions) = Default::default();
-    let mut parser = Parser { rest, token: Token::End, depth: 0, locals, functions };
+    let mut parser = Parser { rest, token: Token::End, depth: 0, registers: 0, locals, functions };
     parser.chunk().map_err(|reason| {
         let read = &code[..code.len() - parser.rest.len()];
         format!("line {} {reason}", memchr::memchr_iter(b'\n', read).count() + 1)
@@ -119,6 +142,9 @@ struct Parser<'a> {
     /// What follows the token.
     rest: &'a [u8],
     depth: usize,
+    /// An upper bound of the registers that Lua 5.1 uses here, for the current function's local
+    /// variables and for the values of unfinished expressions.
+    registers: usize,
     /// The local variables that are in scope.
     locals: Vec<&'a [u8]>,
     /// For each open function, the index of its first local, and the earlier locals that it uses.
@@ -169,6 +195,23 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
+    /// The number of local variables of the current function that are in scope.
+    fn own_locals(&self) -> usize {
+        self.locals.len() - self.functions.last().map_or(0, |(first, _)| *first)
+    }
+
+    fn declare(&mut self, names: &[&'a [u8]]) -> Parsed {
+        self.locals.extend(names);
+        self.registers = self.own_locals();
+        let fits = self.registers <= LOCALS_MAX;
+        fits.then_some(()).ok_or("is in a function with more than 200 local variables")
+    }
+
+    fn set_registers(&mut self, count: usize) -> Parsed {
+        self.registers = count;
+        (count < REGISTERS_MAX).then_some(()).ok_or("needs too many values at once")
+    }
+
     fn chunk(&mut self) -> Parsed {
         self.advance()?;
         self.block(&[])?;
@@ -182,13 +225,16 @@ impl<'a> Parser<'a> {
     /// A block with these local variables, including the condition of `repeat`, which can use them.
     fn block(&mut self, locals: &[&'a [u8]]) -> Parsed {
         self.nested(|parser| {
-            parser.locals.extend(locals);
+            parser.declare(locals)?;
             while !parser.is_at_block_end() {
                 parser.statement()?;
                 parser.accept(";")?;
+                parser.registers = parser.own_locals();
             }
             if parser.accept("until")? { parser.expression() } else { Ok(()) }
-        })
+        })?;
+        self.registers = self.own_locals();
+        Ok(())
     }
 
     fn do_block(&mut self, locals: &[&'a [u8]]) -> Parsed {
@@ -217,7 +263,7 @@ impl<'a> Parser<'a> {
             let names = self.list(Self::name)?;
             self.expect("= in")?;
             self.list(Self::expression)?;
-            self.do_block(&names)
+            self.do_block(&[&LOOP_STATE[..], &names].concat())
         } else if self.accept("repeat")? {
             self.block(&[])
         } else if self.accept("function")? {
@@ -234,17 +280,28 @@ impl<'a> Parser<'a> {
             if self.accept("=")? {
                 self.list(Self::expression)?;
             }
-            self.locals.extend(names);
+            self.declare(&names)?;
             if is_function { self.function(false) } else { Ok(()) }
         } else if self.accept("return break")? {
             let has_values = !self.is_at_block_end() && !self.is_at(";");
             if has_values { self.list(Self::expression).map(drop) } else { Ok(()) }
-        } else if self.list(Self::suffixed)? == [true] {
-            Ok(())
         } else {
-            self.expect("=")?;
-            self.list(Self::expression).map(drop)
+            self.call_or_assignment()
         }
+    }
+
+    fn call_or_assignment(&mut self) -> Parsed {
+        let targets = self.list(Self::suffixed)?;
+        if targets == [true] {
+            return Ok(());
+        }
+        if self.depth + targets.len() > DEPTH_MAX {
+            return Err("assigns too many variables");
+        }
+        // A call on the right can return a value for each target.
+        self.set_registers(self.registers + targets.len())?;
+        self.expect("=")?;
+        self.list(Self::expression).map(drop)
     }
 
     /// The parameters and the body of a function.
@@ -252,13 +309,17 @@ impl<'a> Parser<'a> {
         let mut names = Vec::from_iter(is_method.then_some(b"self".as_slice()));
         self.expect("(")?;
         while !self.accept(")")? {
-            if !self.accept(", ...")? {
+            if self.accept("...")? {
+                names.push(b"arg");
+            } else if !self.accept(",")? {
                 names.push(self.name()?);
             }
         }
+        let outer = self.registers;
         self.functions.push((self.locals.len(), BTreeSet::new()));
         self.block(&names)?;
         self.functions.pop();
+        self.registers = outer;
         self.expect("end")
     }
 
@@ -275,17 +336,31 @@ impl<'a> Parser<'a> {
     }
 
     fn expression(&mut self) -> Parsed {
+        self.subexpression(0)
+    }
+
+    /// An expression up to the first operator whose priority is at most `limit`. Its value takes
+    /// one register.
+    fn subexpression(&mut self, limit: u8) -> Parsed {
+        let with_value = self.registers + 1;
         self.nested(|parser| {
-            parser.operand()?;
-            while parser.accept("+ - * / % ^ .. == ~= < <= > >= and or")? {
-                parser.operand()?;
+            match parser.accept("not - #")? {
+                true => parser.subexpression(UNARY_PRIORITY)?,
+                false => parser.operand()?,
             }
-            Ok(())
+            loop {
+                parser.set_registers(with_value)?;
+                let next = OPERATORS.iter().find(|(symbols, ..)| parser.is_at(symbols));
+                let Some(&(.., right)) = next.filter(|(_, left, _)| *left > limit) else {
+                    return Ok(());
+                };
+                parser.advance()?;
+                parser.subexpression(right)?;
+            }
         })
     }
 
     fn operand(&mut self) -> Parsed {
-        while self.accept("not - #")? {}
         if matches!(self.token, Token::Number | Token::String) || self.is_at("nil true false ...") {
             self.advance()
         } else if self.accept("function")? {
@@ -300,6 +375,8 @@ impl<'a> Parser<'a> {
     /// A variable or an expression in parentheses, with indexes and calls. Returns whether it ends
     /// with a call.
     fn suffixed(&mut self) -> Parsed<bool> {
+        // One for the table or function, and one for a key or a method's `self`.
+        let registers = self.registers + 2;
         if self.accept("(")? {
             self.expressions_until(")")?;
         } else {
@@ -307,6 +384,7 @@ impl<'a> Parser<'a> {
         }
         let mut is_call = false;
         loop {
+            self.set_registers(registers)?;
             let has_arguments = self.token == Token::String || self.is_at("( {");
             if self.accept(". :")? {
                 self.name()?;
@@ -334,14 +412,17 @@ impl<'a> Parser<'a> {
 
     /// The rest of a table constructor.
     fn fields(&mut self) -> Parsed {
+        let (with_table, mut items) = (self.registers + 1, 0);
         while !self.is_at("}") {
+            self.set_registers(with_table + items % ITEMS_PER_FLUSH)?;
             let mut ahead = self.rest;
             if self.accept("[")? {
                 self.expressions_until("]")?;
             } else if next_token(&mut ahead)? == Token::Symbol(b"=") {
                 self.name()?;
+                self.registers += 1;
             }
-            self.accept("=")?;
+            items += usize::from(!self.accept("=")?);
             self.expression()?;
             if !self.accept(", ;")? {
                 break;
