@@ -422,7 +422,7 @@ class Installed(Release):
                 self.assertEqual(client.get("key:1"), "key:1")
                 self.assertRaises(redis.exceptions.NoPermissionError, client.flushall)
             crabcache, backup = f"docker exec -i {self.kubelet.ready()[0].uid} /crabcache", self.dir / "backup.crab"
-            run("sh", "-c", f"{crabcache} backup --cluster --to - > '{backup}'")
+            run("sh", "-c", f"{crabcache} backup --to - > '{backup}'")
             self.assertGreater(backup.stat().st_size, KEYS)
             self.check_scheduled_backup()
             budget = "/apis/policy/v1/namespaces/prod/poddisruptionbudgets/crabcache"

@@ -183,7 +183,7 @@ class Standby(Case):
     def fail_back(self) -> None:
         self.check_finding("east", "standby_promoted")
         # A node may not report its new role yet, and `backup` overwrites no file of an earlier attempt.
-        self.documented("backup --cluster --to east-backup", "east", "superseded", first="rm -f east-backup")
+        self.documented("backup --to east-backup", "east", "superseded", first="rm -f east-backup")
         self.hosts.run("crabcache restore --verify-only --from east/east-backup; rm east/east-backup")
         self.documented("standby follow --discard", "east")
         self.documented("standby status", "east")

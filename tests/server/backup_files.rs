@@ -113,8 +113,10 @@ fn password_hashes_are_saved_only_for_a_user_who_may_list_them() {
     client.run(["ACL SETUSER saver on nopass +@observe +backup +function|dump ~*"]);
     let has_hash = || String::from_utf8_lossy(&fs::read(&file).expect("a file")).contains(&hash);
     backup(&address, &file, "--user saver")
-        .expect(0, &["the users were not saved: NOPERM"])
+        .expect(1, &["the users cannot be saved: NOPERM", "add --without users"])
         .expect_no("settings");
+    assert!(files(dir.path()).is_empty());
+    backup(&address, &file, "--user saver --without users").expect(0, &[]);
     assert!(!has_hash());
     backup(&address, &kept, "--user saver --keep 1").expect(1, &["acl|list", "--without"]);
     assert!(files(&kept).is_empty());
@@ -122,6 +124,39 @@ fn password_hashes_are_saved_only_for_a_user_who_may_list_them() {
     client.run(["ACL SETUSER saver +acl|list"]);
     backup(&address, &file, "--user saver --replace").expect(0, &["3 users"]);
     assert!(has_hash() && mode(&file) == 0o600 && mode(&kept) == 0o700);
+}
+
+#[test]
+fn missing_sections_give_exit_code_1_unless_they_are_named() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (file, (_node, address, mut client)) = (dir.path().join("file"), start_node(&[]));
+    client.run(["SET a b", "ACL SETUSER keys on nopass +@observe +backup ~*"]);
+    backup(&address, "-".as_ref(), "--user keys")
+        .expect(1, &["function|dump", "acl|list", "add --without functions,users"])
+        .expect_no("CRABBAK");
+    backup(&address, &file, "--user keys --without functions,users").expect(0, &["1 items"]);
+
+    let restore = |options: &str| run(&format!("restore --from {} {options}", file.display()));
+    restore("--verify-only").expect(1, &["is intact", "add --without functions,users"]);
+    restore("--verify-only --without users").expect(1, &["made without functions."]);
+    restore("--verify-only --without functions,users").expect(0, &["is intact"]);
+    let into = |name: &str| format!("--data-dir {}", dir.path().join(name).display());
+    restore(&into("first")).expect(1, &["add --without functions", "a node can start"]);
+    restore(&format!("{} --without functions", into("second"))).expect(0, &["1 items"]);
+}
+
+#[test]
+fn indexes_of_redis_are_left_out_of_a_directory_only_on_request() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("appendonly.aof");
+    let commands = [&["SET", "a", "b"][..], &["FT.CREATE", "books", "SCHEMA", "title", "TEXT"]];
+    fs::write(&file, commands.map(testkit::resp).concat()).expect("space");
+    let restore = |name: &str, options: &str| {
+        let to = dir.path().join(name);
+        run(&format!("restore --rdb {} --data-dir {} {options}", file.display(), to.display()))
+    };
+    restore("first", "").expect(1, &["'books'", "add --without indexes"]);
+    restore("second", "--without indexes").expect(0, &["1 items"]);
 }
 
 #[test]
@@ -209,18 +244,20 @@ fn backup_of_a_node_depends_on_what_its_status_shows() {
     nodes.until_well();
     let (file, address) = (dir.path().join("file"), format!("127.0.0.1:{}", nodes.port(1)));
     // The last reply is repeated.
-    let with_replies = |mut replies: Vec<String>| {
+    let with_options = |mut replies: Vec<String>, options: &str| {
         let from = proxy(&address, move |line| match line {
             "CRABCACHE STATUS" if replies.len() > 1 => Action::Reply(replies.remove(0)),
             "CRABCACHE STATUS" => Action::Reply(replies[0].clone()),
             _ => Action::Forward,
         });
-        backup(&from, &file, "--replace")
+        backup(&from, &file, &format!("--node --replace {options}"))
     };
+    let with_replies = |replies| with_options(replies, "");
     let with_errors =
         |texts: &[&str]| with_replies(texts.iter().map(|text| format!("-{text}\r\n")).collect());
     with_errors(&["ERR no cluster", "LOADING"]).expect(0, &[]).expect_no("not checked");
-    with_errors(&["NOPERM"]).expect(0, &["not checked", "+crabcache|status"]);
+    with_errors(&["NOPERM"]).expect(1, &["not checked", "+crabcache|status", "--allow-partial"]);
+    with_options(vec!["-NOPERM\r\n".into()], "--allow-partial").expect(0, &["not checked"]);
     with_errors(&["LOADING"]).expect(1, &["LOADING"]);
 
     let standby = |copying: u16, copies: u16| {
@@ -249,7 +286,7 @@ fn time_of_the_last_complete_backup_survives_a_restart() {
     };
     let (node, file) = (start(), dir.path().join("file"));
     node.connect().run(&["ACL", "SETUSER", "keys", "on", "nopass", "+backup", "~*"]);
-    backup(&node.address().to_string(), &file, "--user keys").expect(0, &["not saved"]);
+    backup(&node.address().to_string(), &file, "--user keys").expect(1, &["crabcache|status"]);
     assert_eq!(metric("age"), None);
     backup(&node.address().to_string(), &file, "--replace").expect(0, &[]);
     let time = metric("last_timestamp").expect("a time");
@@ -366,6 +403,12 @@ fn outage_is_waited_for_and_not_blamed_on_permissions() {
         "CRABCACHE SETTINGS" => Action::Reply("-CLUSTERDOWN no majority\r\n".into()),
         _ => Action::Forward,
     });
-    backup(&address, &file, "").expect(0, &["settings were not saved"]).expect_no("Allow");
-    backup(&address, &file, "--cluster --replace").expect(0, &["cluster settings"]);
+    backup(&address, &file, "--node").expect(1, &["--without settings"]).expect_no("Allow");
+    backup(&address, &file, "--node --without settings").expect(0, &[]);
+    for option in ["", "--cluster"] {
+        backup(&address, &file, &format!("--replace {option}")).expect(0, &["cluster settings"]);
+    }
+    for option in ["--cluster", "--keep 1"] {
+        backup(&address, &file, &format!("--node {option}")).expect(2, &["cannot be used with"]);
+    }
 }

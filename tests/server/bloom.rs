@@ -95,8 +95,10 @@ fn filters_are_migrated_exported_and_imported() {
     let export = format!("export --replace --rdb {} -a {source}", file.display());
     for flavor in ["any", "valkey"] {
         run(&format!("{export} --for {flavor}")).expect(1, &["2 (MBbloom--)", "--for redis"]);
+        run(&format!("{export} --for {flavor} --modules bloom")).expect(2, &["needs --for redis"]);
     }
-    run(&format!("{export} --for redis")).expect(0, &["2 keys", "needs RedisBloom"]);
+    run(&format!("{export} --for redis --modules json")).expect(1, &["add --modules bloom"]);
+    run(&format!("{export} --for redis --modules json,bloom")).expect(0, &["2 keys"]);
     copy.run(["FLUSHALL"]);
     run(&format!("import {} -a {target}", file.display())).expect(0, &["2 keys"]);
     assert!(payloads(&mut copy) == expected);

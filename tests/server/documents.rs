@@ -77,8 +77,8 @@ fn documents_are_migrated_exported_and_imported() {
     migrate(&source, &target, &[]).expect(0, &["3 keys"]);
     assert!(texts(&mut copy) == expected);
     let export = format!("export --replace --rdb {} -a {source}", file.display());
-    run(&export).expect(1, &["3 (ReJSON-RL)", "--for redis"]);
-    run(&format!("{export} --for redis")).expect(0, &["3 keys", "needs the JSON module"]);
+    run(&format!("{export} --for redis")).expect(1, &["3 (ReJSON-RL)", "add --modules json"]);
+    run(&format!("{export} --modules json")).expect(0, &["3 keys"]);
     copy.run(["FLUSHALL"]);
     run(&format!("import {} -a {target}", file.display())).expect(0, &["3 keys"]);
     assert!(texts(&mut copy) == expected);

@@ -31,7 +31,8 @@ fn redis_and_valkey_load_equal_data() {
     source.run(["XGROUP CREATE stream g 0", "XREADGROUP GROUP g c COUNT 2 STREAMS stream >"]);
     source.run(["XGROUP CREATE empty g $ MKSTREAM", "SADD 7 1 -70000 007", "ZADD far inf a"]);
     let export = |options: &str| {
-        run(&format!("export --replace --rdb {} -a {address} {options}", file.display()))
+        let to = file.display();
+        run(&format!("export --replace --rdb {to} -a {address} --map 16=16 {options}"))
     };
     let compare = |program: &str| {
         let (server, mut target) =
@@ -62,11 +63,164 @@ fn redis_and_valkey_load_equal_data() {
         compare(program);
     }
 
-    export("--map 16=0").expect(2, &["would both become"]);
     export("--db 9").expect(2, &["has no keys"]);
-    let pipeline = "crabcache export --from - --db 16 --map 16=0 --rdb - > dump.rdb";
+    let pipeline = "crabcache export --from - --db 16 --rdb - > dump.rdb";
     shell(dir.path(), &format!("crabcache backup -a {address} --to - | {pipeline}"));
     assert_eq!(load(&redis, &file, "").1.get::<u8>("DBSIZE"), 80);
+}
+
+const ALL: &str = "any redis redis-8.6 redis-8.8 valkey valkey-9.1";
+
+/// Commands that write one kind of data, and the values of `--for` that keep all of it. `<N>`
+/// stands for a string of this length.
+const KINDS: [(&str, &str); 10] = [
+    ("XADD s * <16377> <16379>|RPUSH list <16378>|HSET hash a <16378>", ALL),
+    ("XADD s * a <16378>|XADD name * <16378> a|XADD t * a <2097146>", "redis-8.8 valkey-9.1"),
+    (
+        "SET text a|SET number -70000|SET late a PXAT 4000000000000|SETBIT bits 70000 1|\
+         RPUSH list a 1|SADD set a 1|SADD numbers 1 2|ZADD zset -inf a -0 b 1e308 c|HSET hash a 1|\
+         PFADD sketch a b|GEOADD places 13.4 52.5 berlin",
+        ALL,
+    ),
+    (
+        "XADD s 1-1 a 1 a 2|XADD s 2-1 b 2|XADD s 18446744073709551615-18446744073709551615 c 3|\
+         XGROUP CREATE s g 0|XREADGROUP GROUP g c STREAMS s >|XDEL s 1-1|\
+         XGROUP CREATECONSUMER s g idle|XGROUP CREATE empty g $ MKSTREAM|\
+         XADD trimmed MAXLEN 0 5-5 a 1",
+        ALL,
+    ),
+    (
+        "HSET h a 1 b 2 c 3|HPEXPIREAT h 4000000000000 FIELDS 1 a|\
+         HPEXPIREAT h 70368744177663 FIELDS 1 b",
+        "redis redis-8.6 redis-8.8 valkey valkey-9.1",
+    ),
+    ("XADD s IDMP p 1 * a 1|XADD s IDMPAUTO q * a 2|XGROUP CREATE s g 0", "redis-8.6 redis-8.8"),
+    ("SET a b|JSON.SET document $ {\"a\":[1]}", ""),
+    ("SET a b|BF.ADD filter a", ""),
+    ("SET a b|FT.CREATE books SCHEMA title TEXT", ""),
+    ("SELECT 16|RPUSH jobs a|SELECT 15|SET a b", ALL),
+];
+
+#[test]
+fn named_server_starts_from_every_kind_of_data() {
+    let (Some(redis), Some(valkey)) = (Redis::reference(), Redis::valkey()) else { return };
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("dump.rdb");
+    for (commands, lossless) in KINDS {
+        let (_node, address, mut source) = start_node(&[]);
+        source.get_with::<()>("FUNCTION LOAD", &[dataset::LIBRARY.as_bytes()]);
+        let expand =
+            |text: String, length| text.replace(&format!("<{length}>"), &"x".repeat(length));
+        let lengths = [16_377, 16_378, 16_379, 2_097_146].into_iter();
+        source.run(lengths.fold(commands.to_owned(), expand).split('|'));
+        // Database 16 becomes the target's database 0.
+        source.run([if commands.contains("SELECT 16") { "SELECT 16" } else { "SELECT 0" }]);
+        for (flavor, programs) in [
+            ("any", &[&redis, &valkey][..]),
+            ("redis", &[&redis]),
+            ("redis-8.6", &[&redis]),
+            ("redis-8.8", &[&redis]),
+            ("valkey", &[&valkey]),
+            ("valkey-9.1", &[&valkey]),
+        ] {
+            let is_lossless = lossless.split(' ').any(|it| it == flavor);
+            let to = file.display();
+            let export = run(&format!("export --replace --rdb {to} -a {address} --for {flavor}"));
+            assert_eq!(export.is_success(), is_lossless, "{commands}, {flavor}: {}", export.output);
+            // A file that lacks something must be usable too.
+            for program in programs {
+                let (_server, mut target) = load(program, &file, "--sanitize-dump-payload yes");
+                assert_eq!(target.get::<u8>("FCALL dataset_answer 0"), 42);
+                if is_lossless {
+                    source.assert_same(&mut target);
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn strings_whose_form_has_changed_are_read_from_all_releases() {
+    let (_node, _, mut target) = start_node(&[]);
+    let text = "x".repeat(16_378);
+    for program in Redis::all_programs() {
+        let server = Redis::start_program(&program, "");
+        let mut source = server.connect();
+        source.run([format!("RPUSH list a {text} b"), format!("XADD stream 1-1 a {text}")]);
+        for key in ["list", "stream"] {
+            let payload: Vec<u8> = source.get(&format!("DUMP {key}"));
+            target.get_with::<()>(&format!("RESTORE {key} 0"), &[&payload, b"REPLACE"]);
+        }
+        for line in ["LRANGE list 0 -1", "XRANGE stream - +"] {
+            assert!(target.get::<redis::Value>(line) == source.get(line), "{program}: {line}");
+        }
+    }
+}
+
+#[test]
+fn database_16_becomes_0_or_needs_a_number() {
+    let (Some(redis), Some(valkey)) = (Redis::reference(), Redis::valkey()) else { return };
+    let dir = tempfile::tempdir().expect("a directory");
+    let (file, (_node, address, mut source)) = (dir.path().join("dump.rdb"), start_node(&[]));
+    let export = |options: &str| {
+        run(&format!("export --replace --rdb {} -a {address} {options}", file.display()))
+    };
+    let fill = |source: &mut Connection, databases: std::ops::Range<u8>| {
+        source.run(databases.flat_map(|n| [format!("SELECT {n}"), format!("SET origin {n}")]));
+    };
+    let assert_origins = |options: &str, expected: &[(u8, u8)]| {
+        for program in [&redis, &valkey] {
+            let (_server, mut target) = load(program, &file, options);
+            for (database, origin) in expected {
+                target.run([format!("SELECT {database}")]);
+                assert_eq!(target.get::<u8>("GET origin"), *origin);
+            }
+        }
+    };
+    fill(&mut source, 3..17);
+    export("").expect(0, &["14 keys", "16 as 0"]);
+    assert_origins("", &[(0, 16), (3, 3), (15, 15)]);
+    export("--map 3=0").expect(2, &["database 3 already", "--map 16=1,"]);
+
+    fill(&mut source, 0..2);
+    let earlier = fs::read(&file).expect("a file");
+    export("").expect(2, &["have no database 16", "--map 16=2,"]);
+    export("--map 16=0").expect(2, &["would both become"]);
+    assert!(fs::read(&file).expect("a file") == earlier);
+    export("--map 16=2").expect(0, &["16 keys"]);
+    assert_origins("", &[(0, 0), (1, 1), (2, 16)]);
+    export("--map 0=2").expect(0, &["16 as 0"]);
+    assert_origins("", &[(0, 16), (2, 0)]);
+
+    fill(&mut source, 2..3);
+    export("").expect(2, &["--db", "--map 16=16"]);
+    export("--map 16=16").expect(0, &["17 keys", "--databases 17"]);
+    assert_origins("--databases 17", &Vec::from_iter((0..17).map(|n| (n, n))));
+}
+
+#[test]
+fn functions_and_indexes_are_left_out_only_on_request() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [file, backup] = ["dump.rdb", "backup"].map(|it| dir.path().join(it).display().to_string());
+    let (node, address, mut source) = start_node(&[]);
+    dataset::write(&mut node.connect(), &[0], 8);
+    source.run(["FT.CREATE books SCHEMA title TEXT"]);
+    source.run(["ACL SETUSER keys on nopass +@observe +backup ~*"]);
+    let export = |options: &str| run(&format!("export --replace --rdb {file} {options}"));
+    export(&format!("-a {address} --user keys"))
+        .expect(1, &["function|dump", "add --without functions"]);
+    assert_eq!(fs::read_dir(&dir).expect("a directory").count(), 0);
+    export(&format!("-a {address} --user keys --without functions"))
+        .expect(1, &["'books'", "add --without indexes"]);
+    export(&format!("-a {address} --user keys --without functions,indexes")).expect(0, &["8 keys"]);
+
+    let from = format!("--from {backup} --without indexes");
+    run(&format!("backup -a {address} --to {backup}")).expect(0, &[]);
+    export(&from).expect(0, &["function libraries: 1"]);
+    export(&format!("{from},functions")).expect(0, &[]).expect_no("libraries");
+    run(&format!("backup -a {address} --to {backup} --replace --without functions")).expect(0, &[]);
+    export(&from).expect(1, &["made without functions", "add --without functions"]);
+    export(&format!("{from},functions")).expect(0, &["8 keys"]);
 }
 
 #[test]
@@ -84,8 +238,8 @@ fn losses_are_named() {
     ]);
     let export =
         format!("export --replace --rdb {}/out -a {address} --user keys", dir.path().display());
-    let losses = ["2 keys", "(memcached flags), such as 'flagged'", "'stale'", "function|dump"];
-    run(&export).expect(1, &losses);
+    let losses = ["2 keys", "(memcached flags), such as 'flagged'", "'stale'"];
+    run(&format!("{export} --without functions")).expect(1, &losses);
     run(&format!("{export} --match p*")).expect(0, &["1 keys"]);
     run(&format!("{export} --match p")).expect(0, &["--match 'p' selects no keys"]);
     for command in ["SYNC", "psync ? -1", "REPLCONF rdb-only 1"] {
@@ -166,6 +320,47 @@ fn exactly_the_libraries_that_redis_cannot_compile_are_left_out() {
         .expect(1, &["not exported: function library 'l0': line 3", "libraries: 14"]);
     assert_eq!(redis.connect().info("number_of_libraries"), 14);
     assert_eq!(load(&program, &file, "").1.info("number_of_libraries"), 14);
+}
+
+#[test]
+fn libraries_beyond_the_limits_of_lua_5_1_are_left_out() {
+    let (Some(redis), Some(valkey)) = (Redis::reference(), Redis::valkey()) else { return };
+    let dir = tempfile::tempdir().expect("a directory");
+    let (file, (_node, address, mut source)) = (dir.path().join("dump.rdb"), start_node(&[]));
+    let locals = |count: usize| "local v = 1 ".repeat(count);
+    let accepted = [
+        locals(199),
+        locals(195) + "for i = 1, 2 do end",
+        locals(150) + &format!("return {{{}}}", "1, ".repeat(500)),
+        format!("return {}a", "a .. ".repeat(196)),
+        format!("return {}a", "a + ".repeat(220)),
+        format!("return a({}1)", "1, ".repeat(240)),
+        format!("if a then {} end", "elseif a then a(1) ".repeat(300)),
+    ];
+    let refused = [
+        locals(200),
+        locals(196) + "for i = 1, 2 do end",
+        locals(199) + &format!("return {{{}}}", "1, ".repeat(50)),
+        format!("return {}a", "a .. ".repeat(197)),
+        format!("return {}a", "not ".repeat(197)),
+        format!("return a({}1)", "1, ".repeat(250)),
+        format!("{}a = 1", "a, ".repeat(200)),
+        "return 'a\0b'".to_owned(),
+    ];
+    for (n, body) in accepted.iter().chain(&refused).enumerate() {
+        let code =
+            format!("#!lua name=l{n}\nredis.register_function('f{n}', function(a) {body} end)");
+        source.get_with::<()>("FUNCTION LOAD", &[code.as_bytes()]);
+    }
+    let header = b"#!lua\x0cname=header\nredis.register_function('g', function() end)";
+    source.get_with::<()>("FUNCTION LOAD", &[header]);
+    run(&format!("export --rdb {} -a {address}", file.display()))
+        .expect(1, &["200 local variables", "too deeply", "too many values", "zero byte"]);
+    for program in [&redis, &valkey] {
+        let (_server, mut target) = load(program, &file, "");
+        assert_eq!(target.info("number_of_libraries"), accepted.len() as u64);
+        target.run((0..accepted.len()).map(|n| format!("FUNCTION DELETE l{n}")));
+    }
 }
 
 #[cfg(feature = "scripts")]

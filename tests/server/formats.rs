@@ -39,8 +39,9 @@ fn each(version: u32, check: impl Fn(&mut Client)) {
     let restored = folder.path().join("restored");
     let (backup, to) = (format!("{from}/backup.crab"), restored.display().to_string());
     let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
-    let done = command.args(["restore", "--from", &backup, "--data-dir", &to]).output();
-    let done = done.expect("the program runs");
+    // Before format 6, a backup had only keys.
+    command.args(["restore", "--from", &backup, "--data-dir", &to, "--without=functions"]);
+    let done = command.output().expect("the program runs");
     assert!(done.status.success(), "{done:?}");
     check(&mut opened(&restored).connect());
 }

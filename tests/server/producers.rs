@@ -62,7 +62,8 @@ fn producers_survive_in_files_of_the_current_versions() {
         .expect(0, &[]);
     assert_eq!(version_in(directory.path(), "crab"), Some(12));
     drop(node);
-    run(&format!("restore --from {backup} --data-dir {}", restored.display())).expect(0, &[]);
+    run(&format!("restore --from {backup} --without functions --data-dir {}", restored.display()))
+        .expect(0, &[]);
     assert_eq!(version_in(&restored.join("snapshots"), "snap"), Some(11));
     for directory in [data, restored] {
         let (_node, _, mut server) = open(&directory);

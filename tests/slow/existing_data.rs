@@ -345,7 +345,9 @@ fn foreign_data_is_refused_and_own_data_is_not() {
 
     fs::remove_dir_all(&second).expect("a directory");
     let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/format-5/backup.crab");
-    restore("--from", Path::new(backup), &second);
+    let directory = second.to_string_lossy();
+    Run::of(&["restore", "--from", backup, "--without=functions", "--data-dir", &directory])
+        .expect(0, &[]);
     assert_refused(&mut nodes, &[2], &["wal.policy=none".into()], "would overwrite");
     fs::write(second.join("HISTORY"), "cluster 0123456789abcdef\n").expect("space");
     assert_refused(&mut nodes, &[2], &[], "history 0123456789abcdef");

@@ -22,7 +22,7 @@ spec:
     - from:
         - podSelector:
             matchLabels: {{- include "crabcache.selector" . | nindent 14 }}
-      # Port 7001 is for commands run in a pod, such as `backup --cluster`.
+      # Port 7001 is for commands run in a pod, such as `backup`.
       ports: [{port: 7101, protocol: UDP}, {port: 7301, protocol: UDP}, {port: 7001}]
     {{- if (.Values.backup).enabled }}
     - from:

@@ -111,7 +111,7 @@ fn a_drill_an_outage_and_failback_work_as_documented() {
     pair.regions[EAST].until_finding("standby_promoted");
     (1..=3).for_each(|node| pair.regions[EAST].nodes.stop(node));
     (1..=3).for_each(|node| pair.start_node(EAST, node, &[]));
-    pair.until("crabcache backup --cluster --to east-backup -a east:7001", "");
+    pair.until("crabcache backup --to east-backup -a east:7001", "");
     assert_read_only(&pair.regions[EAST]);
     assert_equal(&lost, &pair.regions[EAST].contents());
     pair.refuses("crabcache standby switchover -a east:7001", "has to follow it first");

@@ -36,7 +36,7 @@ fn a_standby_is_a_complete_source_only_while_it_has_all_data() {
     let (kept, file, rdb) = (path("kept"), path("file"), path("rdb"));
     let keep = ["backup", "--keep=1", "--to", &kept, "-a", &from];
     let others = [
-        ["backup", "--cluster", "--to", &file, "-a", &from, "--replace"],
+        ["backup", "--node", "--to", &file, "-a", &from, "--replace"],
         ["backup", "--rate=0", "--to", &file, "-a", &from, "--replace"],
         ["export", "--rate=0", "--rdb", &rdb, "-a", &from, "--replace"],
         ["migrate", "--rate=0", "--from", &from, "-a", &to, "--replace"],
@@ -56,7 +56,7 @@ fn a_standby_is_a_complete_source_only_while_it_has_all_data() {
         assert!(files() == before && target.get::<u64>("DBSIZE") == 0);
         for words in &others {
             Run::of(&[&words[..], &["--allow-partial"]].concat()).expect(0, &[reason]);
-            Run::of(&["restore", "--verify-only", "--from", &file]).expect(0, &["is intact"]);
+            Run::of(&["restore", "--verify-only", "--from", &file]).expect(1, &["is intact"]);
         }
         assert_incomplete(&file, &to);
     };
@@ -140,6 +140,6 @@ fn only_a_plain_backup_accepts_a_superseded_cluster() {
         Run::of(&[&words[..], &["-a", &from]].concat()).expect(code, &["superseded cluster"]);
     }
     Run::of(&["restore", "--verify-only", "--from", &file]).expect(0, &["is complete"]);
-    pair.until("crabcache backup --cluster --to east-backup -a east:7001", "superseded cluster");
+    pair.until("crabcache backup --to east-backup -a east:7001", "superseded cluster");
     migrate(&from, &to, &[]).expect(1, &["superseded cluster", "--allow-partial"]);
 }

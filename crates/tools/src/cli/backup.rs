@@ -19,7 +19,7 @@ use crabcache_common::clock;
 use crabcache_protocol::command::error_codes::ErrorClass;
 use crabcache_wal::wal::backup::{Appendix, BackupError, BackupFacts};
 use download::{Download, Source};
-use sections::{Section, Unsaved};
+use sections::Section;
 use std::fmt;
 use std::io::{self, Write};
 use std::num::NonZeroUsize;
@@ -37,13 +37,16 @@ pub(super) struct BackupOptions {
     to: PathBuf,
     #[command(flatten)]
     server: ServerOptions,
-    /// Back up the whole cluster, with each key once, instead of what this node stores.
+    /// Back up the whole cluster, with each key once. This is the default.
     #[arg(long)]
     cluster: bool,
-    /// Add a backup to the directory --to, then delete all but the newest N. Implies --cluster.
+    /// Back up only what this node stores, which also works without the other nodes.
+    #[arg(long, conflicts_with_all = ["cluster", "keep"])]
+    node: bool,
+    /// Add a backup to the directory --to, then delete all but the newest N.
     #[arg(long, value_name = "N", conflicts_with = "replace")]
     keep: Option<NonZeroUsize>,
-    /// What to leave out, separated by commas.
+    /// What to leave out, separated by commas. The backup fails if anything else cannot be saved.
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     without: Vec<Section>,
     /// Back up a standby although it may lack data of the active cluster.
@@ -116,7 +119,7 @@ fn is_single_node(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(text) if text.contains("cluster.enabled is false"))
 }
 
-/// Makes a backup; the exit code is 0 if the file is complete.
+/// Makes a backup. The exit code is 0 if the file has everything that the options do not leave out.
 pub(super) fn backup(options: &BackupOptions) -> ExitCode {
     let reason = match options.keep {
         Some(_) if is_standard(&options.to) => "--keep needs a directory, not standard output",
@@ -146,14 +149,13 @@ fn make(options: &BackupOptions) -> Result<(), BackupFailure> {
         Some(_) => retention::begin(to)?,
         None => Output::create(to, options.replace)?,
     };
-    let is_whole = options.cluster || keep.is_some();
+    let is_whole = options.cluster || !options.node;
     let target = if is_whole { options.server.target() } else { options.server.exact_target() };
     let mut source = match is_whole {
         true => Source::everything(&target)?,
         false => Source::node(&target)?,
     };
-    let (appendix, unsaved) = source.sections(&options.without)?;
-    check_complete(options, &unsaved)?;
+    let appendix = source.sections(&options.without)?;
     let download = Download::new(&mut output.file, &output.name, appendix, *rate, *quiet);
     let policy = match keep {
         Some(_) => Policy::ProtectBackups,
@@ -161,27 +163,19 @@ fn make(options: &BackupOptions) -> Result<(), BackupFailure> {
         None => Policy::RejectUnlessSuperseded,
     };
     let (facts, standby_warning) = source.copy(download, policy)?;
-    if keep.is_some() {
+    if is_whole {
         check_source(Evidence::of_backup(&facts), policy).map_err(BackupFailure::Incomplete)?;
+    }
+    if keep.is_some() {
         output.name = to.join(retention::file_name(&facts.header));
     }
     report(&format!("backed up to {}: {}", output.finish()?.display(), describe(&facts)));
-    unsaved.iter().for_each(|section| eprintln!("crabcache: {}", section.with_advice()));
     let warnings = [standby_warning, other_nodes_advice(&target, &facts.absent)];
     warnings.iter().flatten().for_each(|warning| eprintln!("crabcache: {warning}"));
-    if unsaved.is_empty() && warnings.iter().all(Option::is_none) {
+    if warnings.iter().all(Option::is_none) {
         source.record_success();
     }
     Ok(keep.map_or(Ok(()), |keep| retention::prune(to, &facts, keep, &report))?)
-}
-
-/// Nobody reads the warnings of a scheduled backup, which would replace complete ones.
-fn check_complete(options: &BackupOptions, unsaved: &[Unsaved]) -> Result<(), BackupFailure> {
-    if options.keep.is_none() || unsaved.is_empty() {
-        return Ok(());
-    }
-    let messages: Vec<_> = unsaved.iter().map(Unsaved::with_advice).collect();
-    Err(BackupFailure::Incomplete(messages.join("; ")))
 }
 
 /// Advises to back up the other nodes too, if they store data that this one does not.
@@ -205,7 +199,7 @@ fn other_nodes_advice(target: &Target, absent: &GroupSet) -> Option<String> {
         shortfalls.push(format!("without {}", name_databases(&pinned)));
     }
     let node = status.and_then(|it| it.asked).map_or("one node".into(), |id| format!("node {id}"));
-    let advice = "back up the other nodes too, or use --cluster";
+    let advice = "back up the other nodes too, or leave out --node";
     let warning = format!("this is the data of {node}, {}; {advice}", shortfalls.join(", "));
     (!shortfalls.is_empty()).then_some(warning)
 }

@@ -13,6 +13,8 @@ use crabcache_wal::wal::backup::{BackupFacts, Contents};
 
 const FROM_STANDBY: &str =
     "this backup was made from a standby that may have had only part of the data";
+const DENIED_STATUS: &str =
+    "not checked: whether the source is a standby; the user needs +crabcache|status";
 const LOST_PRODUCERS: &str = "some streams were copied without their IDMP IDs or settings, so a \
     producer's retry can add a duplicate";
 
@@ -23,6 +25,8 @@ pub(super) enum Evidence<'a> {
     File { absent: &'a GroupSet, has_incomplete_source: bool, database: Option<u64> },
     /// What a CrabCache cluster reports about its pair, if it is part of one.
     Pair(Option<&'a StandbyFacts>),
+    /// The user may not ask a CrabCache node whether its cluster is part of a pair.
+    DeniedStatus,
     /// A Redis or Valkey at this address is a replica, with this `master_link_status`.
     Replica { address: &'a str, link: Option<&'a str> },
     /// The port serves this database as 0, and the real database 0 may have keys.
@@ -107,6 +111,7 @@ pub(super) fn check_source(
             gaps.reduce(|first, second| format!("{first}, and {second}"))
         }
         Evidence::Pair(facts) => facts.and_then(standby_gap),
+        Evidence::DeniedStatus => Some(DENIED_STATUS.to_owned()),
         Evidence::Replica { link: Some("up"), .. }
         | Evidence::Writes(0)
         | Evidence::Uncompared(0) => None,
@@ -149,7 +154,7 @@ pub(super) fn check_source(
         }
         (Some(gap), Policy::ProtectBackups) => Err(format!(
             "{gap}. No backup was added or deleted. To save what there is, name a file and \
-             replace --keep with --cluster --allow-partial"
+             replace --keep with --allow-partial"
         )),
         (gap, _) => Ok(gap),
     }
@@ -241,6 +246,9 @@ pub(super) fn check_library(
         if *target == Product::CrabCache {
             load(code, *target)?;
             continue;
+        }
+        if *target == Product::Valkey && code.contains(&0) {
+            return Err("Valkey reads a library only up to its first zero byte; write \\0".into());
         }
         lua_syntax::check(code).map_err(|reason| format!("{reason}; rewrite it in Lua 5.1"))?;
         let Err(reason) = load(code, *target) else { continue };

@@ -1,6 +1,7 @@
 //! `crabcache restore`: creates a data directory from a backup, or from the files of Redis or
 //! Valkey. `wal::backup` knows the file formats.
 
+use super::backup::sections::{self, Section};
 use super::backup::{Progress, describe};
 use super::completeness::{self, Evidence, Policy};
 use super::files::{Output, is_standard, with_input};
@@ -41,13 +42,17 @@ pub(super) struct RestoreOptions {
     /// Exit with 0 although the backup is of one node of a cluster, or of an incomplete standby.
     #[arg(long, conflicts_with = "rdb")]
     allow_partial: bool,
+    /// Accept a backup that was made without these, or leave them out of --rdb. Separated by
+    /// commas.
+    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
+    without: Vec<Section>,
     /// Data directory to create. It must be empty or not exist.
     #[arg(long, value_name = "DIR", required_unless_present = "verify_only")]
     data_dir: Option<PathBuf>,
     /// Also write the backup's users to this new file outside --data-dir, for server.acl_file.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["rdb", "verify_only"])]
     acl_file: Option<PathBuf>,
-    /// Verify the backup file without restoring it.
+    /// Verify that the backup file is intact and complete, without restoring it.
     #[arg(long, conflicts_with = "data_dir")]
     verify_only: bool,
     /// Print errors only.
@@ -55,7 +60,7 @@ pub(super) struct RestoreOptions {
     quiet: bool,
 }
 
-/// Restores or verifies. The exit code is 0 if nothing in the file is left behind.
+/// Restores or verifies. The exit code is 0 if the file is complete and nothing is left behind.
 pub(super) fn run(options: &RestoreOptions, check_library: SharedCheck<'_>) -> ExitCode {
     exit_code(match (&options.from, &options.rdb, &options.data_dir) {
         (Some(from), ..) => with_input(from, |path| from_backup(options, from, path)),
@@ -77,14 +82,29 @@ fn from_backup(options: &RestoreOptions, name: &Path, from: &Path) -> Result<boo
         Some(directory) => backup::restore(from, directory, &mut seen)?,
         None => backup::verify(from, &mut seen)?,
     };
-    let gap =
-        completeness::check_source(Evidence::of_backup(&facts), Policy::Accept).ok().flatten();
+    let mut report = Report::with_verb("restored");
+    let evidence = Evidence::of_backup(&facts);
+    report.check_source(evidence, options.allow_partial);
+    let needed: &[Section] = match options.data_dir {
+        Some(_) => &[Section::Functions],
+        None => &[Section::Functions, Section::Users],
+    };
+    if let Some(line) = sections::missing(&facts.appendix, needed, &options.without) {
+        report.problem(line);
+    }
+    let is_whole = completeness::check_source(evidence, Policy::Reject).is_ok()
+        && sections::missing(&facts.appendix, needed, &[]).is_none();
     let outcome = match &options.data_dir {
         Some(directory) => format!("restored to {}", directory.display()),
-        None if gap.is_none() => format!("{} is complete", name.display()),
+        None if is_whole => format!("{} is complete", name.display()),
         None => format!("{} is intact", name.display()),
     };
-    let mut report = Report::with_verb("restored");
+    if let Some(directory) = options.data_dir.as_ref().filter(|_| !report.is_complete()) {
+        report.problem(format!(
+            "all that the backup has is restored, and a node can start from {}",
+            directory.display()
+        ));
+    }
     let import = format!("crabcache import {} --no-keys", name.display());
     if let Some(users) = users {
         report.note(format!("set server.acl_file to {}", users.finish()?.display()));
@@ -93,18 +113,6 @@ fn from_backup(options: &RestoreOptions, name: &Path, from: &Path) -> Result<boo
     }
     if options.data_dir.is_some() && facts.appendix.settings.is_some() {
         report.note(format!("`{import} --settings` restores the cluster settings"));
-    }
-    if let Some(gap) = gap {
-        match &options.data_dir {
-            // --verify-only asks whether the file is intact, which one node's backup can be.
-            None => eprintln!("crabcache: {gap}"),
-            Some(_) if options.allow_partial => report.note(gap),
-            Some(directory) => report.problem(format!(
-                "{gap}. That part is restored, and a node can start from {}. For exit code 0, add \
-                 --allow-partial the next time you restore such a backup to an empty directory",
-                directory.display()
-            )),
-        }
     }
     Ok(report.conclude(&format!("{outcome}: {}", describe(&facts)), options.quiet))
 }
@@ -134,7 +142,8 @@ fn from_redis(
     DirectoryWriter::check(path)?;
     let mut progress = Progress::new(options.quiet, "verified");
     let mut seen = |bytes| progress.report(bytes);
-    let file = KeyFile::verify_redis(from, options.allow_truncated, &mut seen)?;
+    let mut file = KeyFile::verify_redis(from, options.allow_truncated, &mut seen)?;
+    sections::leave_out(&mut file.contents, &options.without);
     let (contents, mut report) = (&file.contents, Report::with_verb("restored"));
     let sources = map.sources(contents.live_keys.keys().copied(), Database::SPREAD)?;
     match map.omission(&contents.live_keys) {
@@ -152,6 +161,9 @@ fn from_redis(
         .send(&mut target)?;
 
     let Directory { writer, mut report, .. } = target;
+    if contents.redis_indexes.has_undecoded || !contents.redis_indexes.entries.is_empty() {
+        report.problem("to accept the loss of the search indexes, add --without indexes".into());
+    }
     let numbers = sources.iter().flat_map(|(to, from)| [u64::from(to.number()), *from]);
     let identity: Vec<_> = numbers.chain(contents.checksum).collect();
     let mut refused = |database, name: &[u8], kind: &str, reason: &str| {

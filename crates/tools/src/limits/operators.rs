@@ -91,7 +91,7 @@ pub const MIGRATE_FAILED_KEYS_MAX: usize = 1_000_000;
 
 /// Pause between the attempts of a command with `--retry-for`.
 pub const RETRY_PAUSE_MS: u64 = 1000;
-/// How long `backup --cluster` waits at first for a silent node, before it looks for a new primary.
+/// How long `backup` waits at first for a silent node, before it looks for a new primary.
 pub const BACKUP_SILENCE_MS_MIN: u64 = 3000;
 /// Its pause before it requests a group again.
 pub const BACKUP_PAUSE_MS: u64 = 500;

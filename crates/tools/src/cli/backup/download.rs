@@ -1,6 +1,6 @@
 //! Reads a backup from a node or a whole cluster, and tells the nodes once it is safe.
 
-use super::sections::{self, Section, Unsaved};
+use super::sections::{self, Section};
 use super::whole_cluster::Nodes;
 use super::{BackupFailure, Progress, is_single_node, pace};
 use crate::cli::client::{Client, ClientLimits, Target, call_within_rate};
@@ -43,7 +43,7 @@ impl<'a> Source<'a> {
     pub(in crate::cli) fn sections(
         &mut self,
         without: &[Section],
-    ) -> Result<(Appendix, Vec<Unsaved>), BackupFailure> {
+    ) -> Result<Appendix, BackupFailure> {
         match self {
             Source::Node(client) => sections::read(client, without, false),
             Source::Cluster(nodes) => nodes.ask_a_primary(|it| sections::read(it, without, true)),
@@ -57,7 +57,7 @@ impl<'a> Source<'a> {
         mut download: Download<'_>,
         policy: Policy,
     ) -> Result<(BackupFacts, Option<String>), BackupFailure> {
-        let (before, _) = settled_standby(policy, || self.standby())?;
+        let (before, _) = settled_standby(policy, || self.standby(policy))?;
         let mut warning = check_standby(before.as_ref(), policy)?;
         match self {
             Source::Node(client) => download.read(client, &[], &mut None)?,
@@ -65,7 +65,7 @@ impl<'a> Source<'a> {
         }
         // Before the end marker, so that a piped backup cannot pass for a complete one.
         if let Some(before) = before {
-            let (after, has_waited) = settled_standby(policy, || self.standby())?;
+            let (after, has_waited) = settled_standby(policy, || self.standby(policy))?;
             warning = check_standby(after.as_ref(), policy)?.or(warning);
             // A superseded cluster has all of its own writes, which are what its backup is for.
             let is_incomplete =
@@ -84,15 +84,19 @@ impl<'a> Source<'a> {
     }
 
     /// What the source reports about its pair, if it is known to be part of one.
-    fn standby(&mut self) -> Result<Option<StandbyFacts>, BackupFailure> {
-        const UNCHECKED: &str =
-            "not checked: whether the source is a standby; the user needs +crabcache|status";
+    fn standby(&mut self, policy: Policy) -> Result<Option<StandbyFacts>, BackupFailure> {
         let client = match self {
             Source::Cluster(nodes) => return Ok(nodes.status()?.standby),
             Source::Node(client) => client,
         };
         let reply = call_within_rate(client, &[b"CRABCACHE", b"STATUS"])?;
-        let status = Status::of_reply(reply, || eprintln!("crabcache: {UNCHECKED}"))?;
+        let mut is_denied = false;
+        let status = Status::of_reply(reply, || is_denied = true)?;
+        if is_denied {
+            let verdict = check_source(Evidence::DeniedStatus, policy);
+            let warning = verdict.map_err(BackupFailure::Incomplete)?;
+            warning.iter().for_each(|warning| eprintln!("crabcache: {warning}"));
+        }
         Ok(status.and_then(|status| status.standby))
     }
 

@@ -6,9 +6,8 @@ use crate::cli::client::{Client, ClientError, Reply, call_within_rate, check_rel
 use crate::cli::cluster::document::{self, Settings};
 use clap::ValueEnum;
 use crabcache_wal::limits::BACKUP_APPENDIX_BYTES_MAX;
-use crabcache_wal::wal::backup::Appendix;
+use crabcache_wal::wal::backup::{Appendix, Contents, RedisIndexes};
 use crabcache_wal::wal::indexes;
-use std::fmt;
 
 /// What a backup holds besides keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -60,37 +59,65 @@ impl Section {
     }
 }
 
-/// A section that was requested and is not in the backup.
-pub(in crate::cli) struct Unsaved {
-    section: Section,
-    reason: String,
+/// The option that leaves these sections out, if there are any.
+fn without_option(sections: impl Iterator<Item = Section>) -> Option<String> {
+    let names = Vec::from_iter(sections.map(|section| section.name_and_command().0));
+    (!names.is_empty()).then(|| format!("--without {}", names.join(",")))
 }
 
-impl Unsaved {
-    /// The message, followed by what a user of `backup` can do.
-    pub(super) fn with_advice(&self) -> String {
-        let advice = match self.reason.split(' ').next() {
-            Some("NOPERM") => "Allow that command, or leave",
-            Some("CLUSTERDOWN") => "Try again when the cluster is available, or leave",
-            _ => "Leave",
-        };
-        format!("{self}. {advice} them out with --without {}", self.section.name_and_command().0)
+/// Names the `needed` sections that a backup lacks, unless the user does `without` them. A backup
+/// also has no settings or indexes if its source had none, so those never count as missing.
+pub(in crate::cli) fn missing(
+    appendix: &Appendix,
+    needed: &[Section],
+    without: &[Section],
+) -> Option<String> {
+    let is_absent = |section: &Section| match section {
+        Section::Functions => appendix.functions.is_none(),
+        Section::Users => appendix.users.is_none(),
+        Section::Settings | Section::Indexes => false,
+    };
+    let absent = needed.iter().copied().filter(|it| is_absent(it) && !without.contains(it));
+    let names = Vec::from_iter(absent.clone().map(|it| it.name_and_command().0)).join(" and ");
+    let option = without_option(absent)?;
+    Some(format!("the backup was made without {names}. To accept that, add {option}"))
+}
+
+/// Removes the function libraries and search indexes of a file if the user does `without` them.
+pub(in crate::cli) fn leave_out(contents: &mut Contents, without: &[Section]) {
+    if without.contains(&Section::Functions) {
+        contents.libraries.clear();
+    }
+    if without.contains(&Section::Indexes) {
+        (contents.appendix.indexes, contents.redis_indexes) = (None, RedisIndexes::default());
     }
 }
 
-impl fmt::Display for Unsaved {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the {} were not saved: {}", self.section.name_and_command().0, self.reason)
-    }
+/// Fails if the node has refused any section, with the reasons and what the user can do.
+fn check_refusals(refusals: &[(Section, String)]) -> Result<(), BackupFailure> {
+    let Some(option) = without_option(refusals.iter().map(|(section, _)| *section)) else {
+        return Ok(());
+    };
+    let has = |code| refusals.iter().any(|(_, reason)| reason.starts_with(code));
+    let advice = match (has("NOPERM "), has("CLUSTERDOWN ")) {
+        (true, _) => "Allow that for the user, or add",
+        (false, true) => "Try again when the cluster is available, or add",
+        (false, false) => "To continue anyway, add",
+    };
+    let reasons = refusals.iter().map(|(section, reason)| {
+        format!("the {} cannot be saved: {reason}", section.name_and_command().0)
+    });
+    let reasons = Vec::from_iter(reasons).join("; ");
+    Err(BackupFailure::Incomplete(format!("{reasons}. Nothing was written. {advice} {option}")))
 }
 
-/// Returns the sections, and those that the node refused. If the caller `can_retry`, an outage of
-/// the cluster is an error instead. A node that is too old is always one.
+/// Reads all other sections than those in `without`. Fails if the node refuses one, or is too old.
+/// If the caller `can_retry`, an outage of the cluster is a temporary error.
 pub(super) fn read(
     client: &mut Client,
     without: &[Section],
     can_retry: bool,
-) -> Result<(Appendix, Vec<Unsaved>), BackupFailure> {
+) -> Result<Appendix, BackupFailure> {
     let (mut appendix, mut refusals) = (Appendix::default(), Vec::new());
     for section in Section::value_variants().iter().filter(|it| !without.contains(it)) {
         let (_, command) = section.name_and_command();
@@ -105,7 +132,7 @@ pub(super) fn read(
                 appendix.functions = Some(Vec::new());
             }
             Err(ClientError::Refused(text)) if is_final(&text, can_retry) => {
-                refusals.push(Unsaved { section: *section, reason: text });
+                refusals.push((*section, text));
             }
             reply => section.add_to(&mut appendix, reply?)?,
         }
@@ -114,7 +141,7 @@ pub(super) fn read(
     if let Some(version) = hello.field("crabcache_version") {
         check_release(&version.into_text()?)?;
     }
-    Ok((appendix, refusals))
+    check_refusals(&refusals).map(|()| appendix)
 }
 
 fn has_no_cluster(client: &mut Client) -> bool {
@@ -128,7 +155,7 @@ fn has_no_indexes(client: &mut Client) -> bool {
     info.is_ok_and(|info| info.lines().any(|line| line == "search_number_of_indexes:0"))
 }
 
-/// Whether an error concerns only this command, so that the keys can still be saved.
+/// Whether an error concerns only this command, so that `--without` avoids it.
 fn is_final(reply: &str, can_retry: bool) -> bool {
     ["NOPERM ", "ERR "].iter().any(|code| reply.starts_with(code))
         || !can_retry && reply.starts_with("CLUSTERDOWN ")

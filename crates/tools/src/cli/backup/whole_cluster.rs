@@ -1,4 +1,4 @@
-//! `backup --cluster`: reads each run of consecutive groups from its primary. If that node fails or
+//! Backs up a cluster: reads each run of consecutive groups from its primary. If that node fails or
 //! hands a group over, the backup continues with this group on its new primary.
 
 use super::BackupFailure;
@@ -122,8 +122,7 @@ impl<'a> Nodes<'a> {
 
     fn primary_of(&self, group: Group) -> Result<Node, CallError> {
         if !self.status.lease {
-            let reason = "the cluster has no majority; `backup` without --cluster and --keep \
-                          saves what one node stores";
+            let reason = "the cluster has no majority; `backup --node` saves what one node stores";
             return Err(CallError::TryAgain(reason.into()));
         }
         let unserved = || CallError::TryAgain(format!("{} has no live primary", group_name(group)));
