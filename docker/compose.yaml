@@ -1,12 +1,11 @@
 # Three nodes that are one cache; a fourth with `--profile more`. For `docker compose` and for
 # docker-compose 1.29; .env beside it names the project.
 #   docker compose -f docker/compose.yaml up -d --wait
-#   redis-cli -c -p 17001      from this machine, by the outer listeners
-#   curl localhost:18001/v1/keys/hello      the REST API; crab1:8000 for containers
-#   redis-cli -p 17201         the same for clients that know no cluster
-#   redis-cli -p 17401         a standalone Redis, for job queues; 17501 is its Sentinel port
-#   nc localhost 17701         memcached's protocols
-# Containers of this network use the inner ones: crab1:7001, 7201, 7401, 26379 and 11211.
+#   redis-cli -p 17201          the cache, for any Redis client on this machine
+#   redis-cli -p 17201 -n 1     a job queue, whose URL is redis://127.0.0.1:17201/1
+#   curl localhost:18001/v1/keys/hello      the REST API
+# Those are the outer listeners. Containers of this network use the inner ones, such as crab1:7201
+# and crab1:8000. README.md lists all ports.
 # The outer ones advertise 127.0.0.1: given `localhost`, redis-py reconnects whenever it reloads its
 # slot map and leaves old connections open, for which `cluster remove` then waits.
 

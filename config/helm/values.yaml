@@ -105,7 +105,8 @@ api:
 # Whether to listen on IPv6 as well as on IPv4. Required if the pods' first or only address is IPv6.
 ipv6: false
 
-# The Service for clients. networkPolicy.clients must admit those from outside the cluster.
+# The Service for clients. Applications connect to its port 7201, and a job queue ends its URL with
+# /1. networkPolicy.clients must admit clients from outside the cluster.
 service:
   # ClusterIP, NodePort or LoadBalancer.
   type: ClusterIP
@@ -115,10 +116,10 @@ service:
   ipFamilyPolicy: SingleStack
 # Reads from replicas; see docs/use/replica-reads.md. A change restarts the pods.
 replicaReads:
-  # A Service NAME-local that prefers pods in the client's zone, which read from their own replicas:
-  # port 6390 for cluster clients, and 6391 for clients without cluster support.
+  # A Service NAME-local that prefers pods in the client's zone, which read from their own replicas.
+  # Applications connect to its port 6391, which sends cluster clients on to port 6390.
   local: false
-  # Replica addresses on port 6392, which cluster clients discover through port 7001.
+  # Replica addresses on port 6392, which cluster clients find in the slot map.
   cluster: false
   # Port 6393, on which the pods present the standalone port's database as one primary with replicas.
   standalone: false

@@ -65,7 +65,7 @@ fn settings(dir: &Path) -> Config {
 fn a_node_on_another_machine_starts_where_the_others_trust_the_network() {
     let site = Site::start(&["server.protected=false"]);
     let told = site.desk.well(&site.words("four", &["--host", "10.0.0.4"]));
-    assert!(told.contains("clients on 10.0.0.4:7001") && !told.contains("not yet"), "{told}");
+    assert!(told.contains("connect to 10.0.0.4:7001") && !told.contains("not yet"), "{told}");
     let config = settings(&site.file("four"));
     assert_eq!(check_listeners(&config, true), Ok(()));
     assert_eq!(config.server.bind.to_string(), "10.0.0.4");
@@ -122,7 +122,7 @@ fn addresses_of_version_6_stand_in_brackets_where_a_port_follows() {
     assert_eq!(config.cluster.seeds, ["[::1]:7101", "[::1]:7102", "[::1]:7103"]);
     site.known_as(20, |number| format!("[fd00::{number}]:7101"));
     let told = site.desk.well(&site.words("four", &["--host", "[fd00::4]"]));
-    assert!(told.contains("clients on [fd00::4]:7001"), "{told}");
+    assert!(told.contains("connect to [fd00::4]:7001"), "{told}");
     let config = settings(&site.file("four"));
     assert_eq!(
         (config.cluster.bind.to_string(), config.cluster.host()),

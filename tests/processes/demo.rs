@@ -29,6 +29,9 @@ fn set(demo: &Demo, key: &str, value: &str) -> u16 {
 fn three_processes_are_one_cache() {
     let dir = tempfile::tempdir().expect("a folder");
     let demo = Demo::start(dir.path());
+    let (banner, url) = (demo.output.join("\n"), format!("redis://127.0.0.1:{}", demo.base + 201));
+    assert!(banner.contains(&format!("cache      {url} ")), "{banner}");
+    assert!(banner.contains(&format!("job queue  {url}/1 ")), "{banner}");
     let owner = set(&demo, "hello", "world");
     // Read on another node: on its copy, or by way of the owner.
     demo.well(3);

@@ -61,6 +61,7 @@ fn demo_is_used_and_resized_over_tls() {
     let add = ["add", "--ca", &file("ca"), "--out", &file("five"), "--no-wait"];
     let told = demo.text(&[&add[..], &tls].concat());
     assert!(told.contains(&format!("TLS on port {}", demo.base + 605)), "{told}");
+    assert!(told.contains(&format!("redis://127.0.0.1:{}/1 ", demo.base + 205)), "{told}");
     let load = |node: &str| {
         let path = dir.join(node).join("crabcache.toml");
         Config::load(Some(&path), std::iter::empty(), &[]).expect("valid settings").tls

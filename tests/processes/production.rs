@@ -210,6 +210,7 @@ fn init_writes_private_files_and_prints_no_secret() {
          --set maxmemory=1gb --set wal.policy=sync --set api.port=8080",
     );
     assert!(told.contains("  scp -rp cluster/node-2 10.0.0.2:\n"), "{told}");
+    assert!(told.contains("  rediss://cache1:7201/1 ") && told.contains("(7001)"), "{told}");
     assert!(told.contains("  crabcache server --config node-3/crabcache.toml "), "{told}");
     let password = fs::read_to_string(site.path("cluster/admin.password")).expect("a password");
     let keys = ["ca.key", "tls-ca.key"].map(|name| site.path("cluster/ca").join(name));
@@ -387,10 +388,10 @@ fn commands_fall_back_only_from_a_listed_node_of_the_environment() {
     let listed = format!("{unlisted} CRABCACHE_NODES={down},$CRABCACHE_NODES");
     site.operate(&format!("{listed} crabcache cluster status"));
     drop(listener);
-    for command in ["cli SHUTDOWN", "backup --to node.crab"] {
+    for command in ["cli SHUTDOWN", "backup --node --to node.crab"] {
         site.refused(&format!("{listed} crabcache {command}"), &down.to_string());
     }
-    site.operate(&format!("{listed} crabcache backup --cluster --to all.crab"));
+    site.operate(&format!("{listed} crabcache backup --to all.crab"));
     site.refused(&format!("{listed} crabcache cluster status -a {down}"), "cannot reach");
     site.refused(&format!("{unlisted} crabcache cluster status"), "cannot reach");
 }

@@ -83,10 +83,10 @@ struct DemoSite {
     /// removed on exit].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Base port. Node i uses PORT+i for clients, PORT+200+i for forwarding, PORT+400+i as
-    /// standalone port, PORT+500+i for Sentinel, PORT+600+i for cluster clients over TLS,
-    /// PORT+700+i for memcached, PORT+800+i for the REST API, PORT+100+i and PORT+300+i (UDP) for
-    /// cluster traffic, and PORT+2089+i for HTTP.
+    /// Base port. Applications connect to node i on PORT+200+i. It also uses PORT+i for redirected
+    /// clients and operators, PORT+400+i as standalone port, PORT+500+i for Sentinel, PORT+600+i
+    /// for cluster clients over TLS, PORT+700+i for memcached, PORT+800+i for the REST API,
+    /// PORT+100+i and PORT+300+i (UDP) for cluster traffic, and PORT+2089+i for HTTP.
     #[arg(long, default_value_t = 7000, value_name = "PORT")]
     port_base: u16,
 }

@@ -6,7 +6,7 @@ use super::deploy::{Deploy, scp};
 use super::document::{Node, Status};
 use super::node_file::{NODE_FILE, NewNode, certified, update};
 use super::password::User;
-use super::ports::{host, is_local};
+use super::ports::{application_urls, host, is_local};
 use super::site::{Site, around};
 use super::tls_ca::{SERVER_CERT, TLS_CA_KEY, TlsCa, copy_ca};
 use super::wait::{Progress, Watch};
@@ -15,7 +15,7 @@ use crate::cli::Settings;
 use crate::cli::client::{CallError, Target};
 use ::cluster::node::NodeId;
 use clap::Args;
-use crabcache_common::config::{Config, host_and_port};
+use crabcache_common::config::Config;
 use crabcache_common::security::{Authority, JoinToken, check_listeners};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -337,18 +337,16 @@ fn obstacle(path: &Path) -> Option<String> {
 
 /// Describes the new node.
 fn told(id: u64, config: &Config, out: &Path, notes: &[String]) -> String {
-    let Config { server, cluster, http, .. } = config;
+    let Config { cluster, http, .. } = config;
     let notes: String = notes.iter().flat_map(|note| [note.as_str(), "\n"]).collect();
     format!(
         "node {id}: certificate, key, join token and configuration are in {}; the token can \
-         be\nused once, within 10 minutes\nclients on {}, forwarding {}, control {}/udp, data \
-         {}/udp, HTTP {}\n{notes}",
+         be\nused once, within 10 minutes\ncontrol {}/udp, data {}/udp, HTTP {}\n{notes}{}",
         out.display(),
-        host_and_port(&cluster.host(), server.port),
-        server.forward_port,
         cluster.port,
         cluster.data_port,
         http.port,
+        application_urls(config),
     )
 }
 

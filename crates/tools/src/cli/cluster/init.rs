@@ -7,7 +7,7 @@ use super::node_file::{
     write_private,
 };
 use super::password::{self, User};
-use super::ports::{NodePorts, host, is_local};
+use super::ports::{NodePorts, application_urls, host, is_local};
 use super::site::{ADMIN_ENV, DEPLOY, HAPROXY, Inventory, PACKAGE_SETTINGS, PROMETHEUS, Site};
 use super::tls_ca::{Profile, TLS_CA_CERT, TLS_CA_KEY, TlsCa, copy_ca};
 use super::{CallResult, other, print, refuse, shell_path};
@@ -371,6 +371,9 @@ impl Plan {
         if options.shares_hosts() && !self.nodes.iter().any(has_limit) {
             text += "\nEach node may use 75 % of its host's memory, so set a lower limit:\n  \
                      crabcache cluster config set memory.max_memory=1GiB\n";
+        }
+        if let Some(first) = self.inventory.nodes.values().next() {
+            let _ = write!(text, "\n{}", application_urls(first));
         }
         text
     }

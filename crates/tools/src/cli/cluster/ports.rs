@@ -1,11 +1,29 @@
 //! Chooses address and ports of a new node. Refuses addresses under which it and the other nodes
-//! could not reach each other.
+//! could not reach each other, and describes the one that applications use.
 
 use super::document::Status;
 use super::node_file::Ports;
 use crate::cli::client::CallError;
-use crabcache_common::config::{host_of, without_brackets};
+use crabcache_common::config::{Config, Port, host_and_port, host_of, without_brackets};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// Tells an operator which URLs of a node to give to applications.
+pub(super) fn application_urls(node: &Config) -> String {
+    let (port, forward) = (node.server.port, node.server.forward_port);
+    if forward == 0 {
+        let address = host_and_port(&node.cluster.host(), port);
+        return format!("server.forward_port is 0, so applications connect to {address}.\n");
+    }
+    let scheme = if node.tls.is_enabled_on(Port::Forward) { "rediss" } else { "redis" };
+    let url = format!("{scheme}://{}", host_and_port(&node.cluster.host(), forward));
+    format!(
+        "Applications connect to any node, with any Redis client:\n  \
+         {url}     a cache\n  \
+         {url}/1   a job queue, sessions or locks\n\
+         Cluster clients are sent on to each node's server.port ({port}), so firewalls must allow \
+         it too.\n"
+    )
+}
 
 /// Address and ports of a node.
 pub(in crate::cli) struct NodePorts {

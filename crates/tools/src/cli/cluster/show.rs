@@ -69,7 +69,7 @@ fn synchronous(status: &Status, text: &mut String) {
 const HEAD: [(&str, Side); 8] = [
     ("node", Side::Right),
     ("state", Side::Left),
-    ("clients", Side::Left),
+    ("address", Side::Left),
     ("zone", Side::Left),
     ("raft", Side::Left),
     ("primary of", Side::Right),
@@ -148,7 +148,8 @@ fn attention(status: &Status, text: &mut String) {
     attention.for_each(|one| {
         let _ = writeln!(text, "warning: {}", one.line());
     });
-    let shown = ["quorum_risk", "zone_risk", "misplaced_primary", "node_recovering"];
+    let shown =
+        ["quorum_risk", "zone_risk", "misplaced_primary", "queue_in_cache", "node_recovering"];
     let notices = findings.iter().filter(|one| shown.contains(&&*one.code));
     for line in notices.map(Finding::line).chain(status.imbalance()) {
         let _ = writeln!(text, "notice: {line}");
@@ -499,7 +500,7 @@ node 2 is on h
 node 3 is on h; if it is lost, run `crabcache cluster replace 3` (not on Kubernetes)
 clock skew: node 2 is 61 s behind; keys expire by their primary's clock
 
-  node  state     clients         zone  raft    primary of  groups held               lag
+  node  state     address         zone  raft    primary of  groups held               lag
      1  up        127.0.0.1:7001  -     leader    342  33%          683                 0
      2  draining  127.0.0.1:7002  -     voter     342  33%          683  12 records, 7 ms
      3  DOWN      127.0.0.1:7003  -     voter     342  33%       683 +2                 -

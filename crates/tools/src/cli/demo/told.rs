@@ -14,7 +14,7 @@ fn tls(dir: &Path, ids: &[(u64, Ports)]) -> String {
     let [ca, cert, key] = [CA_CERT, CLIENT_CERT, CLIENT_KEY]
         .map(|name| shell_word(&certificates::directory(dir).join(name).display().to_string()));
     format!(
-        "\ntry TLS, on ports {all}\n  \
+        "\ntry TLS with a cluster client, on ports {all}\n  \
          redis-cli -c -p {port} --tls --cacert {ca} set hello world\n  \
          crabcache cluster status -a rediss://localhost:{port} --cacert {ca}\n\
          with a client certificate, which is optional\n  \
@@ -22,36 +22,25 @@ fn tls(dir: &Path, ids: &[(u64, Ports)]) -> String {
     )
 }
 
+/// The URLs for applications, and each node's ports.
 fn write_addresses(ids: &[(u64, Ports)], text: &mut String) {
+    if let Some((_, ports)) = ids.first() {
+        let url = format!("redis://127.0.0.1:{}", ports.forward);
+        let _ = writeln!(text, "  cache      {url}     for any Redis client");
+        let _ = writeln!(text, "  job queue  {url}/1   also for sessions, locks and transactions");
+    }
     if let Some((_, ports)) = ids.iter().find(|(_, ports)| ports.http != 0) {
-        let _ = writeln!(text, "  dashboard  http://127.0.0.1:{}/\n", ports.http);
+        let _ = writeln!(text, "  dashboard  http://127.0.0.1:{}/", ports.http);
     }
-    let apis: Vec<u16> = ids.iter().map(|(_, ports)| ports.api).collect();
-    let memcached = ids.iter().map(|(_, ports)| ports.memcached).collect();
-    for (name, scheme, ports) in [("REST API ", "http://", apis), ("memcached", "", memcached)] {
-        let open = ports.iter().filter(|port| **port != 0);
-        let open: Vec<_> = open.map(|port| format!("{scheme}127.0.0.1:{port}")).collect();
-        if !open.is_empty() {
-            let _ = writeln!(text, "  {name}  {}\n", open.join("  "));
-        }
-    }
-    text.push_str(
-        "  node  clients         forwarding      standalone      sentinel        metrics\n",
-    );
-    let address = |port: u16| match port {
-        0 => "port in use".to_owned(),
-        port => format!("127.0.0.1:{port}"),
-    };
+    text.push_str("\nevery node serves every key, on these ports\n");
+    text.push_str("  node      Redis   REST API  memcached   Sentinel  dashboard\n");
     for (id, ports) in ids {
-        let metrics = match ports.http {
-            0 => "disabled: the port is in use".into(),
-            port => format!("http://127.0.0.1:{port}/metrics"),
-        };
-        let _ = write!(text, "  {id:>4}  ");
-        for port in [ports.clients, ports.forward, ports.standalone, ports.sentinel] {
-            let _ = write!(text, "{:<16}", address(port));
+        let _ = write!(text, "  {id:>4}");
+        for port in [ports.forward, ports.api, ports.memcached, ports.sentinel, ports.http] {
+            let port = if port == 0 { "in use".to_owned() } else { port.to_string() };
+            let _ = write!(text, "{port:>11}");
         }
-        let _ = writeln!(text, "{metrics}");
+        text.push('\n');
     }
 }
 
@@ -73,28 +62,18 @@ pub(super) fn ready(
     let (port, forward) = (first.clients, first.forward);
     let at = if port == 7001 { String::new() } else { format!(" -a 127.0.0.1:{port}") };
     let mut rows = vec![
-        (format!("redis-cli -c -p {port} set hello world"), "a cluster client"),
-        (format!("redis-cli -p {forward} get hello"), "a non-cluster client, on any node"),
-        (format!("crabcache cluster status{at}"), "nodes, slots and replicas"),
-        (add_command(place), "add a node, from another terminal"),
+        (format!("redis-cli -p {forward} set hello world"), "the cache"),
+        (format!("redis-cli -p {forward} -n 1 rpush jobs one"), "a job queue"),
     ];
-    if first.standalone != 0 {
-        let push = format!("redis-cli -p {} rpush jobs one", first.standalone);
-        rows.insert(2, (push, "an application written for one Redis"));
-    }
     if first.api != 0 {
-        rows.insert(
-            2,
-            (
-                format!("curl http://127.0.0.1:{}/v1/keys/hello", first.api),
-                "the REST API, on any node",
-            ),
-        );
+        rows.push((format!("curl http://127.0.0.1:{}/v1/keys/hello", first.api), "the REST API"));
     }
     if first.memcached != 0 {
         let get = format!("echo get hello | nc -q1 127.0.0.1 {}", first.memcached);
-        rows.insert(rows.len() - 2, (get, "a memcached client, on any node"));
+        rows.push((get, "a memcached client"));
     }
+    rows.push((format!("crabcache cluster status{at}"), "nodes, slots and replicas"));
+    rows.push((add_command(place), "add a node, from another terminal"));
     // Each item has two replicas, as long as there are two nodes.
     if ids.len() > 2 {
         let remove = format!("crabcache cluster remove {last}{at}");
