@@ -124,9 +124,7 @@ fn the_examples_print_what_the_page_says() {
     let demo = Demo::start(dir.path());
     let mut wrong = String::new();
     for mut example in examples {
-        for (port, here) in [("7001", demo.base + 1), ("7201", demo.base + 201)] {
-            example.code = example.code.replace(port, &here.to_string());
-        }
+        example.code = example.code.replace("7201", &(demo.base + 201).to_string());
         let Some(output) = output(&example, dir.path()) else { continue };
         let (told, errors) = (output.stdout, String::from_utf8_lossy(&output.stderr));
         let told = String::from_utf8_lossy(&told);

@@ -23,14 +23,16 @@ fn printed(words: &[&str]) -> String {
 }
 
 #[test]
-fn libraries_work_on_the_standalone_port() {
+fn libraries_work_on_the_forwarding_and_standalone_ports() {
     let dir = tempfile::tempdir().expect("a directory");
     let demo = Demo::start(dir.path());
     let libraries = ["redisvl", "langgraph", "langchain_redis", "redis_om"];
     for (library, node) in libraries.into_iter().zip((1..=3).cycle()) {
         let Some(python) = python(library) else { continue };
-        let url = format!("REDIS_URL=redis://127.0.0.1:{}", demo.base + 400 + node);
-        printed(&["env", &url, &python, &format!("{SCRIPTS}/{library}_app.py")]);
+        for offset in [200, 400] {
+            let url = format!("REDIS_URL=redis://127.0.0.1:{}", demo.base + offset + node);
+            printed(&["env", &url, &python, &format!("{SCRIPTS}/{library}_app.py")]);
+        }
     }
     demo.stop();
 }
