@@ -45,7 +45,7 @@ WHEN_SLOW = (
 def connect():
     """Returns a client that follows redirects, but hides no failure by trying again."""
     client = redis.RedisCluster(
-        "localhost", 17001, decode_responses=True, retry=Retry(NoBackoff(), 0),
+        "localhost", 17201, decode_responses=True, retry=Retry(NoBackoff(), 0),
         socket_timeout=PATIENCE, socket_connect_timeout=PATIENCE)
     # Two nodes redirect to each other while a new primary is more than HANDOVER_MS_MAX late, as a
     # debug build on a busy machine can be. Other builds must manage with the default of 16.
@@ -139,10 +139,19 @@ class Compose(Case):
             attempt(*DOWN, **self.options)
             raise
 
+    def check_one_address(self) -> None:
+        """The published forwarding port serves plain clients, and sends cluster clients on."""
+        cluster = self.enterContext(connect())
+        addresses = sorted(node.name for node in cluster.get_nodes())
+        self.assertEqual(addresses, [f"127.0.0.1:{port}" for port in (17001, 17002, 17003)])
+        plain = self.enterContext(redis.Redis("localhost", 17201, socket_timeout=PATIENCE))
+        self.assertEqual(plain.mget("counter:0", "counter:1"), [b"1", b"1"])
+        self.assertEqual(cluster.dbsize(target_nodes=cluster.PRIMARIES), plain.dbsize())
+
     def add_and_remove_a_node(self, writer):
         writer.wait_for_writes()
         start = time.monotonic()
-        self.compose("--wait crab4")
+        self.compose("--wait crab4", "README.md")
         report("starting the container", start)
         self.compose("cluster rebalance")
         report("adding the node, with that start", start)
@@ -164,8 +173,11 @@ class Compose(Case):
             self.compose("up -d --wait", "README.md")
             self.operate(*STEADY)
             self.operate("status")
-            self.assertEqual(run(*documented("README.md", "redis-cli -c -p 17001")), "OK\n")
+            self.compose("set hello world", "README.md")
+            self.compose("rpush jobs one", "README.md")
+            self.assertEqual(run(*documented("docker/README.md", "redis-cli", "get hello")), "world\n")
             writer = Writer(self.enterContext(connect()))
+            self.check_one_address()
             # The cluster has formed under the default timeouts.
             earlier = set(self.log())
             with writer.running():

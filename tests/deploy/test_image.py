@@ -119,7 +119,7 @@ class SingleNode(Case):
         self.volume = f"crabcache-test-{os.getpid()}"
         # Commands run as printed, except for names and host ports that the user may have in use.
         self.replacements = {
-            "crabcache": image(), "crabcache-data:/data": f"{self.volume}:/data", "7001": self.port,
+            "crabcache": image(), "crabcache-data:/data": f"{self.volume}:/data",
             "127.0.0.1:7001:7001": f"127.0.0.1:{self.port}:7001",
             "127.0.0.1:9090:9090": f"127.0.0.1:{self.http_port}:9090", "cache": self.volume,
         }
@@ -138,15 +138,11 @@ class SingleNode(Case):
     def redis(self, *words):
         return attempt("redis-cli", "-p", self.port, *words).stdout.strip()
 
-    def test_readme_starts_a_node_with_a_password(self):
-        self.assertNotIn("SERVER__BIND", self.start(*documented("README.md", "docker run")))
-        self.assertEqual(self.command(*documented("README.md", "redis-cli -p 7001 -a")), "OK")
-        self.assertIn("NOAUTH", self.redis("get", "hello"))
-
     def test_volume_keeps_data_and_dashboard_is_reachable(self):
         self.addCleanup(run, "docker", "volume", "rm", self.volume)
         command = documented("docker/README.md", "docker run", "/data")
         self.assertNotIn("__BIND", self.start(*command))
+        self.assertIn("NOAUTH", self.redis("get", "hello"))
         self.assertEqual(self.redis("-a", "change-me", "set", "hello", "world"), "OK")
         self.assertEqual(self.command(*documented("docker/README.md", "docker exec")), "world")
         run("docker", "stop", "-t", PATIENCE, self.node)

@@ -45,11 +45,11 @@ class Queue(threading.Thread):
                 continue
 
     def process(self, job: str) -> None:
-        with (socket.create_connection((self.hosts.addresses["balancer"], 6380), timeout=10) as plain,
+        with (socket.create_connection((self.hosts.addresses["balancer"], 6379), timeout=10) as plain,
               self.context.wrap_socket(plain, server_hostname="balancer") as link,
               link.makefile("rb") as replies):
-            link.sendall(f"AUTH app {APP_PASSWORD}\r\nRPUSH jobs {job}\r\nRPOPLPUSH jobs done\r\n".encode())
-            if replies.readline() == b"+OK\r\n" and replies.readline().startswith(b":"):
+            link.sendall(f"AUTH app {APP_PASSWORD}\r\nSELECT 1\r\nRPUSH jobs {job}\r\nRPOPLPUSH jobs done\r\n".encode())
+            if replies.readline() == replies.readline() == b"+OK\r\n" and replies.readline().startswith(b":"):
                 self.acknowledged.append(job)
                 replies.readline()
 
@@ -123,7 +123,7 @@ class Production(Case):
 
         queue.wait_for_progress()
         queue.stop()
-        stored = hosts.run("for list in jobs done; do crabcache cli -e -u cache4:7401 LRANGE $list 0 -1; done")
+        stored = hosts.run("for list in jobs done; do crabcache cli -e -u cache4:7201 -n 1 LRANGE $list 0 -1; done")
         self.assertEqual(set(queue.acknowledged) - set(stored.split()), set())
         self.assertEqual(queue.distrusted, [])
 

@@ -44,6 +44,7 @@ mod standalone;
 mod standalone_clients;
 mod standalone_reports;
 mod tls;
+mod tutorial;
 #[cfg(feature = "scripts")]
 mod user_isolation;
 mod users;

@@ -64,7 +64,6 @@ mod streams;
 mod tls;
 mod tracking;
 mod transactions;
-mod tutorial;
 mod unix_socket;
 mod users;
 mod wakeups;

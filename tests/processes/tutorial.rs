@@ -1,27 +1,31 @@
-//! docs/start/tutorial.md and docs/use/rest-api.md work as printed: their `console` blocks are
-//! typed in and what comes back is compared, with `...` for anything. What needs a program that is
-//! not installed is left out, and said so.
+//! The README, docs/start/tutorial.md and docs/use/rest-api.md work as printed. The `console`
+//! blocks of a page are typed in and what comes back is compared, with `...` for anything. What
+//! needs a program that is not installed is left out, and said so.
 #![allow(clippy::unwrap_used)]
 
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{Read, Write};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
-use testkit::{eventually, ports, require};
+use testkit::demo::Demo;
+use testkit::nodes::HURRY;
+use testkit::replies::Reply;
+use testkit::{Node, binary, ports, require};
 
 /// How long one command of the page may take.
 const WAIT: Duration = Duration::from_secs(60);
 /// What a line begins with that is typed into a running program.
-const PROMPTS: [&str; 2] = ["127.0.0.1:7001> ", ">>> "];
+const PROMPTS: [&str; 3] = ["127.0.0.1:7201> ", "127.0.0.1:7201[1]> ", ">>> "];
+/// The command that keeps running in a terminal of its own.
+const ADD: &str = "crabcache demo add";
 /// What is not on every machine: a word of the page that needs it, its name, and a command that
 /// succeeds where it is.
-const CLIENTS: [(&str, &str, &str); 6] = [
+const CLIENTS: [(&str, &str, &str); 5] = [
     ("redis-cli", "redis-cli", "redis-cli --version"),
-    ("redis-benchmark", "redis-benchmark", "redis-benchmark --version"),
     ("python3", "python3", "python3 --version"),
     ("redis", "redis-py", "python3 -c 'import redis'"),
     ("nc", "nc", "command -v nc"),
@@ -30,30 +34,49 @@ const CLIENTS: [(&str, &str, &str); 6] = [
 
 #[test]
 fn the_tutorial_works_as_printed() {
-    check_page("docs/start/tutorial.md");
+    let dir = tempfile::tempdir().unwrap();
+    let mut demo = Demo::start(dir.path());
+    demo.text(HURRY);
+    let terminal = Terminal::of(&demo);
+    let steps = steps(include_str!("../../docs/start/tutorial.md"));
+    let at = steps.iter().position(|step| step.command == ADD).expect("a step that adds a node");
+    terminal.check_all(&steps[..at]);
+    demo.add();
+    terminal.check_all(&steps[at + 1..]);
+    demo.stop();
+}
+
+#[test]
+fn the_readme_leads_to_a_cache_a_queue_and_a_fourth_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut demo = Demo::start(dir.path());
+    demo.text(HURRY);
+    let terminal = Terminal::of(&demo);
+    let lines = include_str!("../../README.md").lines();
+    for command in lines.filter_map(|line| line.strip_prefix("target/release/")) {
+        if command.starts_with(ADD) {
+            demo.add();
+        } else {
+            let output = terminal.shell(&terminal.at_home(command)).output().unwrap();
+            assert!(output.status.success(), "{command}: {output:?}");
+        }
+    }
+    demo.well(4);
+    let mut fourth = demo.plain(4);
+    assert_eq!(fourth.text(&["GET", "hello"]), "world");
+    fourth.check(&["SELECT", "1"], "+OK\r\n");
+    assert_eq!(fourth.number(&["LLEN", "jobs"]), 1);
+    demo.stop();
 }
 
 #[test]
 fn the_rest_examples_work_as_printed() {
-    check_page("docs/use/rest-api.md");
-}
-
-fn check_page(page: &str) {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join(page);
-    let steps = steps(&std::fs::read_to_string(page).unwrap());
-    assert!(!steps.is_empty());
-    let node = Node::start();
-    let mut wrong = String::new();
-    for step in steps {
-        let typed = step.input.iter().chain([&step.command]);
-        let words: Vec<&str> = typed.flat_map(|line| line.split_whitespace()).collect();
-        let mut needed = CLIENTS.iter().filter(|(word, ..)| words.contains(word));
-        let works = |probe| node.shell(probe).output().unwrap().status.success();
-        if needed.all(|(_, client, probe)| require(client, works(probe))) {
-            wrong.extend(node.check(&step).err());
-        }
-    }
-    assert!(wrong.is_empty(), "not as printed:\n{wrong}");
+    let port = ports::free_port();
+    let node = Node::start(&[&format!("api.port={port}")]);
+    node.logged("serving the REST API");
+    node.until("loaded", |client| !matches!(client.run(&["DBSIZE"]), Reply::Error(_)));
+    let terminal = Terminal::new(vec![(8000, port), (7001, node.address().port())]);
+    terminal.check_all(&steps(include_str!("../../docs/use/rest-api.md")));
 }
 
 /// One command of the page, what is typed into it, and what it should print.
@@ -84,42 +107,41 @@ fn steps(page: &str) -> Vec<Step> {
     steps
 }
 
-/// A node with ports of its own, for the length of a test.
-struct Node {
-    process: Child,
-    port: u16,
-    http_port: u16,
-    api_port: u16,
+/// A shell in an empty directory, whose commands reach the nodes of a test.
+struct Terminal {
+    /// The ports that a page names, and those that stand for them here.
+    ports: Vec<(u16, u16)>,
     directory: tempfile::TempDir,
     path: OsString,
 }
 
-impl Node {
-    fn start() -> Node {
-        let (port, http_port) = (ports::free_port(), ports::free_port());
-        let binary = PathBuf::from(env!("CARGO_BIN_EXE_crabcache"));
-        let mut server = Command::new(&binary);
-        server.args(["server", "--set", "data.dir=", "--set", &format!("server.port={port}")]);
-        server.args(["--set", &format!("http.port={http_port}")]);
-        let api_port = ports::free_port();
-        server.args(["--set", &format!("api.port={api_port}")]);
-        let process = server.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+impl Terminal {
+    fn new(ports: Vec<(u16, u16)>) -> Terminal {
         let inherited = std::env::var_os("PATH").unwrap_or_default();
-        let own = [binary.parent().unwrap().to_owned()];
+        let own = [binary().parent().unwrap().to_owned()];
         let path = own.into_iter().chain(std::env::split_paths(&inherited));
         let path = std::env::join_paths(path).unwrap();
-        let directory = tempfile::tempdir().unwrap();
-        let mut node = Node { process, port, http_port, api_port, directory, path };
-        node.wait_until_ready();
-        node
+        Terminal { ports, directory: tempfile::tempdir().unwrap(), path }
     }
 
-    fn wait_until_ready(&mut self) {
-        let ask = format!("crabcache healthcheck --ready --set http.port={}", self.http_port);
-        eventually("a node that is ready", || {
-            assert_eq!(self.process.try_wait().unwrap(), None, "the node ended");
-            self.shell(&ask).output().unwrap().status.success()
-        });
+    fn of(demo: &Demo) -> Terminal {
+        let ports = [7001, 7201, 7202, 7204, 7801, 9090];
+        Terminal::new(ports.map(|port| (port, demo.base + (port - 7000))).into())
+    }
+
+    fn check_all(&self, steps: &[Step]) {
+        assert!(!steps.is_empty());
+        let mut wrong = String::new();
+        for step in steps {
+            let typed = step.input.iter().chain([&step.command]);
+            let words: Vec<&str> = typed.flat_map(|line| line.split_whitespace()).collect();
+            let mut needed = CLIENTS.iter().filter(|(word, ..)| words.contains(word));
+            let works = |probe| self.shell(probe).output().unwrap().status.success();
+            if needed.all(|(_, client, probe)| require(client, works(probe))) {
+                wrong.extend(self.check(step).err());
+            }
+        }
+        assert!(wrong.is_empty(), "not as printed:\n{wrong}");
     }
 
     fn shell(&self, command: &str) -> Command {
@@ -128,6 +150,7 @@ impl Node {
         let python = r#"python3() { command "${CRABCACHE_PYTHON:-python3}" "$@"; }"#;
         shell.args(["-c", &format!("{python}\n{command}")]);
         shell.current_dir(&self.directory).env("PATH", &self.path);
+        shell.env("CRABCACHE_ADDRESS", self.at_home("127.0.0.1:7001"));
         shell
     }
 
@@ -183,20 +206,16 @@ impl Node {
         text.unwrap_or_else(|_| panic!("line {}: does not end", step.line)).unwrap()
     }
 
-    /// A line of the page with this node's ports.
+    /// A line of the page with the ports of this test.
     fn at_home(&self, line: &str) -> String {
-        if line.contains("localhost:8000") {
-            return line.replace("localhost:8000", &format!("localhost:{}", self.api_port));
-        }
-        line.replace("7001", &self.port.to_string()).replace("9090", &self.http_port.to_string())
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        // A test that fails says why; that its node is gone already is not the reason.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        let translate = |part: &str| {
+            let (digits, rest) = part.split_at(part.bytes().take_while(u8::is_ascii_digit).count());
+            match self.ports.iter().find(|(printed, _)| printed.to_string() == digits) {
+                Some((_, port)) => format!("{port}{rest}"),
+                None => part.to_owned(),
+            }
+        };
+        line.split_inclusive(|c: char| !c.is_ascii_digit()).map(translate).collect()
     }
 }
 
@@ -233,11 +252,11 @@ fn line_matches(expected: &str, printed: &str) -> bool {
 
 #[test]
 fn steps_of_a_page() {
-    let page = "text\n```sh\n$ no\n```\n```console\n$ redis-cli -p 7001\n127.0.0.1:7001> GET a\n\
+    let page = "text\n```sh\n$ no\n```\n```console\n$ redis-cli -p 7201\n127.0.0.1:7201> GET a\n\
                 \"b\"\n$ echo\n\n```\n$ no\n";
     let first = Step {
         line: 6,
-        command: "redis-cli -p 7001".into(),
+        command: "redis-cli -p 7201".into(),
         input: vec!["GET a".into()],
         expected: vec!["\"b\"".into()],
     };
