@@ -2,7 +2,7 @@
 
 use super::callbacks::library_uses_only_keys;
 use super::host::log_line;
-use super::payload::{self, Policy};
+use super::payload;
 use crate::limits::{
     FUNCTION_FOLLOW_MS_MAX, FUNCTION_LOAD_MS_MAX, LIBRARIES_BYTES_MAX, LIBRARIES_MAX,
     SCRIPT_BYTES_MAX,
@@ -21,6 +21,9 @@ use std::sync::Arc;
 /// The file in the data folder, in the format of FUNCTION DUMP.
 const FILE: &str = folder::FUNCTIONS_FILE;
 const NEW_FILE: &str = "functions.new";
+const REMEDY: &str = "correct it with FUNCTION LOAD REPLACE, or remove it with FUNCTION DELETE";
+/// The reason why a library was stopped while it loaded.
+pub(super) const TIMEOUT: &str = "FUNCTION LOAD timeout";
 
 /// The libraries of a node.
 #[derive(Debug, Default)]
@@ -72,6 +75,10 @@ impl Kept {
         };
         functions.retain(|found| has(&libraries, &found.library));
         for library in libraries.values().filter(|library| !has(&self.libraries, library)) {
+            for (line, reason) in library.pitfalls() {
+                let library = &library.name;
+                tracing::warn!(library, line, reason, "a function library may give wrong results");
+            }
             let is_modest = library_uses_only_keys(&library.source);
             functions.extend(library.functions.iter().map(|function| {
                 let (name, flags) = (function.name.clone(), function.flags);
@@ -94,8 +101,15 @@ impl Libraries {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(format!("cannot read {FILE}: {error}")),
         };
-        let libraries = payload::restore(&payload, &Shelf::new(), Policy::Append)
-            .map_err(|text| format!("cannot load {FILE}: {text}"))?;
+        let unreadable = |text| format!("cannot load {FILE}: {text}");
+        let mut libraries = Shelf::new();
+        for source in payload::sources(&payload).map_err(unreadable)? {
+            let loaded = learn(&source, FUNCTION_FOLLOW_MS_MAX);
+            if let Err(reason) = loaded.and_then(|library| put(&mut libraries, library)) {
+                let library = unloaded(&source, &reason).map_err(unreadable)?;
+                libraries.insert(library.name.clone(), Arc::new(library));
+            }
+        }
         kept.replace(libraries);
         Ok(())
     }
@@ -103,6 +117,19 @@ impl Libraries {
     /// The function with this name, in which case does not matter.
     pub(super) fn find(&self, name: &[u8]) -> Option<Arc<Found>> {
         self.kept.read().find(name).cloned()
+    }
+
+    /// The error for a function that no library has registered.
+    #[cold]
+    pub(super) fn not_found(&self) -> String {
+        let kept = self.kept.read();
+        match kept.libraries.values().find(|library| !library.is_loaded()) {
+            None => "ERR Function not found".into(),
+            Some(library) => format!(
+                "ERR Function not found. The stored library '{}' failed to load: {REMEDY}",
+                library.name
+            ),
+        }
     }
 
     /// All libraries, as they are now.
@@ -203,17 +230,25 @@ pub(super) fn learn(source: &[u8], ms_max: u64) -> Result<Library, String> {
     runtime(ms_max)?.load_library(&mut NoCommands, source)
 }
 
+/// Keeps a stored library that fails to load, such as one that an earlier release accepted. The
+/// node has to serve, because only a running node lets an operator read and replace the library.
+pub(super) fn unloaded(source: &[u8], reason: &str) -> Result<Library, String> {
+    let library = Library::unloaded(source)?;
+    tracing::error!(
+        library = library.name,
+        reason,
+        "a stored function library failed to load, so its functions are missing: {REMEDY}"
+    );
+    Ok(library)
+}
+
 /// A runtime for loading one library, which stops it after `ms_max`.
 fn runtime(ms_max: u64) -> Result<Runtime, String> {
     let end = clock::monotonic_nanos() + ms_max * 1_000_000;
     let bounds = Bounds { run_bytes_max: SCRIPT_BYTES_MAX, ..Bounds::default() };
     Runtime::new(bounds, move || {
         let is_late = clock::monotonic_nanos() > end;
-        if is_late {
-            ControlFlow::Break("FUNCTION LOAD timeout")
-        } else {
-            ControlFlow::Continue(())
-        }
+        if is_late { ControlFlow::Break(TIMEOUT) } else { ControlFlow::Continue(()) }
     })
     .map_err(|reason| format!("ERR cannot load the library: {reason}"))
 }

@@ -30,17 +30,20 @@ pub(super) fn dump(libraries: &Shelf) -> Vec<u8> {
     rdb::dump_functions(libraries.values().map(|library| &*library.source))
 }
 
-/// The libraries that there are after a restore. The error is the text of a reply.
-pub(super) fn restore(payload: &[u8], before: &Shelf, policy: Policy) -> Result<Shelf, String> {
-    let memory_max = LIBRARIES_BYTES_MAX as u64;
-    let sources = rdb::load_functions(payload, memory_max).map_err(|error| match error {
+/// The sources in a dump. The error is the text of a reply.
+pub(super) fn sources(payload: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+    rdb::load_functions(payload, LIBRARIES_BYTES_MAX as u64).map_err(|error| match error {
         rdb::Error::Checksum | rdb::Error::Version(_) => {
             "ERR DUMP payload version or checksum are wrong".to_owned()
         }
         _ => "ERR failed loading functions".to_owned(),
-    })?;
+    })
+}
+
+/// The libraries that there are after a restore. The error is the text of a reply.
+pub(super) fn restore(payload: &[u8], before: &Shelf, policy: Policy) -> Result<Shelf, String> {
     let mut libraries = if policy == Policy::Flush { Shelf::new() } else { before.clone() };
-    for source in sources {
+    for source in sources(payload)? {
         let library = learn(&source, FUNCTION_LOAD_MS_MAX)?;
         if policy != Policy::Replace && libraries.contains_key(&library.name) {
             return Err(format!("ERR Library {} already exists", library.name));

@@ -215,7 +215,8 @@ impl Runner {
                 Program::Script(recent.named(scripting, name).ok_or(NO_SCRIPT)?)
             }
             RunOp::Fcall | RunOp::FcallRo => {
-                Program::Function(scripting.libraries.find(name).ok_or("ERR Function not found")?)
+                let libraries = &scripting.libraries;
+                Program::Function(libraries.find(name).ok_or_else(|| libraries.not_found())?)
             }
         })
     }

@@ -1,6 +1,6 @@
 //! The libraries of functions of a node that belongs to a cluster, whose state has their sources.
 
-use super::libraries::{Shelf, learn};
+use super::libraries::{Shelf, TIMEOUT, learn, unloaded};
 use super::payload::{Policy, restore};
 use super::{Edit, Scripting};
 use crate::limits::{FUNCTION_FOLLOW_MS_MAX, LIBRARIES_MAX};
@@ -64,7 +64,8 @@ impl Scripting {
         let Edit::Repeatable(edit) = edit else { return None };
         match &**edit {
             Edit::Load { source, .. } => {
-                let same = libraries.values().find(|library| *library.source == **source)?;
+                let mut loaded = libraries.values().filter(|library| library.is_loaded());
+                let same = loaded.find(|library| *library.source == **source)?;
                 Some(Some(same.name.clone()))
             }
             Edit::Delete(name) => self.libraries.had(name).then_some(None),
@@ -107,7 +108,11 @@ impl Scripting {
             let same = known.get(name).filter(|library| library.source == source.0);
             let library = match same {
                 Some(library) => library.clone(),
-                None => Arc::new(learn(&source.0, FUNCTION_FOLLOW_MS_MAX)?),
+                None => Arc::new(match learn(&source.0, FUNCTION_FOLLOW_MS_MAX) {
+                    // After a timeout the machine may only have stalled, so the caller tries again.
+                    Err(reason) if !reason.contains(TIMEOUT) => unloaded(&source.0, &reason)?,
+                    learned => learned?,
+                }),
             };
             Ok((name.clone(), library))
         };

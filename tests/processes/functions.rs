@@ -154,3 +154,32 @@ fn a_node_that_joins_brings_its_libraries() {
     until_called(&nodes, 3, "late", "-ERR Function not found");
     until_called(&nodes, 1, "late", "-ERR Function not found");
 }
+
+#[test]
+fn a_cluster_serves_with_a_stored_library_that_fails() {
+    let broken = "#!lua name=broken\nlocal arg = ''\n\
+                  local function name(...) return arg .. select(1, ...) end\n\
+                  redis.register_function(name('broken'), function() return '\\x41' end)";
+    let mut nodes = Nodes::prepare(2, &[], (0, ""));
+    // The cluster forms with the libraries of the first node's previous one.
+    let data = nodes.folder(1).join("data");
+    fs::create_dir_all(&data).expect("a folder");
+    let file = rdb::dump_functions([broken.as_bytes(), library("sound", 1).as_bytes()]);
+    fs::write(data.join("functions"), file).expect("a file");
+    fs::write(data.join(crabcache_common::folder::FUNCTIONS_VERSION_FILE), "3").expect("a file");
+    (1..=2).for_each(|number| nodes.start_one(number));
+    nodes.until_well();
+    load(&nodes, 2, "later", 2);
+    for number in 1..=2 {
+        until_called(&nodes, number, "sound", ":1");
+        until_called(&nodes, number, "later", ":2");
+        let log = nodes.said(number);
+        for words in ["failed to load", "broken", "own `arg`", "plain letters"] {
+            assert!(log.contains(words), "{words} on node {number}: {log}");
+        }
+    }
+    let again = answered(&mut nodes.client(2), &["FUNCTION", "LOAD", broken]);
+    assert!(again.starts_with("-ERR Error registering functions"), "{again}");
+    load(&nodes, 2, "broken", 3);
+    until_called(&nodes, 1, "broken", ":3");
+}

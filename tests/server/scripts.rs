@@ -3,6 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use testkit::acl::ask;
 use testkit::{Client, Node, eventually};
 
 /// The SHA-1 of `return 1`.
@@ -116,6 +117,32 @@ fn scripts_are_known_by_their_sha1() {
     client.check(&["SCRIPT", "FLUSH", "ASYNC"], "+OK\r\n");
     client.check(&["SCRIPT", "EXISTS", ONE], "*1\r\n:0\r\n");
     client.check(&["SCRIPT", "KILL"], "-NOTBUSY No scripts in execution right now.\r\n");
+}
+
+#[test]
+fn a_stored_library_that_fails_is_named_and_kept() {
+    let broken = "#!lua name=top\nlocal arg = 'p:'\n\
+                  local function name(...) return arg .. table.concat({...}) end\n\
+                  local K = name('a')\nredis.register_function('k', function() return K end)";
+    let escaping = "#!lua name=sep\nredis.register_function('sep', function() return '\\x1f' end)";
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("functions");
+    let dump = |sources: &[&str]| rdb::dump_functions(sources.iter().map(|it| it.as_bytes()));
+    std::fs::write(&file, dump(&[broken, escaping])).expect("a file");
+    let node = Node::start(&[&format!("data.dir={}", folder.path().display())]);
+    node.until("it serves", |client| ask(client, "DBSIZE") == ":0");
+    let mut client = node.connect();
+    client.check(&["FCALL", "sep", "0"], &bulk("x1f"));
+    let missing = ask(&mut client, "FCALL k 0");
+    assert!(missing.starts_with("-ERR Function not found. The stored library 'top'"), "{missing}");
+    assert!(ask(&mut client, "FUNCTION LIST WITHCODE").contains("table.concat"));
+
+    // A change of another library does not lose its source.
+    client.check(&["FUNCTION", "DELETE", "sep"], "+OK\r\n");
+    assert_eq!(std::fs::read(&file).expect("the file"), dump(&[broken]));
+    client.check(&["FUNCTION", "LOAD", "REPLACE", &broken.replace("arg", "prefix")], &bulk("top"));
+    client.check(&["FCALL", "k", "0"], &bulk("p:a"));
+    client.check(&["FCALL", "sep", "0"], "-ERR Function not found\r\n");
 }
 
 #[test]

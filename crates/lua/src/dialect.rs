@@ -20,19 +20,7 @@ type Edit = (Range<usize>, &'static str);
 
 /// `source` as Luau has to read it. What is not Lua 5.1 is left for the compiler to judge.
 pub(crate) fn translate(source: &[u8]) -> Cow<'_, [u8]> {
-    let has = |part: &str| memmem::find(source, part.as_bytes()).is_some();
-    let may_differ = has("...") && has("arg") || ["\\x", "\\u", "\\z", "\0"].into_iter().any(has);
-    if !may_differ {
-        return source.into();
-    }
-    let Some(tokens) = placed_tokens(source) else { return source.into() };
-    let mut edits = arg_declarations(&tokens).unwrap_or_default();
-    for (token, place) in &tokens {
-        if let (Token::String(text), b'"' | b'\'') = (token, source[place.start]) {
-            add_escapes(text, place.start + 1, &mut edits);
-        }
-    }
-    edits.sort_by_key(|(place, _)| place.start);
+    let Some((_, edits)) = edits(source) else { return source.into() };
     let (mut text, mut copied) = (Vec::with_capacity(source.len()), 0);
     for (place, replacement) in edits {
         text.extend_from_slice(&source[copied..place.start]);
@@ -41,6 +29,50 @@ pub(crate) fn translate(source: &[u8]) -> Cow<'_, [u8]> {
     }
     text.extend_from_slice(&source[copied..]);
     text.into()
+}
+
+/// The tokens of `source` and its edits in order; `None` if it certainly needs none.
+fn edits(source: &[u8]) -> Option<(Vec<Placed<'_>>, Vec<Edit>)> {
+    let has = |part: &str| memmem::find(source, part.as_bytes()).is_some();
+    let may_differ = has("...") && has("arg") || ["\\x", "\\u", "\\z", "\0"].into_iter().any(has);
+    if !may_differ {
+        return None;
+    }
+    let tokens = placed_tokens(source)?;
+    let mut edits = arg_declarations(&tokens).unwrap_or_default();
+    for (token, place) in &tokens {
+        if let (Token::String(text), b'"' | b'\'') = (token, source[place.start]) {
+            add_escapes(text, place.start + 1, &mut edits);
+        }
+    }
+    edits.sort_by_key(|(place, _)| place.start);
+    Some((tokens, edits))
+}
+
+/// See [`Library::pitfalls`](crate::Library::pitfalls).
+pub(crate) fn pitfalls(source: &[u8]) -> Vec<(usize, &'static str)> {
+    const ESCAPE: &str =
+        r"\x, \u and \z are plain letters in Lua 5.1: write a byte in decimal, as in \031";
+    const ARG: &str = "in Lua 5.1, a function with `...` has its own `arg`, which hides an outer \
+                       variable of that name: rename the outer one";
+    let Some((tokens, edits)) = edits(source) else { return Vec::new() };
+    // Where each variable with the name `arg` is mentioned, and whether that declares it.
+    let mentions = tokens.windows(2).filter_map(|pair| match (pair[0].0, pair[1].0) {
+        (Symbol(b'.' | b':'), _) => None,
+        (before, Name(b"arg")) => Some((pair[1].1.start, before == Name(b"local"))),
+        _ => None,
+    });
+    let mentions: Vec<(usize, bool)> = mentions.collect();
+    let may_hide = |body: usize| {
+        let earlier = mentions.partition_point(|(at, _)| *at < body);
+        earlier > 0 && mentions.get(earlier).is_some_and(|(_, declares)| !declares)
+    };
+    let escape = edits.iter().find(|(_, text)| ["x", "u", "z"].contains(text));
+    let arg =
+        edits.iter().find(|(at, text)| [ARG_TABLE, ARG_NIL].contains(text) && may_hide(at.end));
+    let line = |(place, _): &Edit| 1 + memchr::memchr_iter(b'\n', &source[..place.start]).count();
+    let found = [(escape, ESCAPE), (arg, ARG)].into_iter();
+    found.filter_map(|(edit, advice)| Some((line(edit?), advice))).collect()
 }
 
 /// Edits a quoted string that begins at `start`. In Lua 5.1, `\x`, `\u` and `\z` stand for the
@@ -124,7 +156,7 @@ fn arg_declarations(tokens: &[Placed<'_>]) -> Option<Vec<Edit>> {
 
 #[cfg(test)]
 mod tests {
-    use super::translate;
+    use super::{pitfalls, translate};
 
     #[test]
     fn other_scripts_are_unchanged() {
@@ -139,6 +171,23 @@ mod tests {
             "end end function(...) arg",
         ] {
             assert_eq!(*translate(source.as_bytes()), *source.as_bytes(), "{source}");
+        }
+    }
+
+    #[test]
+    fn pitfalls_have_their_lines() {
+        let lines =
+            |source: &str| Vec::from_iter(pitfalls(source.as_bytes()).iter().map(|it| it.0));
+        assert_eq!(
+            lines("local arg = 1\nlocal function f(...) return arg end\nf('\\x1f')"),
+            [3, 2]
+        );
+        for harmless in [
+            "local function f(...) return arg.n end",
+            "local arg = 1 local function f(...) local arg = {...} return arg end",
+            "return '\\031', '\0'",
+        ] {
+            assert!(lines(harmless).is_empty(), "{harmless}");
         }
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use mlua::{Lua, RegistryKey, Table, Value};
 
 use crate::compiler::compile;
+use crate::dialect;
 use crate::header::{self, Flags};
 use crate::libraries::Answer;
 use crate::limits::{FUNCTION_OVERHEAD_BYTES, REGISTRATION_BYTES_MAX};
@@ -52,6 +53,28 @@ impl Library {
             .map_err(|error| format!("ERR Error compiling function: {error}"))?;
         let identity = Arc::new(());
         Ok(Self { name, source: source.into(), functions: Vec::new(), identity, code })
+    }
+
+    /// A library that is only stored, because its code fails. It has a name, but no functions.
+    ///
+    /// # Errors
+    /// The text of a reply, if not even its first line is valid.
+    pub fn unloaded(source: &[u8]) -> Result<Self, String> {
+        let (name, _) = header::library(source)?;
+        let (functions, identity, code) = (Vec::new(), Arc::new(()), Vec::new());
+        Ok(Self { name, source: source.into(), functions, identity, code })
+    }
+
+    /// Whether its code has run. Such a library has registered at least one function.
+    pub fn is_loaded(&self) -> bool {
+        !self.functions.is_empty()
+    }
+
+    /// The first place of each kind that has another meaning in Lua 5.1 than in later versions and
+    /// in Luau, with its line and what to do.
+    pub fn pitfalls(&self) -> Vec<(usize, &'static str)> {
+        let text = header::library(&self.source).map(|(_, text)| text);
+        text.map(dialect::pitfalls).unwrap_or_default()
     }
 
     /// The length of its source, or of its functions' names and descriptions if the source computes
