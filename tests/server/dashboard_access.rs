@@ -107,11 +107,19 @@ fn other_websites_and_machines_cannot_use_an_open_node() {
     assert_eq!(browser.get("/v1/actions").status, 405);
 
     let remote = browser.with("X-Forwarded-For", "192.0.2.1");
-    assert_eq!(remote.get("/v1/session").json()["allowed"], json!([]));
+    let others = ["/v1/session", "/v1/insight", "/v1/key?name=k", "/v1/slow", "/v1/cluster"];
+    for path in VIEWS.into_iter().chain(others) {
+        remote.get(path).assert_refused(403, "own machine");
+    }
+    // The page itself has only the login form.
+    for path in ["/", "/metrics", "/health", "/ready"] {
+        eventually(path, || remote.get(path).status == 200);
+    }
+    remote.try_login("", "any").assert_refused(403, "server.tokens");
+    let local_cookie = browser.login("", "any").with("X-Forwarded-For", "192.0.2.1");
+    local_cookie.get("/v1/clients").assert_refused(403, "own machine");
     value(&remote).assert_refused(403, "own machine");
-    assert_eq!(remote.get("/v1/insight").json()["restricted"], false);
-    remote.get("/v1/insight?db=17").assert_refused(400, "invalid database");
-    remote.post("/v1/insight", &json!({})).assert_refused(403, "own machine");
+    browser.get("/v1/insight?db=17").assert_refused(400, "invalid database");
     let snapshot = json!({ "action": "snapshot", "node": 0 });
     remote.post("/v1/actions", &snapshot).assert_refused(403, "own machine");
     ok(&mut admin, "ACL SETUSER ops on >pw ~* +@all");
@@ -122,6 +130,13 @@ fn other_websites_and_machines_cannot_use_an_open_node() {
     ok(&mut admin, "ACL SETUSER default >pw");
     browser.with("Host", "cache.example").try_login("ops", "").assert_refused(421, "domain name");
     assert_eq!(browser.login("ops", "").get("/v1/vitals").status, 200);
+}
+
+#[test]
+fn an_unprotected_node_shows_its_dashboard_to_other_machines() {
+    let (_node, _admin, browser) = start(&["server.protected=false"]);
+    let remote = browser.with("X-Forwarded-For", "192.0.2.1");
+    assert_eq!(remote.get("/v1/insight").json()["restricted"], false);
 }
 
 #[test]

@@ -15,9 +15,6 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::sync::{Arc, LazyLock};
 
-const VIEW_ONLY: &str = "without a password, this is allowed only from the node's own machine \
-                         (server.protected): log in as a user that has one";
-
 const INSIGHT: &str = "crabcache|insight";
 
 /// Parts of the page other than actions, and the commands that a user needs for them.
@@ -111,8 +108,7 @@ fn may_run(user: &User, command: &str) -> bool {
 /// The user's name, and the buttons and pages to show to it.
 fn session(viewer: &Viewer) -> Reply {
     let allowed = ACTIONS.into_iter().chain(FEATURES);
-    let allowed =
-        allowed.filter(|(_, command)| !viewer.is_view_only && may_run(&viewer.user, command));
+    let allowed = allowed.filter(|(_, command)| may_run(&viewer.user, command));
     let allowed: Vec<&str> = allowed.map(|(name, _)| name).collect();
     let (user, has_cookie) = (viewer.user.name(), viewer.has_cookie);
     Reply::Json(json!({ "user": user, "logged_in": has_cookie, "allowed": allowed }).to_string())
@@ -175,8 +171,7 @@ impl Server {
         let request =
             acl::Request { spec, args, command: None, database, numbering: Numbering::default() };
         let reason = match viewer.user.check(&request) {
-            Ok(()) if !viewer.is_view_only => return Ok(spec),
-            Ok(()) => VIEW_ONLY.into(),
+            Ok(()) => return Ok(spec),
             Err(denial) => denial.explain(&viewer.user),
         };
         Err(self.forbid(viewer, &spec.name.replace('|', " ").to_uppercase(), reason))

@@ -20,15 +20,16 @@ use tokio::time::timeout;
 /// What a cookie is tied to if its user has no password.
 const NO_PASSWORD: &str = "nopass";
 
+const LOCAL_ONLY: &str = "without a password, the dashboard is available only on the node's own \
+    machine: log in as a user that has one, or set server.tokens. If the network is trusted, set \
+    server.protected = false";
+
 /// An authenticated visitor, for the duration of one request.
 pub(super) struct Viewer {
     pub(super) user: Arc<User>,
     pub(super) peer: SocketAddr,
     /// Whether it was authenticated by a cookie.
     pub(super) has_cookie: bool,
-    /// Whether it may only see metrics, because it comes from another machine without a password.
-    /// `http.bind` can expose a node whose client ports are on loopback and need none.
-    pub(super) is_view_only: bool,
 }
 
 #[derive(Deserialize)]
@@ -82,8 +83,12 @@ impl Server {
             return Err(Reply::Refused(Refusal::ForeignHost, String::new()));
         }
         let is_remote = visitor.is_proxied || !visitor.peer.ip().to_canonical().is_loopback();
-        let is_view_only = user.is_open() && is_remote && self.config.lock().server.protected;
-        Ok(Viewer { user, peer: visitor.peer, has_cookie, is_view_only })
+        // Prometheus needs `http.bind` even where the client ports are on loopback and open. The
+        // dashboard shows the names of keys, and that of a session is its credential.
+        if user.is_open() && is_remote && self.config.lock().server.protected {
+            return Err(Reply::Refused(Refusal::Forbidden, LOCAL_ONLY.into()));
+        }
+        Ok(Viewer { user, peer: visitor.peer, has_cookie })
     }
 
     /// The password of `default`, and any token, is valid with every user name. Without a password,
