@@ -45,8 +45,9 @@ fn keyspace(out: &mut Families, reading: &Reading) {
         let KeyspaceFacts { keys, expiring_keys, mean_ttl_ms } = reading.keyspace(database);
         let name = format!("db{database}");
         let db = [("db", &*name)];
-        out.add("redis_db_keys", "Items.", false, &db, keys as f64);
-        out.add("redis_db_keys_expiring", "Keys with a TTL.", false, &db, expiring_keys as f64);
+        out.add("redis_db_keys", "Keys, without those of replicas.", false, &db, keys as f64);
+        let help = "Keys with a TTL, without those of replicas; estimated in a cluster.";
+        out.add("redis_db_keys_expiring", help, false, &db, expiring_keys as f64);
         let help = "Average remaining TTL of keys that have one.";
         out.add("redis_db_avg_ttl_seconds", help, false, &db, mean_ttl_ms as f64 / 1000.0);
     }

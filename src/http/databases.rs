@@ -12,7 +12,7 @@ type Number<T> = fn(&T) -> u64;
 
 /// Name, help text and source of each family.
 const FAMILIES: [(&str, &str, Number<StoreStats>); 5] = [
-    ("crabcache_db_items", "Keys per database.", |s| s.items),
+    ("crabcache_db_items", "Keys per database, including those of replicas.", |s| s.items),
     ("crabcache_db_memory_used_bytes", "Memory used by data, per database.", |s| s.used_bytes),
     ("crabcache_db_hits_total", "Keyspace hits per database.", |s| s.hits),
     ("crabcache_db_misses_total", "Keyspace misses per database.", |s| s.misses),

@@ -214,6 +214,7 @@ fn reading() -> Reading {
         counted: counters().snapshot(),
         shards: vec![StoreStats { items: 7, ..StoreStats::default() }, FULL],
         pinned: Vec::new(),
+        primary_keys: Vec::new(),
         rates: Rates::default(),
         memory_peak_bytes: 5001,
         loose_bytes: 5002,

@@ -116,9 +116,6 @@ impl Server {
         }
         // Memcached's tools add up the `stats` of all servers, so a node counts only its own keys.
         let is_share = session.client.is_memcached() && !session.database.is_pinned();
-        if is_share {
-            reading.facts.cluster_keyspace = Some(NodeKeys::of(&self.shard_stats).as_primary());
-        }
         let asks_all = info::has_keyspace(sections.iter()) && !is_share;
         let remote = self.remote_info(sections, session.database);
         let calls = self.primary_of(session.database).filter(|primary| !primary.is_here());

@@ -98,11 +98,6 @@ impl NodeKeys {
         NodeKeys { spread: counts(Database::SPREAD), pinned }
     }
 
-    /// The keys of each database without those of the node's replicas.
-    pub(super) fn as_primary(&self) -> [KeyspaceFacts; DATABASES] {
-        std::array::from_fn(|database| total(self.counts(database).as_slice()))
-    }
-
     fn counts(&self, database: usize) -> Option<KeyCounts> {
         let pinned = self.pinned.iter().find(|(number, _)| usize::from(*number) == database);
         if database == 0 { Some(self.spread) } else { pinned.map(|(_, counts)| *counts) }

@@ -171,6 +171,7 @@ pub(super) mod tests {
             counted: metrics.snapshot(),
             shards: vec![StoreStats::default(), FULL],
             pinned: Vec::new(),
+            primary_keys: Vec::new(),
             rates,
             memory_peak_bytes: 2_097_152,
             loose_bytes: 24_576,

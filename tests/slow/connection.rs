@@ -31,10 +31,10 @@ pub(crate) struct Usage {
     pub(crate) evictions: u64,
 }
 
-/// Reads figures from INFO.
+/// Reads figures from INFO and STATS.
 pub(crate) trait Info {
     fn usage(&mut self) -> Usage;
-    /// Number of keys on the node, including replicas. Not for a forwarding port.
+    /// Number of keys on the node, including replicas.
     fn stored_keys(&mut self) -> u64;
 }
 
@@ -51,7 +51,8 @@ impl Info for Client {
     }
 
     fn stored_keys(&mut self) -> u64 {
-        number_after(&self.text(&["INFO", "keyspace"]), "db0:keys=").unwrap_or(0)
+        let stats: serde_json::Value = self.text(&["STATS"]).parse().expect("JSON");
+        stats["global"]["items"].as_u64().expect("a number")
     }
 }
 

@@ -15,6 +15,9 @@ pub struct Reading {
     pub shards: Vec<StoreStats>,
     /// Statistics of each pinned database, beginning with database 1.
     pub pinned: Vec<StoreStats>,
+    /// For each database, the keys in the groups that this node is the primary of. Empty without a
+    /// cluster.
+    pub primary_keys: Vec<u64>,
     /// Current rates.
     pub rates: Rates,
     /// Highest memory use of the data so far.
@@ -53,11 +56,13 @@ impl Reading {
         let mut shards = engine.all_shards();
         let used_bytes = shards.iter().map(|shard| shard.used_bytes).sum();
         let pinned = shards.split_off(shards.len() - usize::from(PINNED_DATABASES));
+        let databases = if facts.cluster_enabled { engine.databases() } else { Vec::new() };
         Reading {
             facts,
             counted: metrics.snapshot_with(detail),
             shards,
             pinned,
+            primary_keys: databases.into_iter().map(|(_, keys)| keys).collect(),
             rates: metrics.rates(),
             memory_peak_bytes: metrics.memory_peak(used_bytes),
             loose_bytes: engine.loose_bytes(),
@@ -89,12 +94,17 @@ impl Reading {
         all.filter(move |(database, shards)| !database.is_pinned() || shards.iter().any(is_used))
     }
 
-    /// The keys of a database that this node stores.
+    /// The keys of a database without those of this node's replicas, so that the numbers of all
+    /// nodes add up. Shards do not count keys with a TTL by group, so that number is an estimate.
     pub fn keyspace(&self, database: Database) -> KeyspaceFacts {
         let shards = self.shards_of(database);
+        let stored: u64 = shards.iter().map(|shard| shard.items).sum();
+        let expiring: u64 = shards.iter().map(|shard| shard.items_with_deadline).sum();
+        let keys = self.primary_keys.get(database.index()).copied().unwrap_or(stored);
+        let scaled = (u128::from(expiring) * u128::from(keys)).div_ceil(stored.max(1).into());
         KeyspaceFacts {
-            keys: shards.iter().map(|shard| shard.items).sum(),
-            expiring_keys: shards.iter().map(|shard| shard.items_with_deadline).sum(),
+            keys,
+            expiring_keys: u64::try_from(scaled).unwrap_or(keys),
             mean_ttl_ms: StoreStats::mean_ttl_ms(shards, self.facts.unix_ms),
         }
     }
