@@ -101,7 +101,7 @@ pub struct Server {
     standby: OnceLock<Arc<Standby>>,
     /// Held while CLUSTER SLOT-STATS counts keys, so that it takes one thread at most.
     slot_stats_turn: Arc<tokio::sync::Mutex<()>>,
-    /// Makes CONFIG SET commands reach other nodes in order.
+    /// Held while a CONFIG SET changes the shared settings.
     config_turn: Arc<tokio::sync::Mutex<()>>,
     /// Limits the connections of MIGRATE.
     migrate_connections: Arc<Semaphore>,
@@ -252,15 +252,7 @@ impl Server {
             SessionOp::Save(op) => return self.saving(op, args.from(1), session, out),
             SessionOp::Shutdown => return self.shutdown(args.from(1), session, out),
             SessionOp::Debug => return self.debug(args, session, out),
-            SessionOp::Config(op) => {
-                let classes = self.shared.events.classes();
-                let caller = &self.deployment(session);
-                let reply = out.capture(|out| self.configure(op, args.from(2), caller, out));
-                if call.may_wait && self.shared.events.classes() != classes {
-                    return self.answer_when_relayed(reply, session, out);
-                }
-                out.raw(&reply);
-            }
+            SessionOp::Config(op) => return self.config_command(op, call, session, out),
             SessionOp::Backup(op) => self.backup(op, args.from(2), out),
             SessionOp::Standby(op) => return self.standby_command(op, args.from(2), session, out),
             SessionOp::Slowlog(op) => self.slowlog(op, args, session, out),

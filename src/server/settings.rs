@@ -1,20 +1,71 @@
 //! CONFIG: shows and changes settings while the node runs.
 
 use super::Server;
+use super::admin_cluster::config_set::Assignment;
 use super::deployment::{Deployment, Role, host_and_port};
-use crate::dispatch::{Answer, Buffers, Settings};
+use crate::dispatch::{Answer, Buffers, Settings, encoded};
+use crate::worker::{Call, Pause, Session};
+use cluster::control::SETTINGS;
 use cluster::database::Database;
-use crabcache_common::config::{self, Config, redis, shared};
+use crabcache_common::config::{self, Config, KEYS, Key, Scope, redis, shared};
 use crabcache_common::limits::MAX_MEMORY_BYTES_MIN;
 use crabcache_protocol::command::Args;
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::session::ConfigOp;
+use std::time::Duration;
 
 /// Redis's name of the policy, which stands for that of the selected database.
-const POLICY: &str = "maxmemory-policy";
+pub(super) const POLICY: &str = "maxmemory-policy";
 
 impl Server {
-    /// Executes a subcommand of CONFIG; `args` exclude both names.
+    /// Executes a client's subcommand of CONFIG. A connection that sees the cluster as one server
+    /// changes the settings of all nodes.
+    pub(super) fn config_command(
+        &self,
+        op: ConfigOp,
+        call: &Call<'_>,
+        session: &mut Session,
+        out: &mut Answer<'_>,
+    ) -> Option<Pause> {
+        let (args, version) = (call.args.from(2), session.version);
+        let caller = self.deployment(session);
+        match (op, self.itself.upgrade().filter(|_| self.is_cluster_enabled && caller.forwards)) {
+            (ConfigOp::Set, Some(server)) => {
+                let assignments = self.shareable(args).map_err(|text| out.error(&text)).ok()?;
+                if !assignments.is_empty() {
+                    let (client, database) = (session.client.clone(), caller.database);
+                    session.answer_later(async move {
+                        let done = server.config_set_shared(&assignments, database, &client).await;
+                        encoded(version, |out| match done {
+                            Ok(()) => out.simple("OK"),
+                            Err(text) => out.error(&text),
+                        })
+                    });
+                    return Some(Pause::Reply);
+                }
+            }
+            // In a transaction, the reply must follow the changes before it.
+            (ConfigOp::Get, Some(server)) if !call.may_wait => {
+                let patterns: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();
+                session.answer_later(async move {
+                    let patterns = Vec::from_iter(patterns.iter().map(Vec::as_slice));
+                    let found = server.find_settings(&patterns, &caller);
+                    encoded(version, |out| write_settings(&found, out))
+                });
+                return Some(Pause::Reply);
+            }
+            _ => {}
+        }
+        let classes = self.shared.events.classes();
+        let reply = out.capture(|out| self.configure(op, args, &caller, out));
+        if call.may_wait && self.shared.events.classes() != classes {
+            return self.answer_when_relayed(reply, session, out);
+        }
+        out.raw(&reply);
+        None
+    }
+
+    /// Executes a subcommand of CONFIG on this node alone; `args` exclude both names.
     pub(super) fn configure(
         &self,
         op: ConfigOp,
@@ -23,7 +74,9 @@ impl Server {
         out: &mut Answer<'_>,
     ) {
         match op {
-            ConfigOp::Get => write_settings(&self.find_settings(args, caller), out),
+            ConfigOp::Get => {
+                write_settings(&self.find_settings(&Vec::from_iter(args.iter()), caller), out);
+            }
             ConfigOp::Set => self.config_set(args, caller.database, out),
             ConfigOp::ResetStat => {
                 self.statistics.reset();
@@ -37,11 +90,11 @@ impl Server {
     /// `port` that of the listener.
     pub(super) fn find_settings(
         &self,
-        patterns: Args<'_>,
+        patterns: &[&[u8]],
         caller: &Deployment,
     ) -> Vec<(String, String)> {
-        let config = self.config.lock();
-        let mut found = redis::get(&config, &patterns.iter().collect::<Vec<_>>());
+        let config = self.config_in_force();
+        let mut found = redis::get(&config, patterns);
         for (name, value) in &mut found {
             match name.to_ascii_lowercase().as_str() {
                 // Such a connection sees a single cache, not a cluster.
@@ -60,21 +113,66 @@ impl Server {
         found
     }
 
-    /// Whether the arguments of CONFIG SET are valid names and values, on a node of any size.
-    pub(super) fn accepts_syntax(&self, args: Args<'_>) -> bool {
+    /// The settings in force. Those that a node's configuration has only for forming a cluster
+    /// have the cluster's values.
+    fn config_in_force(&self) -> Config {
         let mut config = self.config.lock().clone();
-        pairs(args).is_some_and(|pairs| redis::set(&mut config, &pairs).is_ok())
+        let published = self.shared.others.admin.get().map(|admin| admin.published());
+        if let Some(published) = published.filter(|it| it.state.is_formed()) {
+            let (own, held) = (&mut config.cluster, &published.state.settings);
+            own.replication = held.replication;
+            own.replication_factor = held.factor;
+            own.sync_databases = held.chosen_sync_databases();
+            own.lost_group_after =
+                (!held.waits_for_disks()).then(|| Duration::from_millis(held.lost_group_after_ms));
+            own.join = held.join;
+        }
+        config
+    }
+
+    /// The settings with these names and values, on a node of any size.
+    fn with_pairs(&self, config: &Config, pairs: &[(&[u8], &[u8])]) -> Result<Config, String> {
+        let mut next = config.clone();
+        redis::set(&mut next, pairs).map_err(|text| {
+            let mut held = SETTINGS.iter().filter(|row| row.is_in_file && self.is_cluster_enabled);
+            match held.any(|row| text.contains(&format!("'cluster.{}'", row.name))) {
+                true => format!("{text}; change it with `crabcache cluster config set`"),
+                false => text,
+            }
+        })?;
+        Ok(next)
+    }
+
+    /// Checks the arguments of CONFIG SET, and returns the settings that the cluster can store.
+    fn shareable(&self, args: Args<'_>) -> Result<Vec<Assignment>, String> {
+        let (pairs, now) = (pairs(args).ok_or(errors::SYNTAX)?, self.config_in_force());
+        let next = self.with_pairs(&now, &pairs)?;
+        let assignment = |(name, value): &(&[u8], &[u8])| {
+            let [name, value] = [name, value].map(|it| String::from_utf8_lossy(it).into_owned());
+            let key = redis::own_name(&name).and_then(Key::find)?;
+            (key.scope == Scope::Cluster).then_some(Assignment { key, name, value })
+        };
+        let assignments: Vec<Assignment> = pairs.iter().filter_map(assignment).collect();
+        // One node and the cluster cannot change in one step.
+        match KEYS.iter().find(|key| key.scope == Scope::Node && key.get(&now) != key.get(&next)) {
+            Some(key) if !assignments.is_empty() => Err(format!(
+                "ERR CONFIG SET failed (possibly related to argument '{}') - it is a setting of \
+                 each node, so set it in a command of its own",
+                key.name
+            )),
+            _ => Ok(assignments),
+        }
     }
 
     /// The settings after CONFIG SET with these arguments, or its error.
-    pub(super) fn changed_config(
+    fn changed_config(
         &self,
         config: &Config,
         args: Args<'_>,
         database: Database,
     ) -> Result<Config, String> {
-        let (pairs, mut next) = (pairs(args).ok_or(errors::SYNTAX)?, config.clone());
-        redis::set(&mut next, &pairs)?;
+        let pairs = pairs(args).ok_or(errors::SYNTAX)?;
+        let mut next = self.with_pairs(config, &pairs)?;
         if pairs.iter().any(|(name, _)| name.eq_ignore_ascii_case(POLICY.as_bytes())) {
             next.confine_policy(database, config.memory.policy);
         }
@@ -85,7 +183,7 @@ impl Server {
 
     fn config_set(&self, args: Args<'_>, database: Database, out: &mut Answer<'_>) {
         let _turn = self.changing_config.lock();
-        let config = &self.config.lock().clone();
+        let config = &self.config_in_force();
         let next = self.changed_config(config, args, database);
         match next.and_then(|next| self.configure_audit(config, &next).map(|()| next)) {
             Ok(mut next) => {

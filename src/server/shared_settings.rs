@@ -8,8 +8,8 @@ use crate::limits::operators::{
 use cluster::control::{ControlCommand, Outcome, Rejection, SharedSettings};
 use cluster::published::Published;
 use crabcache_common::clock;
-use crabcache_common::config::Config;
-use crabcache_common::config::shared::{self, StoredCopy, Values};
+use crabcache_common::config::shared::{self, Source, StoredCopy, Values};
+use crabcache_common::config::{Config, Key};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -46,6 +46,21 @@ pub(super) struct NodeValue {
     pub(super) source: String,
     /// Whether the value overrides the cluster's.
     pub(super) is_local: bool,
+    /// Whether the node's file, variables or arguments have the setting. 0.1.2 does not send this.
+    #[serde(default)]
+    is_configured: bool,
+}
+
+impl NodeValue {
+    /// Whether the value comes from CONFIG SET on this node, and so ends with a restart.
+    pub(super) fn is_temporary(&self) -> bool {
+        self.source == Source::ConfigSet.name()
+    }
+
+    /// Whether the node would ignore a new value of the cluster.
+    pub(super) fn overrides_cluster(&self) -> bool {
+        self.is_configured || self.is_local && !self.is_temporary()
+    }
 }
 
 impl Server {
@@ -191,9 +206,10 @@ impl Server {
     pub(super) fn node_settings(&self) -> NodeSettings {
         let version = self.shared_settings.applied.borrow().unwrap_or(0);
         let config = self.config.lock();
-        let entry = |key| {
+        let entry = |key: &Key| {
             let (value, source) = (shared::text(key, &config), shared::source(key, &config));
-            NodeValue { value, source: source.name().into(), is_local: source.is_local() }
+            let (is_local, is_configured) = (source.is_local(), config.given.has(key.name));
+            NodeValue { value, source: source.name().into(), is_local, is_configured }
         };
         let values = shared::keys().map(|key| (key.name.to_owned(), entry(key))).collect();
         NodeSettings { version, offered: self.shared_settings.offered.get().copied(), values }

@@ -1,9 +1,10 @@
-//! `crabcache cluster config` with the settings that all nodes share.
+//! `crabcache cluster config` and CONFIG SET with the settings that all nodes share.
 
 use crabcache_common::config::{KEYS, Scope};
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, TcpStream};
-use testkit::acl::{ask, ok};
+use testkit::acl::{as_user, ask, ok};
+use testkit::database_scenarios::check;
 use testkit::nodes::Nodes;
 use testkit::{Client, eventually};
 
@@ -202,4 +203,116 @@ fn local_values_override_and_bad_changes_reach_no_node() {
     expect(&nodes, "unset slowlog.max_len linger", true, "changed");
     eventually("the default", || values("slowlog.max_len") == ["128", "1", "128"]);
     expect(&nodes, "", true, "linger 30s default");
+}
+
+/// Three nodes without memory limits of their own, of which one may have a `special` setting.
+fn start_three(special: (u16, &str)) -> Nodes {
+    let mut nodes = Nodes::prepare(3, &[], special);
+    (1..=3).for_each(|number| start(&mut nodes, number));
+    nodes.until_well();
+    nodes.steady_from_now();
+    nodes
+}
+
+#[track_caller]
+fn refused(client: &mut Client, line: &str, reason: &str) {
+    let reply = ask(client, line);
+    assert!(reply.starts_with("-ERR CONFIG SET failed") && reply.contains(reason), "{reply}");
+}
+
+#[test]
+fn config_set_on_a_forwarding_port_is_in_force_everywhere_and_lasts() {
+    let mut nodes = start_three((0, ""));
+    // It replaces what was set on a single node, and accepts settings that do not change.
+    ok(&mut nodes.client(3), "CONFIG SET maxmemory-policy volatile-ttl");
+    let pairs = VALUES.iter().map(|(name, value)| format!("{name} {value}"));
+    let line = format!("CONFIG SET databases 16 {}", Vec::from_iter(pairs).join(" "));
+    ok(&mut nodes.plain(1), &line);
+    assert!((1..=3).all(|number| has_values(&nodes, number)));
+
+    let revision = |nodes: &Nodes| nodes.status(2).expect("a status")["revision"].clone();
+    let before = revision(&nodes);
+    ok(&mut nodes.plain(2), "CONFIG SET notify-keyspace-events Ex MAXMEMORY-POLICY noeviction");
+    assert_eq!(revision(&nodes), before, "a repeated command needs no Raft entry");
+
+    (1..=3).for_each(|number| nodes.kill(number));
+    (1..=3).for_each(|number| start(&mut nodes, number));
+    eventually("the values after a restart", || (1..=3).all(|number| has_values(&nodes, number)));
+}
+
+#[test]
+fn config_set_changes_all_nodes_or_none() {
+    let mut nodes = start_three((2, "slowlog.max_len=1"));
+    let values = |nodes: &Nodes, name| [1, 2, 3].map(|it| value(&mut nodes.client(it), name));
+    let (client, mut other) = (&mut nodes.plain(1), nodes.client(1));
+    assert_eq!(ask(&mut other, "PING"), "+PONG");
+    let log = nodes.folder(1).join("audit.log");
+    for (bad, reason) in [
+        ("slowlog-max-len 2", "of node 2 override slowlog.max_len"),
+        ("lua-time-limit soon", "couldn't be parsed"),
+        ("maxmemory 1", "send CONFIG SET to its server.port"),
+        ("memory.max_items 2", "must be at least 4"),
+        ("maxclients 1", "config set --force"),
+        ("cluster.replication_factor 3", "crabcache cluster config set"),
+        (&format!("guard.audit_file {}", log.display()), "a command of its own"),
+    ] {
+        refused(client, &format!("CONFIG SET timeout 900 {bad}"), reason);
+    }
+    ok(client, "ACL SETUSER app on >pw ~* +@all -acl");
+    let app = &mut as_user(nodes.plain(3), "app");
+    assert!(ask(app, "CONFIG SET timeout 900 guard.audit off").starts_with("-NOPERM"));
+    assert_eq!(values(&nodes, "timeout"), ["0"; 3]);
+    ok(app, "CONFIG SET slowlog-max-len 1");
+    assert_eq!(values(&nodes, "slowlog-max-len"), ["1"; 3]);
+
+    let both = "MULTI|CONFIG SET timeout 800|CONFIG SET timeout 900|CONFIG GET timeout|EXEC";
+    check(client, both, "+OK|+QUEUED|+QUEUED|+QUEUED|*3|+OK|+OK|*2|$7|timeout|$3|900");
+    assert_eq!(values(&nodes, "timeout"), ["900"; 3]);
+
+    // Applications that start at the same time keep each other's policies, also that of database 0.
+    std::thread::scope(|scope| {
+        for number in 1..=3 {
+            let mut client = nodes.plain(number);
+            scope.spawn(move || {
+                ok(&mut client, &format!("SELECT {number}"));
+                ok(&mut client, "CONFIG SET maxmemory-policy volatile-ttl");
+            });
+        }
+    });
+    ok(client, "CONFIG SET maxmemory-policy allkeys-lru");
+    for (database, policy) in ["allkeys-lru", "volatile-ttl", "volatile-ttl", "volatile-ttl"]
+        .into_iter()
+        .chain(["noeviction"])
+        .enumerate()
+    {
+        ok(app, &format!("SELECT {database}"));
+        assert_eq!(value(app, "maxmemory-policy"), policy, "database {database}");
+    }
+
+    (2..=3).for_each(|number| nodes.kill(number));
+    refused(client, "CONFIG SET timeout 700", "");
+    assert_eq!(value(client, "timeout"), "900");
+}
+
+#[test]
+fn config_get_returns_the_settings_of_the_cluster_instead_of_the_file() {
+    let mut nodes = Nodes::start(2, &["cluster.sync_databases="]);
+    nodes.operate(1, &["config", "set", "join=certificate", "lost_group_after=2m"]);
+    nodes.stop(2);
+    let own = ["cluster.sync_databases=16", "cluster.replication_factor=3"].map(String::from);
+    nodes.start_with_more(2, &own);
+    nodes.until_well();
+    let client = &mut nodes.client(2);
+    for (name, in_force) in [
+        ("replication", "async"),
+        ("replication_factor", "2"),
+        ("sync_databases", ""),
+        ("lost_group_after", "2m"),
+        ("join", "certificate"),
+    ] {
+        assert_eq!(value(client, &format!("cluster.{name}")), in_force, "{name}");
+    }
+    let in_file = cluster::control::SETTINGS.iter().filter(|row| row.is_in_file);
+    assert_eq!(in_file.count(), 5, "CONFIG GET must report each of them");
+    refused(client, "CONFIG SET cluster.sync_databases 16", "crabcache cluster config set");
 }

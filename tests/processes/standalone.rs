@@ -2,6 +2,7 @@
 //! describe and change the primary, as if it were the only node.
 
 use std::net::{Ipv4Addr, TcpStream};
+use testkit::acl::ask;
 use testkit::database_scenarios::check;
 use testkit::nodes::Nodes;
 use testkit::{Client, eventually};
@@ -59,25 +60,27 @@ fn check_error(client: &mut Client, words: &[&str], start: &str) {
     assert!(line.starts_with(start), "{words:?}: {line}");
 }
 
-fn settings_reach_the_primary_and_its_successors(cluster: &Cluster) {
+fn settings_are_those_of_the_primary(cluster: &Cluster) {
     let client = &mut cluster.connect(cluster.other);
-    let set = "CONFIG SET maxmemory-policy noeviction MAXMEMORY 80mb timeout 900";
-    check(client, set, "+OK");
+    check(client, "CONFIG SET maxmemory-policy noeviction TIMEOUT 900", "+OK");
     assert_eq!(cluster.values("databases.policy"), ["16=noeviction"; 3]);
-    assert_eq!(cluster.values("maxmemory"), ["83886080", "83886080", "67108864"]);
-    assert_eq!(cluster.values("timeout"), ["0", "0", "900"]);
-    assert_eq!([setting(client, "maxmemory"), setting(client, "timeout")], ["83886080", "900"]);
-    assert_eq!(info(client, "maxmemory"), "83886080");
+    assert_eq!(cluster.values("timeout"), ["900"; 3]);
     assert_eq!(info(client, "maxmemory_policy"), "noeviction");
 
-    // Nothing changes if this node or the primary refuses a part.
-    for (name, value) in [("timeout", "soon"), ("maxmemory", "1mb")] {
-        let words = ["CONFIG", "SET", "lua-time-limit", "7", name, value];
-        check_error(client, &words, "-ERR CONFIG SET failed");
-    }
-    assert_eq!(cluster.values("lua-time-limit"), ["5000"; 3]);
+    // The cluster port is the way to change one node.
+    let primary = &mut cluster.nodes.client(cluster.primary);
+    check(primary, "CONFIG SET maxmemory 80mb timeout 800", "+OK");
+    assert_eq!(cluster.values("maxmemory"), ["83886080", "67108864", "67108864"]);
+    assert_eq!([setting(client, "maxmemory"), setting(client, "timeout")], ["83886080", "900"]);
+    assert_eq!(info(client, "maxmemory"), "83886080");
 
-    check(client, "CONFIG SET maxmemory 1", "+OK");
+    check(primary, "CONFIG SET maxmemory 1", "+OK");
+    eventually("the primary's notice", || {
+        check(client, "MULTI", "+OK");
+        let is_refused = ask(client, "SET key value").starts_with("-OOM ");
+        check(client, "DISCARD", "+OK");
+        is_refused
+    });
     check_error(client, &["SET", "key", "value"], "-OOM ");
     check(client, "MULTI|GET key", "+OK|+QUEUED");
     check_error(client, &["SET", "key", "value"], "-OOM ");
@@ -87,21 +90,8 @@ fn settings_reach_the_primary_and_its_successors(cluster: &Cluster) {
         let oom = "-OOM command not allowed when used memory > 'maxmemory'.\r\n";
         client.check(&["EVAL", "return redis.pcall('SET', 'key', 1)", "0"], oom);
     }
-    check(client, "CONFIG SET maxmemory 64mb|SET key value|DEL key", "+OK|+OK|:1");
-
-    check(&mut cluster.connect(cluster.primary), "CONFIG SET notify-keyspace-events Ex", "+OK");
-    assert_eq!(cluster.values("notify-keyspace-events"), ["xE"; 3]);
-    let twice =
-        "MULTI|CONFIG SET stream-node-max-entries 5|CONFIG SET stream-node-max-entries 7|EXEC";
-    check(client, twice, "+OK|+QUEUED|+QUEUED|*2|+OK|+OK");
-    eventually("the setting of a transaction", || {
-        cluster.values("stream-node-max-entries") == ["7"; 3]
-    });
-
-    // Database 0 is the way to change one node.
-    check(&mut cluster.nodes.plain(cluster.other), "CONFIG SET lua-time-limit 9000", "+OK");
-    assert_eq!(cluster.values("lua-time-limit"), ["5000", "5000", "9000"]);
-    assert_eq!(setting(client, "lua-time-limit"), "5000");
+    check(primary, "CONFIG SET maxmemory 64mb", "+OK");
+    check(client, "SET key value|DEL key", "+OK|:1");
 }
 
 fn info_describes_the_primary(cluster: &Cluster) {
@@ -191,7 +181,7 @@ const SPIN: &str =
 #[test]
 fn every_node_stands_for_the_primary() {
     let mut cluster = Cluster::start();
-    settings_reach_the_primary_and_its_successors(&cluster);
+    settings_are_those_of_the_primary(&cluster);
     info_describes_the_primary(&cluster);
     snapshots_are_written_by_the_primary(&cluster);
     the_primary_logs_slow_commands(&cluster);
@@ -200,8 +190,8 @@ fn every_node_stands_for_the_primary() {
         a_busy_script_can_be_killed(&cluster);
     }
     let client = &mut cluster.connect(cluster.other);
-    check(client, "CONFIG SET maxmemory 72mb", "+OK");
+    check(client, "CONFIG SET maxmemory-policy volatile-ttl", "+OK");
     cluster.nodes.stop(cluster.primary);
-    eventually("the limit of the new primary", || setting(client, "maxmemory") == "75497472");
-    assert_eq!(setting(client, "maxmemory-policy"), "noeviction");
+    eventually("a new primary", || ask(client, "SET key value") == "+OK");
+    assert_eq!(setting(client, "maxmemory-policy"), "volatile-ttl");
 }

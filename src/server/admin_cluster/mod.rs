@@ -4,6 +4,7 @@
 
 mod asked;
 mod changes;
+pub(super) mod config_set;
 pub(super) mod databases;
 mod forecast;
 mod form;
@@ -150,8 +151,10 @@ impl Server {
         }
         // Other objections come first, and need no reply from other nodes.
         changes::change(asked, &published.state, up)?;
-        if matches!(asked, Asked::Settings { force: false, .. }) {
-            self.check_lockout(&published.state, &shared, client)?;
+        if matches!(asked, Asked::Settings { force: false, .. })
+            && let Some(why) = self.lockout(&published.state, &shared, client)?
+        {
+            return Err(format!("ERR this would lock you out: {why}; use FORCE to do it anyway"));
         }
         let change = self.owned()?.change_with_nodes(asked.clone(), shared, seen);
         Ok(Completed::Later(Box::pin(change)))

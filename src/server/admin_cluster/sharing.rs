@@ -19,16 +19,16 @@ use std::fmt::Write;
 use std::time::Duration;
 
 /// The replies of nodes, by their numbers.
-type Reports = BTreeMap<u64, NodeSettings>;
+pub(super) type Reports = BTreeMap<u64, NodeSettings>;
 
 impl Server {
-    /// Refuses a change after which `client` could not connect again.
-    pub(super) fn check_lockout(
+    /// Why `client` could not connect again after a change, if it could not.
+    pub(super) fn lockout(
         &self,
         state: &ControlState,
         change: &SharedChange,
         client: &Client,
-    ) -> Result<(), String> {
+    ) -> Result<Option<String>, String> {
         let (address, clients) = (client.peer.ip(), self.shared.clients.all());
         let others = || clients.iter().filter(|other| other.id != client.id);
         let neighbours =
@@ -42,12 +42,7 @@ impl Server {
         // This node's own values may protect it, but not the other nodes.
         let (now, mut next) = (self.config.lock().clone(), Config::default());
         shared::apply(&mut next, &values_after(state, change)?, |_| false);
-        match change.keys().find_map(|name| operator.lockout(name, &now, &next)) {
-            Some(why) => {
-                Err(format!("ERR this would lock you out: {why}; use FORCE to do it anyway"))
-            }
-            None => Ok(()),
-        }
+        Ok(change.keys().find_map(|name| operator.lockout(name, &now, &next)))
     }
 
     /// Refuses a change that this node or another one that is up could not obey.
@@ -70,12 +65,20 @@ impl Server {
     /// Waits for a limited time until the nodes that are up obey a change that followed `state`.
     /// Returns the text to add to the reply, about nodes that do not.
     pub(super) async fn until_shared(&self, state: &ControlState, change: &SharedChange) -> String {
+        let is_newer = |report: &NodeSettings| report.version > state.shared.version;
+        let mut reports = self.reports_when(is_newer).await;
+        reports.retain(|_, report| is_newer(report));
+        exceptions(change, &reports, &missing(state, &reports))
+    }
+
+    /// The nodes' reports, once all that are up are done, or after a limited time.
+    pub(super) async fn reports_when(&self, is_done: impl Fn(&NodeSettings) -> bool) -> Reports {
         let until = clock::boot_millis() + SHARED_SETTINGS_MS_MAX;
         loop {
-            let mut reports = self.settings_of_nodes().await;
-            reports.retain(|_, report| report.version > state.shared.version);
-            if reports.len() > self.peers().up().len() || clock::boot_millis() >= until {
-                return exceptions(change, &reports, &missing(state, &reports));
+            let reports = self.settings_of_nodes().await;
+            let done = reports.values().filter(|report| is_done(report)).count();
+            if done > self.peers().up().len() || clock::boot_millis() >= until {
+                return reports;
             }
             tokio::time::sleep(Duration::from_millis(ADMIN_NEWS_LOOK_MS)).await;
         }
@@ -98,7 +101,7 @@ impl Server {
         reply.to_string()
     }
 
-    async fn settings_of_nodes(&self) -> Reports {
+    pub(super) async fn settings_of_nodes(&self) -> Reports {
         let others = self.peers().ask_all(&PeerQuery::Settings).await;
         others.into_iter().chain([(self.own_number(), self.node_settings())]).collect()
     }
@@ -140,7 +143,7 @@ fn exceptions(change: &SharedChange, reports: &Reports, missing: &[u64]) -> Stri
     text
 }
 
-fn name_nodes(nodes: &[u64]) -> String {
+pub(super) fn name_nodes(nodes: &[u64]) -> String {
     let numbers: Vec<String> = nodes.iter().map(u64::to_string).collect();
     format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, numbers.join(", "))
 }

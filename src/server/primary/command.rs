@@ -16,7 +16,7 @@ use crabcache_protocol::resp::Version;
 use serde::{Deserialize, Serialize};
 
 /// The error for a CONFIG SET that would wait for a script. The sender repeats the command.
-pub(super) const SCRIPT_RUNS: &str = "TRYAGAIN a long script is running";
+const SCRIPT_RUNS: &str = "TRYAGAIN a long script is running";
 
 /// A command with the database and protocol of its connection. The reply is in that protocol.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -43,7 +43,7 @@ impl PeerCommand {
         Some(PeerCommand { database: database.number(), resp3: version == Version::Resp3, words })
     }
 
-    pub(super) fn database(&self) -> Option<Database> {
+    fn database(&self) -> Option<Database> {
         Database::new(self.database)
     }
 
@@ -60,14 +60,6 @@ impl PeerCommand {
     pub(super) fn with_args<T>(&self, read: impl FnOnce(Args<'_>) -> T) -> T {
         let bytes = |word: &String| Arg::Shared(word.chars().map(|byte| byte as u8).collect());
         read(Args::new(&[], &self.words.iter().map(bytes).collect::<Vec<_>>()))
-    }
-
-    /// A CONFIG SET with only the settings whose names `keeps` accepts; `None` if there are none.
-    pub(super) fn with_settings(&self, keeps: impl Fn(&str) -> bool) -> Option<PeerCommand> {
-        let (names, pairs) = self.words.split_at_checked(2)?;
-        let kept = pairs.chunks_exact(2).filter(|pair| keeps(&pair[0])).flatten();
-        let words: Vec<String> = names.iter().chain(kept).cloned().collect();
-        (words.len() > names.len()).then_some(PeerCommand { words, ..*self })
     }
 }
 
@@ -90,7 +82,8 @@ impl Server {
             return Some(());
         }
         match op {
-            // Waiting here would delay the other nodes' SCRIPT KILL.
+            // Only nodes of 0.1.2 send CONFIG SET and REWRITE. Waiting here would delay the other
+            // nodes' SCRIPT KILL.
             SessionOp::Config(ConfigOp::Set)
                 if shared.script_holds_any(shared.engine.all_shards()) =>
             {

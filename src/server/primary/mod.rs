@@ -59,14 +59,7 @@ impl Server {
         }
         let primary = self.primary_of(session.database)?;
         let command = PeerCommand::new(session.database, session.version, call.args.iter())?;
-        if !call.may_wait {
-            // A transaction cannot wait, so the other nodes follow after it.
-            primary.set_in_background(command);
-            return None;
-        }
         let reply = match call.op {
-            SessionOp::Config(ConfigOp::Set) => primary.set(command)?,
-            SessionOp::Config(ConfigOp::Rewrite) => primary.rewrite(command).boxed(),
             SessionOp::Script(ScriptOp::Flush) => primary.run_everywhere(command).boxed(),
             _ if primary.is_here() => return None,
             SessionOp::Config(ConfigOp::Get) => primary.get(call.args.from(2), session)?,
@@ -89,13 +82,11 @@ impl Server {
     }
 
     fn may_concern_primary(&self, call: &Call<'_>, session: &Session) -> bool {
-        if !session.database.is_pinned() || session.client.is_sentinel() {
+        if !session.database.is_pinned() || session.client.is_sentinel() || !call.may_wait {
             return false;
         }
         match call.op {
-            SessionOp::Config(ConfigOp::Set) => true,
-            _ if !call.may_wait => false,
-            SessionOp::Config(_)
+            SessionOp::Config(ConfigOp::Get | ConfigOp::ResetStat)
             | SessionOp::Memory(MemoryOp::Stats | MemoryOp::MallocStats)
             | SessionOp::Save(_)
             | SessionOp::Script(ScriptOp::Load | ScriptOp::Flush)
@@ -135,7 +126,7 @@ impl Primary {
         if node != self.me {
             return self.server.peers().ask_while_up(node, &PeerQuery::Command(command)).await;
         }
-        // CONFIG SET waits for shards, and CONFIG REWRITE for the disk.
+        // SCRIPT LOAD compiles, which must not delay the worker.
         let server = self.server.clone();
         tokio::task::spawn_blocking(move || server.execute_for_peer(&command)).await.ok()?
     }

@@ -103,10 +103,10 @@ fn a_full_standby_waits_for_memory_or_evicts() {
     east.run((0..6000).map(|i| format!("SET key:{i} {}", value(i))));
     pair.regions[WEST].until_finding("standby_full");
     pair.refuses(SWITCHOVER, "not following yet");
-    west.run(["CONFIG SET maxmemory 64mb"]);
+    pair.regions[WEST].configure("maxmemory 64mb");
     pair.assert_equal(WEST);
 
-    west.run(["CONFIG SET maxmemory-policy allkeys-lru maxmemory 16mb"]);
+    pair.regions[WEST].configure("maxmemory-policy allkeys-lru maxmemory 16mb");
     east.run((0..6000).map(|i| format!("APPEND key:{i} !")));
     eventually("evictions", || pair.regions[WEST].status()["groups"]["partial"].as_u64() > Some(0));
     assert!(pair.until(ACCEPT_LOSS, "now active").contains("evicted"));
@@ -115,7 +115,7 @@ fn a_full_standby_waits_for_memory_or_evicts() {
     assert!((1..6000).contains(&kept.len()), "{}", kept.len());
     assert!(kept.iter().all(|(i, found)| **found == Some(value(*i) + "!")));
     // The former active cluster must not keep keys that the new one will never delete.
-    west.run(["CONFIG SET maxmemory 64mb"]);
+    pair.regions[WEST].configure("maxmemory 64mb");
     pair.switch_to(EAST);
     pair.assert_equal(WEST);
 }
@@ -136,7 +136,7 @@ fn a_switchover_to_a_standby_that_has_evicted_keys_is_refused() {
     });
     assert!(pair.regions[EAST].is_ready_as("active"));
 
-    pair.regions[WEST].connect().run(["CONFIG SET maxmemory 256mb"]);
+    pair.regions[WEST].configure("maxmemory 256mb");
     pair.until("crabcache standby detach -a west:7001", "no longer");
     pair.until(DISCARD_WEST, "standby");
     pair.switch_to(WEST);

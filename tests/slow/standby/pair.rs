@@ -64,6 +64,11 @@ impl Region {
         Connection::to(&format!("127.0.0.1:{}", self.nodes.forward_port(1)))
     }
 
+    /// Sends CONFIG SET to the first node alone, since its arguments override the cluster's limit.
+    pub(crate) fn configure(&self, pairs: &str) {
+        testkit::acl::ok(&mut self.nodes.client(1), &format!("CONFIG SET {pairs}"));
+    }
+
     pub(crate) fn contents(&self) -> Contents {
         contents(&mut self.connect(), &DATABASES)
     }

@@ -3,7 +3,7 @@
 use crate::worker::Later;
 use crate::worker::session::Session;
 use bytes::Bytes;
-use crabcache_protocol::command::session::{ClientOp, SessionOp};
+use crabcache_protocol::command::session::{ClientOp, ConfigOp, SessionOp};
 use crabcache_protocol::resp::Output;
 use futures_util::{StreamExt, stream};
 
@@ -12,6 +12,7 @@ use futures_util::{StreamExt, stream};
 pub(crate) fn delays_exec(op: SessionOp) -> bool {
     match op {
         SessionOp::Client(op) => matches!(op, ClientOp::List | ClientOp::Kill | ClientOp::Unblock),
+        SessionOp::Config(op) => matches!(op, ConfigOp::Get | ConfigOp::Set),
         SessionOp::Message(op) => op.changes_subscriptions(),
         _ => op.may_delay_exec(),
     }

@@ -1,0 +1,243 @@
+//! CONFIG SET on a connection that sees the cluster as one server. It changes the shared settings,
+//! and replies OK only if the running nodes obey them and will do so after a restart.
+
+use super::sharing::{Reports, name_nodes};
+use super::{majority, newer, outcome_of};
+use crate::limits::operators::{CONFIG_SET_MS_MAX, SHARED_SETTINGS_POLL_MS};
+use crate::server::Server;
+use crate::server::settings::POLICY;
+use crate::server::shared_settings::{NodeSettings, NodeValue};
+use crate::worker::Client;
+use cluster::control::{ControlCommand, ControlState, Outcome, Rejection, SharedChange};
+use cluster::database::Database;
+use crabcache_common::clock;
+use crabcache_common::config::shared::{self, Source, Values};
+use crabcache_common::config::{Config, Key};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const CONTENDED: &str = "other changes of the settings are still in progress; try again";
+const ONE_NODE: &str = "To change one node until it restarts, send CONFIG SET to its server.port";
+
+/// A shareable setting in a CONFIG SET.
+pub(in crate::server) struct Assignment {
+    pub(in crate::server) key: &'static Key,
+    /// The name that the client used, which determines the value's units.
+    pub(in crate::server) name: String,
+    pub(in crate::server) value: String,
+}
+
+impl Server {
+    /// Changes settings on all present and future nodes. The error is the text of the reply.
+    pub(in crate::server) async fn config_set_shared(
+        &self,
+        assignments: &[Assignment],
+        database: Database,
+        client: &Client,
+    ) -> Result<(), String> {
+        let done = self.store_assignments(assignments, database, client).await;
+        done.map_err(|text| format!("ERR CONFIG SET failed - {}", text.trim_start_matches("ERR ")))
+    }
+
+    async fn store_assignments(
+        &self,
+        assignments: &[Assignment],
+        database: Database,
+        client: &Client,
+    ) -> Result<(), String> {
+        const NO_MEMBER: &str = "this node has not joined its cluster yet; try again";
+        let until = clock::boot_millis() + CONFIG_SET_MS_MAX;
+        let admin = self.shared.others.admin.get().ok_or(NO_MEMBER)?.as_ref();
+        let turn = timeout(Duration::from_millis(CONFIG_SET_MS_MAX), self.config_turn.lock());
+        let _turn = turn.await.map_err(|_| CONTENDED)?;
+        while clock::boot_millis() < until {
+            majority::refusal(admin).map_or(Ok(()), Err)?;
+            let published = admin.published();
+            let state = published.me.map(|_| &*published.state).ok_or(NO_MEMBER)?;
+            // A list of policies depends on the stored one, so each attempt computes it again.
+            let values = new_values(&state.shared.values(), assignments, database)?;
+            let reports = self.settings_of_nodes().await;
+            if awaits_import(state, &reports) {
+                sleep(Duration::from_millis(SHARED_SETTINGS_POLL_MS)).await;
+                continue;
+            }
+            // Every instance of an application may send the same command when it starts.
+            let is_leased = self.shared.views.get().is_some_and(|view| view.is_leased());
+            if is_leased && is_in_force(state, &values, &reports) {
+                return Ok(());
+            }
+            check_own_values(&values, &reports)?;
+            let entry = |(name, value): (&String, &String)| (name.clone(), Some(value.clone()));
+            let change: SharedChange = values.iter().map(entry).collect();
+            if let Some(why) = self.lockout(state, &change, client)? {
+                return Err(format!(
+                    "this would lock you out: {why}; to do it anyway, use `crabcache cluster \
+                     config set --force`"
+                ));
+            }
+            self.check_on_nodes(state, &change).await?;
+            let at = Some(state.revision);
+            let command = ControlCommand::Configure { shared: change, settings: None, at };
+            let outcome = admin.propose(command).await;
+            match outcome.map_err(|reason| majority::failure(&self.shared, &reason))? {
+                Outcome::Rejected(Rejection::Revision) => drop(newer(admin, state.revision).await),
+                outcome => {
+                    outcome_of(outcome, "", 0)?;
+                    return self.confirm_values(state, &values).await;
+                }
+            }
+        }
+        Err(CONTENDED.into())
+    }
+
+    /// Waits until the nodes obey a change that followed `state`. A node that does not reply counts
+    /// as down: it applies the change when it returns.
+    async fn confirm_values(&self, state: &ControlState, values: &Values) -> Result<(), String> {
+        let version = state.shared.version + 1;
+        let obeys = |report: &NodeSettings| {
+            // Each node turns a percentage into a size of its own.
+            let has = |(name, value): (&String, &String)| {
+                value.ends_with('%') || report.values.get(name).is_some_and(|it| it.value == *value)
+            };
+            // A later change may have replaced the values already.
+            report.version > version || report.version == version && values.iter().all(has)
+        };
+        let reports = self.reports_when(obeys).await;
+        let stored = |why: String| format!("the cluster has stored the change, but {why}");
+        // A node may have missed the first check.
+        check_own_values(values, &reports).map_err(stored)?;
+        let late = nodes_where(&reports, |report| !obeys(report));
+        if !late.is_empty() {
+            let nodes = name_nodes(&late);
+            return Err(stored(format!(
+                "it is not in force on {nodes}: see the log, or try again"
+            )));
+        }
+        // The client's next write may be one whose event it expects.
+        if let Some(relayed) = self.shared.others.messenger.get().and_then(|it| it.relay()) {
+            relayed.await;
+        }
+        Ok(())
+    }
+}
+
+/// The shared settings that a command changes, in the form in which the cluster stores them.
+fn new_values(
+    stored: &Values,
+    assignments: &[Assignment],
+    database: Database,
+) -> Result<Values, String> {
+    let mut values = Values::new();
+    for Assignment { key, name, value } in assignments {
+        let value = shared::parse(key, name, value).map_err(|why| format!("{why}. {ONE_NODE}"))?;
+        values.insert(key.name.to_owned(), value);
+    }
+    if assignments.iter().any(|it| it.name.eq_ignore_ascii_case(POLICY)) {
+        confine_policy(&mut values, stored, database);
+    }
+    Ok(values)
+}
+
+/// Turns a change of `memory.policy` into one of the selected database only. An application that
+/// sets the policy of its cache must not expose another one's jobs.
+fn confine_policy(values: &mut Values, stored: &Values, database: Database) {
+    let config_with = |values: &Values| {
+        let mut config = Config::default();
+        shared::apply(&mut config, values, |_| false);
+        config
+    };
+    let before = config_with(stored);
+    let mut next = config_with(&stored.clone().into_iter().chain(values.clone()).collect());
+    let listed = next.databases.policy.clone();
+    if database.is_pinned() {
+        values.remove("memory.policy");
+        let policy = next.memory.policy.unwrap_or_else(|| Config::default().policy_of(database));
+        next.databases.policy.insert(database, policy);
+    } else {
+        for other in Database::pinned() {
+            if next.policy_of(other) != before.policy_of(other) {
+                next.databases.policy.entry(other).or_insert(before.policy_of(other));
+            }
+        }
+    }
+    let is_changed = database.is_pinned() || next.databases.policy != listed;
+    if let Some(key) = Key::find("databases.policy").filter(|_| is_changed) {
+        values.insert(key.name.to_owned(), shared::text(key, &next));
+    }
+}
+
+/// Whether a new cluster has yet to import the settings in its nodes' copies. It would not do so
+/// after a change.
+fn awaits_import(state: &ControlState, reports: &Reports) -> bool {
+    let mut values = reports.values().flat_map(|report| report.values.values());
+    state.shared.version == 0 && values.any(|value| value.source == Source::Cluster.name())
+}
+
+/// Whether the cluster and all nodes that have replied already have these values, durably.
+fn is_in_force(state: &ControlState, values: &Values, reports: &Reports) -> bool {
+    let (stored, defaults) = (state.shared.values(), Config::default());
+    values.iter().all(|(name, value)| {
+        let default = || Some(shared::text(Key::find(name)?, &defaults));
+        let is_lasting = |own: &NodeValue| own.value == *value && !own.is_temporary();
+        let has_value = |report: &NodeSettings| {
+            report.version == state.shared.version
+                && report.values.get(name).is_some_and(is_lasting)
+        };
+        stored.get(name).cloned().or_else(default).as_ref() == Some(value)
+            && reports.values().all(has_value)
+    })
+}
+
+/// Refuses values that a node would ignore.
+fn check_own_values(values: &Values, reports: &Reports) -> Result<(), String> {
+    for (name, value) in values {
+        let older = nodes_where(reports, |report| !report.values.contains_key(name));
+        if !older.is_empty() {
+            return Err(format!("{name} is unknown to {}: finish the upgrade", name_nodes(&older)));
+        }
+        let keeps_own = |own: &NodeValue| {
+            own.overrides_cluster() && (own.value != *value || own.is_temporary())
+        };
+        let nodes = nodes_where(reports, |report| report.values.get(name).is_some_and(keeps_own));
+        if !nodes.is_empty() {
+            return Err(format!(
+                "the file, variables or arguments of {} override {name}: change or remove it \
+                 there. {ONE_NODE}",
+                name_nodes(&nodes)
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn nodes_where(reports: &Reports, matches: impl Fn(&NodeSettings) -> bool) -> Vec<u64> {
+    reports.iter().filter(|(_, report)| matches(report)).map(|(node, _)| *node).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Assignment, Database, POLICY, Values, new_values, shared};
+
+    /// The changed settings after `maxmemory-policy` is set in a database.
+    fn set_policy(stored: &[(&str, &str)], database: u8, policy: &str) -> String {
+        let stored: Values = stored.iter().map(|it| (it.0.into(), it.1.into())).collect();
+        let key = shared::find(POLICY).unwrap();
+        let assignment = Assignment { key, name: POLICY.into(), value: policy.into() };
+        let values = new_values(&stored, &[assignment], Database::new(database).unwrap()).unwrap();
+        Vec::from_iter(values.iter().map(|(name, value)| format!("{name} {value}"))).join("; ")
+    }
+
+    #[test]
+    fn policy_changes_only_the_selected_database() {
+        let cache = [("databases.policy", "2=allkeys-lru")];
+        assert_eq!(set_policy(&cache, 0, "noeviction"), "memory.policy noeviction");
+        assert_eq!(
+            set_policy(&cache, 1, "volatile-ttl"),
+            "databases.policy 1=volatile-ttl,2=allkeys-lru"
+        );
+        assert_eq!(set_policy(&cache, 2, "auto"), "databases.policy 2=noeviction");
+        let evicting = set_policy(&cache, 0, "allkeys-random");
+        assert!(evicting.starts_with("databases.policy 1=noeviction,2=allkeys-lru,3=noeviction,"));
+        assert!(evicting.ends_with(",16=noeviction; memory.policy allkeys-random"));
+    }
+}
