@@ -4,7 +4,7 @@
 use crabcache_wal::wal::indexes;
 use std::fs;
 use std::path::Path;
-use testkit::import::{Run, migrate};
+use testkit::import::Run;
 use testkit::replies::Reply;
 use testkit::{Client, Node};
 
@@ -167,7 +167,7 @@ fn backup_needs_a_further_right_only_with_indexes() {
     backup("").expect(0, &[]);
 
     accept(&mut node.connect(), &EXAMPLE);
-    backup(" --user keys").expect(0, &["the indexes were not saved", "--without indexes"]);
+    backup(" --user keys").expect(1, &["the indexes cannot be saved", "--without indexes"]);
     backup(" --without indexes").expect(0, &[]).expect_no("search indexes");
     backup("").expect(0, &["2 search indexes"]);
     let restored = directory.path().join("data");
@@ -196,15 +196,13 @@ fn import_creates_indexes_and_replaces_them_only_on_request() {
 }
 
 #[test]
-fn migrate_and_export_name_the_indexes_that_they_leave_behind() {
+fn export_names_the_indexes_that_it_leaves_behind() {
     const BOTH: &str = "search indexes left behind: 'books', 'notes' in database 3;";
     let directory = tempfile::tempdir().expect("a directory");
-    let (source, target) = (Node::start(&[]), Node::start(&[]));
-    let (from, to) = (source.address().to_string(), target.address().to_string());
-    migrate(&from, &to, &[]).expect(0, &[]).expect_no("indexes");
+    let source = Node::start(&[]);
+    let from = source.address().to_string();
     accept(&mut source.connect(), &EXAMPLE);
-    migrate(&from, &to, &[]).expect(0, &[BOTH]);
     let export = format!("export --replace --rdb {}", directory.path().join("rdb").display());
-    tool(&format!("{export} -a {from}")).expect(0, &[BOTH]);
-    tool(&format!("{export} --from {STORED}/backup.crab --db 0")).expect(0, &["behind: 'books';"]);
+    tool(&format!("{export} -a {from}")).expect(1, &[BOTH]);
+    tool(&format!("{export} --from {STORED}/backup.crab --db 0")).expect(1, &["behind: 'books';"]);
 }

@@ -314,7 +314,7 @@ fn source(keys: &'static [&str], others: Vec<String>) -> String {
             let nodes: String = others.iter().map(node).collect();
             format!("*{}\r\n{nodes}", others.len())
         }
-        b"INFO" => bulk("redis_version:7.0.0\r\n"),
+        b"INFO" => bulk("redis_version:7.0.0\r\nevicted_keys:0\r\n"),
         b"DBSIZE" => format!(":{}\r\n", keys.len()),
         b"SCAN" => {
             let names: String = keys.iter().map(|key| bulk(key)).collect();

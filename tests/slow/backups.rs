@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use testkit::import::{Run, migrate, noise};
+use testkit::import::{Connection, Run, migrate, noise, start_node};
 use testkit::nodes::Nodes;
 use testkit::replies::Reply;
 use testkit::{Node, Running, binary, crabcache, dataset};
@@ -34,9 +34,9 @@ fn piped_backup_continues_after_its_node_freezes_within_a_group() {
 
     let address = format!("127.0.0.1:{}", nodes.port(2));
     let partial = nodes.folder(2).join("partial.crab").display().to_string();
-    Run::of(&["backup", "--to", &partial, "-a", &address]).expect(0, &["of 1040 groups"]);
+    Run::of(&["backup", "--node", "--to", &partial, "-a", &address]).expect(0, &["of 1040 groups"]);
     assert!(!nodes.page(2, "/metrics").contains("\ncrabcache_backup_age_seconds "));
-    let mut command = crabcache(&["backup", "--cluster", "--to", "-", "-a", &address]);
+    let mut command = crabcache(&["backup", "--to", "-", "-a", &address]);
     let mut backup = Running(command.stdout(Stdio::piped()).spawn().expect("it runs"));
     let (mut pipe, mut bytes) = (backup.0.stdout.take().expect("a pipe"), vec![0; 1_000_000]);
     pipe.read_exact(&mut bytes).expect("the start of database 16");
@@ -58,11 +58,11 @@ fn piped_backup_continues_after_its_node_freezes_within_a_group() {
     client.check(&["DBSIZE"], ":101\r\n");
 
     let (rdb, port) = (nodes.folder(1).join("dump.rdb"), nodes.standalone_port(3).to_string());
-    Run::of(&["export", "--rdb", &rdb.to_string_lossy(), "-a", &port])
+    Run::of(&["export", "--rdb", &rdb.to_string_lossy(), "--map=16=1", "-a", &port])
         .expect(0, &["301 keys", "function libraries: 1"]);
 
     let export = ["export", "--replace", "--rdb", &rdb.to_string_lossy(), "--from", &partial];
-    Run::of(&export).expect(1, &["only part of a cluster's data"]);
+    Run::of(&[&export[..], &["--map=16=1"]].concat()).expect(1, &["only part of a cluster's data"]);
     let to = node.address().to_string();
     let import = |option| Run::of(&["import", &partial, "-a", &to, option]);
     import("--quiet").expect(1, &["only part of a cluster's data", "--allow-partial"]);
@@ -74,7 +74,9 @@ fn piped_backup_continues_after_its_node_freezes_within_a_group() {
         Run::of(&["restore", "--from", &partial, "--data-dir", &data, option])
             .expect(code, &["only part of a cluster's data", text]);
     }
-    Run::of(&["restore", "--from", &partial, "--verify-only"]).expect(0, &["intact", "only part"]);
+    let verify = ["restore", "--from", &partial, "--verify-only", "--allow-partial"];
+    Run::of(&verify[..4]).expect(1, &["intact", "only part", "--allow-partial"]);
+    Run::of(&verify).expect(0, &["intact", "only part"]);
 
     // Backups of another history do not count for --keep.
     let dir = nodes.folder(1).join("kept").display().to_string();
@@ -132,6 +134,33 @@ fn migrate_notices_writes_on_every_node_of_its_source() {
         });
         copy.join().expect("no panic").expect(1, &["during the copy, which the target may lack"]);
     });
+}
+
+#[test]
+fn migrate_copies_a_queue_to_database_1_of_its_own_cluster() {
+    let nodes = Nodes::steady();
+    let address = format!("127.0.0.1:{}", nodes.forward_port(1));
+    let (from, mut server) = (format!("redis://{address}"), Connection::to(&address));
+    server.run((0..50).flat_map(|n| [format!("HSET rq:job:{n} a 1"), format!("SET cache:{n} 1")]));
+    // A large key is read under WATCH, and written under a temporary name.
+    server.get_with::<()>("RPUSH rq:queue", &[&noise(3 << 20), &noise(3 << 20)]);
+    let copy = |options: &[&str]| {
+        migrate(&from, &format!("{from}/1"), &[&["--match", "rq:*"], options].concat())
+    };
+    copy(&[]).expect(0, &["copied: 51 keys", "0 differ"]).expect_no("ignored");
+    server.run(["RPUSH rq:queue late"]);
+    copy(&[]).expect(1, &["already on the target: 50", "'rq:queue'", "--replace"]);
+    copy(&["--replace"]).expect(0, &["copied: 51 keys"]);
+    migrate(&from, &nodes.standalone_port(2).to_string(), &[]).expect(0, &["copied: 101 keys"]);
+    server.run(["SELECT 1"]);
+    assert_eq!((server.get("DBSIZE"), server.get("LLEN rq:queue")), (51, 3));
+
+    // The forwarding port answers CLUSTER SLOTS, but only HELLO shows this user what it is.
+    let (_node, to, _) = start_node(&[]);
+    server.run(["ACL SETUSER blind on nopass ~* +@all -info -client|routing"]);
+    let options = ["--from-user=blind", "--allow-unchecked"];
+    migrate(&from, &to, &options).expect(0, &["copied: 253 keys"]);
+    migrate(&nodes.port(1).to_string(), &to, &options).expect(1, &["+client|routing"]);
 }
 
 #[test]

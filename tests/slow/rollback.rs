@@ -1,4 +1,4 @@
-//! `crabcache backup --cluster` and `crabcache import`.
+//! `crabcache backup` of a cluster, and `crabcache import`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -76,7 +76,7 @@ fn backup_of_three_nodes_restores_five_after_a_flush() {
     assert_equal(&contents(&mut target, &[0, 3, 16]), &expected);
 
     target.run(["SET user:7 spoiled", "DEL user:8"]);
-    import(&file, &seed, &[]).expect(0, &["imported: 1 keys", "overwrites them): 2007"]);
+    import(&file, &seed, &[]).expect(1, &["imported: 1 keys", "them): 2006", "'user:7'"]);
     assert_eq!(target.get::<String>("GET user:7"), "spoiled");
     import(&file, &seed, &["--replace", "--match", "user:?"]).expect(0, &["imported: 11 keys"]);
     import(&file, &seed, &["--replace", "--db", "3"]).expect(0, &["imported: 1 keys"]);

@@ -44,14 +44,8 @@ enum Condition {
 }
 
 /// How the lines begin that `migrate --quiet` prints besides its failures.
-const SUMMARY: [&str; 6] = [
-    "copied: ",
-    "function libraries: ",
-    "the source has ",
-    "compared: ",
-    "databases: ",
-    "not checked: ",
-];
+const SUMMARY: [&str; 5] =
+    ["copied: ", "function libraries: ", "the source has ", "compared: ", "databases: "];
 
 const PAIRS: [(Source, &[Target]); 6] = [
     (Source::CrabCache, &[Target::File, Target::CrabCache, Target::Valkey]),
@@ -112,6 +106,9 @@ fn reader_rules(source: Source, target: Target, condition: Condition) -> String 
         }
         (Condition::SourceUser(keys), Source::Stream, _) => {
             format!("{keys} {MIGRATE} +psync +replconf +role")
+        }
+        (Condition::SourceUser(keys), Source::CrabCache, _) => {
+            format!("{keys} {MIGRATE} +crabcache|status +backup|indexes")
         }
         (Condition::SourceUser(keys), ..) => format!("{keys} {MIGRATE}"),
         (Condition::SourceRateLimit, _, Target::File) => "~* +@all rate:3/s".into(),

@@ -58,6 +58,7 @@ pub struct Reader<R> {
     database: u64,
     libraries: Vec<Vec<u8>>,
     library_bytes_max: usize,
+    has_search_indexes: bool,
     failed_key: Option<Vec<u8>>,
     ended: bool,
 }
@@ -88,6 +89,7 @@ impl<R: Read> Reader<R> {
             database,
             libraries,
             library_bytes_max,
+            has_search_indexes: false,
             failed_key,
             ended,
         })
@@ -112,6 +114,12 @@ impl<R: Read> Reader<R> {
     /// The start of each of these libraries' code, such as `#!lua name=first`.
     pub fn libraries(&self) -> &[Vec<u8>] {
         &self.libraries
+    }
+
+    /// Whether the data so far has search indexes of RediSearch or valkey-search. Their definitions
+    /// are in formats of those modules, and are not decoded.
+    pub fn has_search_indexes(&self) -> bool {
+        self.has_search_indexes
     }
 
     /// The key whose value could not be read, after an error.
@@ -202,8 +210,8 @@ impl<R: Read> Reader<R> {
                 ));
             }
             OF_MODULE => {
-                let (_id, _mark, _when) = (input.number()?, input.number()?, input.number()?);
-                module::skip(input)?;
+                let (id, _mark, _when) = (input.number()?, input.number()?, input.number()?);
+                self.has_search_indexes |= module::skip_auxiliary(id, input)?;
             }
             REMARK => drop((input.string()?, input.string()?)),
             SIZES => drop((input.number()?, input.number()?)),

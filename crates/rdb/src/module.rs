@@ -61,6 +61,17 @@ pub(crate) fn skip_from<R: Read>(mark: u64, input: &mut Input<R>) -> Result<(), 
     }
 }
 
+/// Passes over what the module `id` saved beside the keys. Returns whether that has search indexes.
+pub(crate) fn skip_auxiliary<R: Read>(id: u64, input: &mut Input<R>) -> Result<bool, Error> {
+    let (name, mark) = (name(id), input.number()?);
+    if name == "ft_index0" && mark == UNSIGNED {
+        // RediSearch begins with its number of indexes.
+        let count = input.number()?;
+        return skip(input).map(|()| count > 0);
+    }
+    skip_from(mark, input).map(|()| name == "Vk-Search")
+}
+
 /// Passes over what modules attached to the key that follows (Redis from 8.6 on).
 pub(crate) fn skip_attached<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
     for _ in 0..input.number()? {

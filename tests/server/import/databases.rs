@@ -41,6 +41,37 @@ fn databases_keep_their_numbers_unless_they_are_mapped_or_chosen() {
 }
 
 #[test]
+fn database_in_the_url_of_the_target_receives_database_0_if_that_is_the_only_one() {
+    let Some(redis) = Redis::start("") else { return };
+    let (_node, to, mut target) = start_node(&[]);
+    let copy = |options: &[&str]| migrate(&redis.address, &format!("redis://{to}/1"), options);
+    fill(&mut redis.connect(), &[0]);
+    copy(&[]).expect(0, &["databases: 0 as 1"]);
+    assert_eq!(take(&mut target), [(1, 0)]);
+    fill(&mut redis.connect(), &[3]);
+    for option in ["--replace", "--follow"] {
+        copy(&[option]).expect(2, &["also has database 3 (1 keys)", "--db N"]);
+    }
+    assert_eq!(take(&mut target), []);
+}
+
+#[test]
+fn one_node_is_both_source_and_target_with_one_login() {
+    let (_node, address, mut server) = start_node(&[]);
+    fill(&mut server, &[0, 3]);
+    server.run(["ACL SETUSER default resetpass >secret"]);
+    let copy = |database: u8| {
+        let (from, to) = (format!("redis://{address}"), format!("redis://{address}/{database}"));
+        let words = ["migrate", "--from", &from, "--to", &to];
+        Run::with_environment(&words, &[("CRABCACHE_TOKEN", "secret")])
+    };
+    copy(0).expect(2, &["the same server, whose database 0 would be both read and written"]);
+    copy(1).expect(0, &["copied: 1 keys", "0 as 1", "ignored: database 3"]).expect_no("database 1");
+    copy(1).expect(0, &["already on the target: 1"]);
+    assert_eq!(take(&mut server), [(0, 0), (1, 0), (3, 3)]);
+}
+
+#[test]
 fn crabcache_source_is_copied_whole_whatever_its_info_lists() {
     let ((_source, from, mut source), (_target, to, mut target)) =
         (start_node(&[]), start_node(&[]));

@@ -65,7 +65,7 @@ fn all_types_arrive_in_pieces() {
     assert!(matches!(&idle[..], [(id, _, _, 2)] if id == "9-1"), "{idle:?}");
 
     target.run(["RPUSH list more"]);
-    migrate(&from, &to, &[]).expect(0, &["already on the target: 6"]);
+    migrate(&from, &to, &[]).expect(1, &["already on the target: 5", "'list'", "another value"]);
     assert_eq!(target.get::<u64>("LLEN list"), 301);
     migrate(&from, &to, &["--replace"]).expect(0, &["copied: 6 keys"]);
     source.assert_same(&mut target);
@@ -280,7 +280,7 @@ fn large_keys_are_compared_in_pieces_after_writes_to_the_source() {
 }
 
 #[test]
-fn large_key_that_cannot_be_compared_is_incomplete_unless_the_check_is_denied() {
+fn large_key_that_cannot_be_compared_is_accepted_only_if_the_check_is_denied() {
     let ((_source, address, _), (_target, to, _)) = (start_node(&[]), start_node(&[]));
     for (error, code, text) in [("ERR", 1, "1 large key could not"), ("NOPERM", 0, "not checked")] {
         let mut source = Connection::to(&address);
@@ -293,6 +293,7 @@ fn large_key_that_cannot_be_compared_is_incomplete_unless_the_check_is_denied() 
             }
         });
         let from = full(&address, without_dump);
-        migrate(&from, &to, &["--match=key", "--replace"]).expect(code, &[text]);
+        migrate(&from, &to, &["--match=key", "--replace", "--allow-unchecked"])
+            .expect(code, &[text]);
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::import::proxy::{Action, proxy};
 use testkit::dataset::LIBRARY;
-use testkit::import::{Connection, migrate, noise, start_node};
+use testkit::import::{Connection, Run, migrate, noise, start_node};
 use testkit::{Redis, eventually, ports};
 
 fn keys(prefix: &str, count: usize) -> impl Iterator<Item = String> {
@@ -99,11 +99,7 @@ fn writes_to_copied_keys_are_reported() {
 }
 
 /// Migrates, and calls `act` after the keys were compared.
-fn migrate_and_then(
-    from: &str,
-    options: &[&str],
-    mut act: impl FnMut() + Send + 'static,
-) -> testkit::import::Run {
+fn migrate_and_then(from: &str, options: &[&str], mut act: impl FnMut() + Send + 'static) -> Run {
     let from = proxy(from, move |command| {
         if command.starts_with("FUNCTION LIST") {
             act();
@@ -139,10 +135,10 @@ fn expiries_on_a_replica_are_not_writes() {
     let Some(primary) = Redis::start("--repl-diskless-sync-delay 0") else { return };
     let upstream = primary.address.replace(':', " ");
     let Some(replica) = Redis::start(&format!("--replicaof {upstream}")) else { return };
-    // A replica receives an expiry as this DEL.
+    // A replica receives an expiry as this DEL, and TTLs are compared with a tolerance of 10 s.
     for (write, code, text) in [("DEL brief", 0, "1 possible change"), ("DEL key", 1, "1 write")] {
         let (mut source, mut copy) = (primary.connect(), replica.connect());
-        source.run(["SET brief 1 EX 9000", "SET key 1"]);
+        source.run(["SET brief 1 EX 10", "SET key 1"]);
         eventually("both keys", || copy.get::<u64>("DBSIZE") == 2);
         let act = move || {
             source.run([write]);
@@ -173,13 +169,59 @@ fn read_only_user_copies_a_server_but_not_one_node_of_a_cluster() {
     migrate(&url(&member), &to, &[]).expect(1, &["is part of a cluster", "+cluster|slots"]);
     single.connect().run(keys("key", 3));
     let unchecked = "not checked: whether the source has function libraries";
-    migrate(&url(&single), &to, &[]).expect(0, &["copied: 3 keys", unchecked, "+function|list"]);
+    migrate(&url(&single), &to, &[])
+        .expect(1, &["copied: 3 keys", unchecked, "+function|list", "--allow-unchecked"]);
     single.connect().run(["ACL SETUSER reader +function|list"]);
-    migrate(&url(&single), &to, &["--replace"])
+    migrate(&url(&single), &to, &["--replace", "--allow-unchecked"])
         .expect(0, &["copied: 3 keys", "not checked: evictions"])
         .expect_no(unchecked);
     single.connect().run(["SELECT 2", "SET other value"]);
-    migrate(&url(&single), &to, &[]).expect(0, &["databases: 0, 2"]);
+    migrate(&url(&single), &to, &["--allow-unchecked"]).expect(0, &["databases: 0, 2"]);
+}
+
+#[test]
+fn writes_are_found_by_comparing_if_the_user_may_not_count_them() {
+    let Some(redis) = Redis::start("--user reader on >secret ~* +@read +@connection") else {
+        return;
+    };
+    let ((_node, to, _), mut source) = (start_node(&[]), redis.connect());
+    source.run(keys("key", 2));
+    let from = proxy(&redis.address, move |command| {
+        if command.starts_with("FUNCTION LIST") {
+            source.run(["SET key0 other"]);
+        }
+        Action::Forward
+    });
+    migrate(&format!("redis://reader:secret@{from}"), &to, &["--allow-unchecked"])
+        .expect(1, &["1 write during the copy"]);
+}
+
+#[test]
+fn keys_that_the_target_already_has_must_be_equal() {
+    let Some(redis) = Redis::start("") else { return };
+    let ((_node, to, mut target), mut source) = (start_node(&[]), redis.connect());
+    source.run(["SET balance 1", "RPUSH jobs a", "SET lock 1 EX 9000", "SET same 1"]);
+    source.get_with::<()>("RPUSH large", &[&noise(3 << 20), &noise(3 << 20)]);
+    let file = redis.directory().join("dump.rdb").display().to_string();
+    let tools = [&["migrate", "--from", &redis.address][..], &["import", &file]];
+    let run = |tool: &[&str], option| Run::of(&[tool, &["-a", &to, "--rate=0", option]].concat());
+    source.run(["SAVE"]);
+    run(tools[0], "-q").expect(0, &[]);
+    tools.iter().for_each(|tool| drop(run(tool, "-q").expect(0, &[])));
+
+    source.run(["INCR balance", "RPUSH jobs b", "PERSIST lock", "RPUSH large c", "SAVE"]);
+    for tool in tools {
+        let texts = ["'balance'", "'jobs'", "'lock'", "'large'", "another value", "--replace"];
+        run(tool, "--allow-unchecked").expect(1, &texts).expect_no("'same'");
+        run(tool, "--allow-partial").expect(0, &["--replace overwrites them"]);
+    }
+    assert_eq!(target.get::<u8>("GET balance"), 1);
+    run(tools[0], "--replace").expect(0, &[]);
+    target.run(["ACL SETUSER default -dump"]);
+    for tool in tools {
+        run(tool, "-q").expect(1, &["not checked: whether", "already had", "--allow-unchecked"]);
+        run(tool, "--allow-unchecked").expect(0, &["not checked: whether"]);
+    }
 }
 
 #[test]
@@ -192,7 +234,7 @@ fn read_only_user_copies_a_cluster_with_only_the_slot_map() {
     eventually("a cluster", || source.get::<String>("CLUSTER INFO").contains("cluster_state:ok"));
     source.run(keys("key", 3));
     migrate(&format!("redis://reader:secret@{}", member.address), &to, &[])
-        .expect(0, &["copied: 3 keys", "not checked: half-moved slots", "+cluster|nodes"]);
+        .expect(1, &["copied: 3 keys", "not checked: half-moved slots", "+cluster|nodes"]);
 }
 
 #[test]
@@ -385,7 +427,7 @@ fn urls_carry_credentials_that_are_never_printed() {
         (from, &to, 1, "cannot log in to the source"),
         (&good, &wrong, 1, "cannot log in to the target"),
         (&format!("{good}/one"), &to, 2, "not a number"),
-        (&good, &format!("redis://:s3cret@{to}/1"), 2, "--map 0=1"),
+        (&good, &format!("redis://:s3cret@{to}/17"), 2, "databases 0 to 16"),
     ] {
         migrate(from, to, &[]).expect(code, &[text]).expect_no("s3cret").expect_no("again");
     }

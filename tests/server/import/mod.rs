@@ -2,6 +2,7 @@
 //! Also the MIGRATE command, which moves keys out of a node.
 
 mod databases;
+mod indexes;
 mod large_keys;
 mod migrate;
 mod migrate_command;

@@ -1,7 +1,7 @@
 //! A proxy that intercepts commands on their way to a server.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
@@ -51,11 +51,23 @@ fn relay(client: TcpStream, server: TcpStream, intercept: &dyn Fn(&str) -> Actio
             Action::Reply(text) => reply = text.into_bytes(),
             Action::Forward => {
                 server.get_mut().write_all(&command).ok()?;
+                if words[0] == b"PSYNC" {
+                    return splice(client, server);
+                }
                 read_value(&mut server, &mut reply)?;
             }
         }
         client.get_mut().write_all(&reply).ok()?;
     }
+}
+
+/// Passes all further bytes on, in both directions.
+fn splice(mut client: BufReader<TcpStream>, mut server: BufReader<TcpStream>) -> Option<()> {
+    let (mut down, mut up) =
+        client.get_ref().try_clone().ok().zip(server.get_ref().try_clone().ok())?;
+    thread::spawn(move || io::copy(&mut server, &mut down));
+    let _ = io::copy(&mut client, &mut up);
+    up.shutdown(Shutdown::Both).ok()
 }
 
 /// Appends the bytes of one RESP2 value to `out`.

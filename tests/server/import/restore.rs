@@ -55,12 +55,12 @@ fn dump(keys: &[(u64, &[u8], Option<u64>)]) -> Vec<u8> {
 }
 
 /// An RDB file with this key, given as its type, name and value, before a string `last`.
-fn dump_with(item: &[u8]) -> Vec<u8> {
+pub(super) fn dump_with(item: &[u8]) -> Vec<u8> {
     let body = [b"REDIS0013", item, b"\x00\x04last\x01x\xff"].concat();
     [body.as_slice(), &Crc64::of(&body).to_le_bytes()].concat()
 }
 
-fn commands(lines: &[&str]) -> Vec<u8> {
+pub(super) fn commands(lines: &[&str]) -> Vec<u8> {
     lines.iter().flat_map(|line| resp(&line.split(' ').collect::<Vec<_>>())).collect()
 }
 

@@ -7,7 +7,7 @@ use super::large::{Kind, LargeCopy};
 use super::loader::Writer;
 use super::outcome::{Outcome, remaining_ttl};
 use super::progress::Meter;
-use super::recheck::CopiedKeys;
+use super::recheck::{CopiedKeys, OTHER_VALUE, compare_existing_large};
 use super::report::Report;
 use super::server::Side;
 use super::source::{Node, Source};
@@ -122,22 +122,23 @@ impl<'a> Copier<'a> {
             && *size > budget.bytes
         {
             let result = self.copy_large(node, key, *size, budget)?;
-            if result.1 == Outcome::Copied {
+            if result.1.is_on_target() {
                 self.names.add(node, &[key], Some(*size));
             }
             return Ok(vec![result]);
         }
         let keys: Vec<_> = batch.iter().map(|(key, _)| key.as_slice()).collect();
         let mut results = self.copy_whole(node, &keys)?;
-        let copied = keys.iter().zip(&results).filter(|(_, result)| result.1 == Outcome::Copied);
+        let copied = keys.iter().zip(&results).filter(|(_, result)| result.1.is_on_target());
         self.names.add(node, &Vec::from_iter(copied.map(|(key, _)| *key)), None);
         for ((key, size), (kind, outcome)) in batch.iter().zip(&mut results) {
             match outcome {
                 Outcome::Copied => self.sample.offer(node, key, clock::random_u64()),
+                Outcome::Failed(reason) if reason == OTHER_VALUE => {}
                 // The target may take the elements of a value whose DUMP it refuses.
                 Outcome::Failed(_) if kind != "key" && kind != "string" => {
                     let (name, in_pieces) = self.copy_in_pieces(node, key, *size, budget)?;
-                    if in_pieces == Outcome::Copied {
+                    if in_pieces.is_on_target() {
                         self.names.add(node, &[key], Some(*size));
                     }
                     if Kind::named(&name).is_some() {
@@ -165,6 +166,7 @@ impl<'a> Copier<'a> {
             return Ok(self.copy_whole(node, &[key])?.pop().unwrap_or((kind, outcome)));
         }
         let dump_may_work = match outcome {
+            Outcome::Failed(ref reason) if reason == OTHER_VALUE => false,
             Outcome::Failed(_) => {
                 Kind::named(&kind).is_some() || !self.writer.target.server.is_crabcache
             }
@@ -188,8 +190,13 @@ impl<'a> Copier<'a> {
         budget: Budget,
     ) -> Result<KeyResult, MigrateError> {
         let (source, writer, meter) = (&mut node.server, &mut *self.writer, &mut self.meter);
-        LargeCopy { source, writer, meter, key, size, budget, has_field_ttls: false }
-            .run(MIGRATE_LARGE_TRIES_MAX)
+        let mut copy =
+            LargeCopy { source, writer, meter, key, size, budget, has_field_ttls: false };
+        let (kind, mut outcome) = copy.run(MIGRATE_LARGE_TRIES_MAX)?;
+        if outcome == Outcome::Existed {
+            outcome = compare_existing_large((key, size), node, self.writer, &mut self.meter)?;
+        }
+        Ok((kind, outcome))
     }
 
     /// Copies these keys with their whole values.

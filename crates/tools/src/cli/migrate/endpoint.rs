@@ -53,7 +53,24 @@ impl SourceOptions {
     }
 }
 
-pub(super) fn of_source(options: &MigrateOptions) -> Result<Endpoint, MigrateError> {
+/// The source and the target. If they have the same address, the source uses the target's login and
+/// TLS options unless it has its own.
+pub(super) fn of_both(options: &MigrateOptions) -> Result<(Endpoint, Endpoint), MigrateError> {
+    let mut from = of_source(options)?;
+    let to = of_address("--to", options.to.as_deref(), &options.target)?;
+    if from.address == to.address {
+        if from.auth_arguments().is_empty() {
+            (from.user, from.password) = (to.user.clone(), to.password.clone());
+        }
+        let SourceOptions { from_cacert, from_server_cert, from_cert, .. } = &options.source;
+        if [from_cacert, from_server_cert, from_cert].iter().all(|file| file.is_none()) {
+            from.tls = to.tls.clone().or(from.tls);
+        }
+    }
+    Ok((from, to))
+}
+
+fn of_source(options: &MigrateOptions) -> Result<Endpoint, MigrateError> {
     let mut url = Url::parse(&options.from).map_err(|reason| usage("--from", reason))?;
     if options.db.zip(url.database).is_some_and(|(option, url)| option != url) {
         return Err(usage("--db", "the URL names another database"));
@@ -62,10 +79,6 @@ pub(super) fn of_source(options: &MigrateOptions) -> Result<Endpoint, MigrateErr
     url.database = options.db.or(url.database);
     let connect = options.source.connect_options();
     Endpoint::new(url, &connect, OptionNames::SOURCE).map_err(MigrateError::Usage)
-}
-
-pub(super) fn of_target(options: &MigrateOptions) -> Result<Endpoint, MigrateError> {
-    of_address("--to", options.to.as_deref(), &options.target)
 }
 
 /// The target that the option `flag` names.

@@ -97,9 +97,7 @@ impl Evictions {
                 "{source} lost keys during the copy: allow INFO, which shows whether they were \
                  evicted, and do not restart the server"
             )),
-            false => report.note(
-                "not checked: evictions on the source, which needs INFO and no restart".into(),
-            ),
+            false => report.not_checked("evictions on the source, which needs INFO and no restart"),
         }
     }
 }

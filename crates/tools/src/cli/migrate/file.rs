@@ -1,11 +1,16 @@
 //! A verified file as a source, and what a target must do to receive its keys.
 
 use super::MigrateError;
+use super::indexes;
 use super::progress::Meter;
 use super::report::Report;
 use crabcache_engine::engine::glob_match;
-use crabcache_wal::wal::backup::{KeyFile, StoredKey};
+use crabcache_wal::wal::backup::{Contents, KeyFile, StoredKey};
 use std::collections::BTreeMap;
+
+pub(super) const UNDECODED_INDEXES: &str = "search indexes left behind: all in the RDB data, whose \
+    definitions cannot be read; create them on the target with FT.CREATE, or copy from the running \
+    server with `crabcache migrate`";
 
 /// A target of whole keys: a running server, a data directory or a file. It counts every key and
 /// library that it receives in its report.
@@ -15,6 +20,13 @@ pub(in crate::cli) trait Sink {
 
     /// Writes a function library.
     fn add_library(&mut self, code: &[u8]) -> Result<(), MigrateError>;
+
+    /// Reports the search indexes in a file of Redis, which only a running server can receive.
+    fn skip_redis_indexes(&mut self, contents: &Contents) {
+        let named = indexes::left_behind(&indexes::catalog::of_file(contents));
+        let undecoded = contents.redis_indexes.has_undecoded.then(|| UNDECODED_INDEXES.to_owned());
+        named.into_iter().chain(undecoded).for_each(|line| self.report().problem(line));
+    }
 
     fn report(&mut self) -> &mut Report;
 }
@@ -39,6 +51,9 @@ impl FileSource<'_> {
             if database.is_none_or(|number| self.routes.contains_key(&number)) {
                 sink.report().omit(line);
             }
+        }
+        if self.file.is_rdb() {
+            sink.skip_redis_indexes(contents);
         }
         let mut meter = Meter::new(self.quiet, self.rate, contents.keys);
         self.file.read::<MigrateError>(&mut |key| {

@@ -3,8 +3,11 @@
 
 use super::appendix::{AppendixOptions, Changes};
 use super::evictions::Evictions;
+use super::file::UNDECODED_INDEXES;
+use super::indexes::catalog::{self, Catalog};
+use super::indexes::{ACCEPT_LOSS, IndexWriter, Part};
 use super::loader::{Loader, WriteOptions};
-use super::target::Target;
+use super::target::{Offer, Target};
 use super::{FileSource, MigrateError, Report, Sink, endpoint, exit_code, indexes, verify};
 use crate::cli::SharedCheck;
 use crate::cli::backup::Progress;
@@ -12,8 +15,9 @@ use crate::cli::client::ConnectOptions;
 use crate::cli::completeness::Evidence;
 use crate::cli::files::with_input;
 use clap::Args;
-use cluster::control::Indexes;
-use crabcache_wal::wal::backup::{DatabaseMap, KeyFile, Renumbering, StoredKey, describe_sources};
+use crabcache_wal::wal::backup::{
+    Contents, DatabaseMap, KeyFile, Renumbering, StoredKey, describe_sources,
+};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -30,22 +34,29 @@ pub(in crate::cli) struct ImportOptions {
     address: Option<String>,
     #[command(flatten)]
     connect: ConnectOptions,
-    /// Import only keys that match this pattern, such as 'user:*'.
+    /// Import only keys that match this pattern, such as 'user:*', and no function libraries or
+    /// search indexes.
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
     /// Import only this database of the file [default: all].
     #[arg(long, value_name = "N")]
     db: Option<u64>,
-    /// Give a database another number, such as 0=16 for the standalone port. May be repeated.
+    /// Give a database another number, such as 0=1. May be repeated.
     #[arg(long, value_name = "FROM=TO")]
     map: Vec<Renumbering>,
+    /// Leave the search indexes out.
+    #[arg(long, value_name = "WHAT")]
+    without: Vec<Part>,
     /// Overwrite keys, function libraries and search indexes that already exist.
     #[arg(long)]
     replace: bool,
-    /// Exit with 0 although the file is of one node of a cluster or of an incomplete standby, or
-    /// streams lose their IDMP IDs.
+    /// Exit with 0 although the file is of one node of a cluster or of an incomplete standby,
+    /// streams lose their IDMP IDs, or the target already has keys with other values.
     #[arg(long)]
     allow_partial: bool,
+    /// Exit with 0 although some checks could not be made, which are listed as "not checked".
+    #[arg(long)]
+    allow_unchecked: bool,
     #[command(flatten)]
     appendix: AppendixOptions,
     /// Import no keys, function libraries or search indexes, but only --users or --settings.
@@ -86,15 +97,17 @@ fn import(
     let mut changes = Changes::plan(&options.appendix, appendix, server, &mut loader.report)?;
     let mut written = Ok(());
     if !options.no_keys {
-        let (routes, pattern) = (routes(options, &file, &mut loader)?, options.pattern.as_deref());
+        let (offer, pattern) = (loader.writer.target.databases()?, options.pattern.as_deref());
+        let catalog = selected_indexes(options, &file.contents, &mut loader.report);
+        let routes = routes(options, &file, (&catalog, &offer), &mut loader.report)?;
         let evidence = Evidence::of_file(&file.contents, options.db);
         loader.report.check_source(evidence, options.allow_partial);
         if !is_dry_run {
             changes.apply_storage_settings(&mut loader.writer.target, &mut loader.report)?;
         }
-        if let Some(selected) = selected_indexes(options, &file) {
-            indexes::import(selected, &routes, &mut loader)?;
-        }
+        let Loader { writer, report, .. } = &mut loader;
+        IndexWriter::new(&writer.target, offer, writer.options.clone())
+            .write(&catalog, &routes, report)?;
         written =
             send(&FileSource { file: &file, routes, pattern, rate, quiet }, &mut loader, load);
     }
@@ -104,28 +117,44 @@ fn import(
     } else if written.is_ok() {
         written = changes.apply(&mut loader.writer.target.server, report);
     }
+    report.judge_unchecked(options.allow_unchecked);
     let verb = if is_dry_run { "would import" } else { "imported" };
     let is_complete = report.conclude(&format!("{verb}: {} keys", report.copied), quiet);
     written.map(|()| is_complete)
 }
 
-/// The search indexes of a backup, unless the user asked for only some keys.
-fn selected_indexes<'a>(options: &ImportOptions, file: &'a KeyFile) -> Option<&'a Indexes> {
-    file.contents.appendix.indexes.as_ref().filter(|_| options.pattern.is_none())
+/// The search indexes to create. Reports those that the file has besides.
+fn selected_indexes(options: &ImportOptions, contents: &Contents, report: &mut Report) -> Catalog {
+    if options.without.contains(&Part::Indexes) {
+        return Catalog::new();
+    }
+    let is_chosen = |number| options.db.is_none_or(|chosen| chosen == number);
+    let mut catalog = catalog::of_file(contents);
+    catalog.retain(|(database, _), _| is_chosen(*database));
+    if contents.redis_indexes.has_undecoded && is_chosen(0) {
+        match options.pattern {
+            Some(_) => report.note(UNDECODED_INDEXES.to_owned()),
+            None => report.problem(format!("{UNDECODED_INDEXES}. {ACCEPT_LOSS}")),
+        }
+    }
+    if options.pattern.is_some() {
+        indexes::left_behind(&catalog).into_iter().for_each(|line| report.note(line));
+        catalog.clear();
+    }
+    catalog
 }
 
 /// For each database of the file that is imported, its number on the target's port.
 fn routes(
     options: &ImportOptions,
     file: &KeyFile,
-    loader: &mut Loader,
+    (catalog, offer): (&Catalog, &Offer),
+    report: &mut Report,
 ) -> Result<BTreeMap<u64, u64>, MigrateError> {
-    let (mut map, offer) =
-        (DatabaseMap::new(None, &options.map)?, loader.writer.target.databases()?);
+    let mut map = DatabaseMap::new(None, &options.map)?;
     let is_chosen = |number: &u64| options.db.is_none_or(|chosen| chosen == *number);
     let mut in_use = file.contents.databases.clone();
-    let names = selected_indexes(options, file).into_iter().flat_map(|all| all.entries.keys());
-    in_use.extend(names.map(|(database, _)| u64::from(database.number())));
+    in_use.extend(catalog.keys().map(|(database, _)| *database));
     let chosen = || in_use.iter().copied().filter(is_chosen);
     if let Some(number) = options.db.filter(|_| chosen().next().is_none()) {
         return Err(MigrateError::Usage(format!(
@@ -142,7 +171,7 @@ fn routes(
         }
     }
     let sources = map.sources(chosen(), offer.numbering.zero)?;
-    describe_sources(&sources).into_iter().for_each(|line| loader.report.note(line));
+    describe_sources(&sources).into_iter().for_each(|line| report.note(line));
     chosen().map(|number| Ok((number, offer.route(&map, number)?))).collect()
 }
 
@@ -162,6 +191,9 @@ impl Sink for ServerSink<'_> {
         writer.load_library(code, writer.options.replace, self.load, report).map(drop)
     }
 
+    /// They are created or reported before the keys.
+    fn skip_redis_indexes(&mut self, _: &Contents) {}
+
     fn report(&mut self) -> &mut Report {
         &mut self.loader.report
     }
@@ -178,6 +210,7 @@ fn send(
     loader.flush()?;
     let Loader { writer, report, .. } = loader;
     report.note_pattern(source.pattern);
+    writer.report_uncompared(report);
     if writer.options.is_dry_run {
         return Ok(());
     }

@@ -5,7 +5,7 @@ use super::loader::Writer;
 use super::report::Report;
 use super::server::Server;
 use super::source::Source;
-use super::target::{RENUMBER, Target};
+use super::target::{Offer, RENUMBER, Target};
 use super::{MigrateError, MigrateOptions, overlap};
 use crate::cli::SharedCheck;
 use crate::cli::client::Reply;
@@ -26,28 +26,52 @@ pub(super) struct Route {
 pub(super) struct Plan {
     pub(super) map: DatabaseMap,
     pub(super) routes: Vec<Route>,
+    pub(super) offer: Offer,
+    /// The source's databases that receive the copies, if it is the target too.
+    receiving: Vec<u64>,
     /// Databases of the source that have no place on the target, with the reason.
     refused: BTreeMap<u64, String>,
     /// Whether the user accepts that the source's port hides the spread database.
     allows_partial: bool,
 }
 
+/// Refuses a source with keys in other databases, if only the target's URL has chosen database 0.
+pub(super) fn check_implied_choice(
+    map: &DatabaseMap,
+    key_counts: &BTreeMap<u64, u64>,
+) -> Result<(), MigrateError> {
+    match map.skipped(key_counts).filter(|_| map.chosen().is_some()) {
+        Some(others) => Err(MigrateError::Usage(format!(
+            "--to: the URL names one database, but the source also has {others}: choose one with \
+             --db N, or remove the number from the URL and use --map FROM=TO"
+        ))),
+        None => Ok(()),
+    }
+}
+
 impl Plan {
+    /// `relation` is set if both sides are one CrabCache.
     pub(super) fn new(
         options: &MigrateOptions,
         mut map: DatabaseMap,
-        source: &mut Source,
-        target: &mut Target,
+        (source, target): (&mut Source, &mut Target),
+        relation: Option<&str>,
         report: &mut Report,
     ) -> Result<Plan, MigrateError> {
+        if relation.is_some() && map == DatabaseMap::default() && options.prefix.is_empty() {
+            // All other databases would be copied to themselves.
+            map = DatabaseMap::new(Some(0), &[])?;
+        }
         if source.is_crabcache() {
             map.keep_standalone();
         }
         let with_keys = key_counts(&map, source, report)?;
+        if relation.is_none() && source.seed.endpoint.database.is_none() {
+            check_implied_choice(&map, &with_keys)?;
+        }
         let offer = target.databases()?;
         let zero = offer.numbering.zero;
         let mut sources = map.sources(with_keys.keys().copied(), zero)?;
-        overlap::check_databases(options, &sources, source, target)?;
         let mut refused = BTreeMap::new();
         sources.retain(|database, from| {
             let refusal = offer.refusals.get(database);
@@ -66,11 +90,18 @@ impl Plan {
                 sources.entry(database).or_insert(from);
             }
         }
+        let mut receiving = Vec::new();
+        if let Some(relation) = relation {
+            overlap::check_databases(options, &sources, (source, target), relation)?;
+            let shown = sources.keys().filter_map(|database| source.numbering().shown(*database));
+            receiving.extend(shown.map(u64::from));
+            receiving.retain(|number| !sources.values().any(|from| from == number));
+        }
         let route =
             |(database, from)| Some(Route { from, to: offer.numbering.shown(database)?.into() });
         let routes = sources.into_iter().filter_map(route).collect();
         let allows_partial = options.allow_partial || map.chosen().is_some();
-        Ok(Plan { map, routes, refused, allows_partial })
+        Ok(Plan { map, routes, offer, receiving, refused, allows_partial })
     }
 
     /// Reports the databases that have keys now and were not copied.
@@ -80,7 +111,8 @@ impl Plan {
         report: &mut Report,
     ) -> Result<(), MigrateError> {
         const LATE: &str = "it was empty when the copy began; run the same command again";
-        let counts = key_counts(&self.map, source, report)?;
+        let mut counts = key_counts(&self.map, source, report)?;
+        counts.retain(|number, _| !self.receiving.contains(number));
         if source.zero != 0 && !is_spread_database_empty(&mut source.seed)? {
             report.check_source(Evidence::StandalonePort(source.zero), self.allows_partial);
         }
@@ -115,8 +147,8 @@ pub(super) fn copy_libraries(
 ) -> Result<(), MigrateError> {
     const UNLISTED: &str = "the function libraries of the source: the user needs +function|list. \
         To copy only keys, use --match '*'";
-    const UNKNOWN: &str = "not checked: whether the source has function libraries, which would \
-        stay behind; the user needs +function|list";
+    const UNKNOWN: &str = "whether the source has function libraries, which would stay behind; \
+        the user needs +function|list";
     let mut libraries = BTreeSet::new();
     source.for_each_node(report, |node, report| {
         match Libraries::of(&mut node.server)? {
@@ -124,7 +156,7 @@ pub(super) fn copy_libraries(
             _ if options.pattern.is_some() => {}
             Libraries::Unlisted => report.omit(UNLISTED),
             // A user with `+@read +@connection` has no command that would reveal a library.
-            Libraries::Unknown => report.note(UNKNOWN.to_owned()),
+            Libraries::Unknown => report.not_checked(UNKNOWN),
         }
         Ok(())
     })?;

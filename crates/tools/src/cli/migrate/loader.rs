@@ -6,7 +6,7 @@ use super::outcome::{KeyError, Outcome};
 use super::report::Report;
 use super::server::Side;
 use super::target::Target;
-use super::{MigrateError, key_hash, metadata, producers};
+use super::{MigrateError, key_hash, metadata, producers, recheck};
 use crate::cli::SharedCheck;
 use crate::cli::client::{Reply, throttled_ms};
 use crate::cli::cluster::wait::pause;
@@ -40,14 +40,24 @@ pub(super) struct WriteOptions {
     pub(super) is_dry_run: bool,
     /// Sends the remaining time instead of the expiry time, which needs no common clock.
     pub(super) has_relative_ttls: bool,
-    /// Accepts streams that arrive without their idempotent producers.
+    /// Accepts streams that arrive without their idempotent producers, and keys that the target
+    /// already has with other values.
     pub(super) allow_partial: bool,
+}
+
+impl WriteOptions {
+    /// Whether a key that the target already has must equal the source's.
+    pub(super) fn compares_existing(&self) -> bool {
+        !self.replace && !self.allow_partial
+    }
 }
 
 /// Writes keys to the selected database, and returns what became of them.
 pub(super) struct Writer {
     pub(super) target: Target,
     pub(super) options: WriteOptions,
+    /// Keys that the target already had and that could not be compared.
+    uncompared: u64,
 }
 
 /// Collects keys for a [`Writer`], and counts the results.
@@ -90,7 +100,13 @@ impl Loader {
 
     pub(super) fn new(target: Target, options: WriteOptions) -> Loader {
         let (report, batch) = Default::default();
-        Loader { writer: Writer { target, options }, report, written: None, batch, batch_bytes: 0 }
+        Loader {
+            writer: Writer::new(target, options),
+            report,
+            written: None,
+            batch,
+            batch_bytes: 0,
+        }
     }
 
     /// Selects a database of the target, after writing the keys for the previous one.
@@ -130,6 +146,28 @@ impl Loader {
 }
 
 impl Writer {
+    pub(super) fn new(target: Target, options: WriteOptions) -> Writer {
+        Writer { target, options, uncompared: 0 }
+    }
+
+    /// The outcome of a key that the target keeps, given whether it is equal, if that is known.
+    pub(super) fn keep(&mut self, is_equal: Option<bool>) -> Outcome {
+        self.uncompared += u64::from(is_equal.is_none());
+        match is_equal {
+            Some(false) => Outcome::Failed(recheck::OTHER_VALUE.into()),
+            Some(true) | None => Outcome::Existed,
+        }
+    }
+
+    pub(super) fn report_uncompared(&self, report: &mut Report) {
+        if let count @ 1.. = self.uncompared {
+            report.not_checked(&format!(
+                "whether {count} keys that the target already had equal the source's, since they \
+                 could not be read; its user needs +@read, or --replace overwrites them"
+            ));
+        }
+    }
+
     /// The name that a key of the source has on the target.
     pub(super) fn name(&self, key: &[u8]) -> Vec<u8> {
         [self.options.prefix.as_bytes(), key].concat()
@@ -150,6 +188,7 @@ impl Writer {
             places.into_iter().zip(self.write_once(&keys)?).for_each(|(old, new)| *old = new);
         }
         producers::check(self, keys, &outcomes)?;
+        recheck::compare_existing(self, keys, &mut outcomes)?;
         Ok(outcomes)
     }
 

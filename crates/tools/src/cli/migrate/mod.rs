@@ -2,8 +2,8 @@
 //!
 //! A source delivers keys: a scanned server (`source`, `inventory`, `copy`), a replication stream
 //! (`follow`) or a `file`. A target stores them; for a running server that is `loader`, with
-//! `large` for keys in pieces. `verify`, `evictions`, `writes` and `recheck` look for losses, and
-//! `report` decides the exit code.
+//! `large` for keys in pieces and `indexes` for search indexes. `verify`, `evictions`, `writes` and
+//! `recheck` look for losses, and `report` decides the exit code.
 
 mod appendix;
 mod budget;
@@ -43,6 +43,7 @@ use copy::Copier;
 use crabcache_wal::wal::backup::{BackupError, DatabaseMap, MapError, Renumbering};
 use endpoint::SourceOptions;
 use evictions::Evictions;
+use indexes::{IndexWriter, Part};
 use inventory::{Plan, Route};
 use loader::{WriteOptions, Writer};
 use recheck::CopiedKeys;
@@ -61,24 +62,28 @@ pub(super) struct MigrateOptions {
     /// rediss:// URL with optional user, password and database. For a cluster, name any node.
     #[arg(long, value_name = "ADDRESS")]
     from: String,
-    /// CrabCache, Redis or Valkey to copy to, in the same forms. The options for login and TLS
-    /// without "from" apply to it [default: CRABCACHE_ADDRESS, or 127.0.0.1:7001].
+    /// CrabCache, Redis or Valkey to copy to, in the same forms. A URL that ends in /1 copies to
+    /// database 1, also within one CrabCache. The options for login and TLS without "from" apply to
+    /// it [default: CRABCACHE_ADDRESS, or 127.0.0.1:7001].
     #[arg(long, short = 'a', visible_alias = "address", value_name = "ADDRESS")]
     to: Option<String>,
     #[command(flatten)]
     source: SourceOptions,
     #[command(flatten)]
     target: ConnectOptions,
-    /// Copy only keys that match this pattern, such as 'user:*'.
+    /// Copy only keys that match this pattern, such as 'user:*', and no function libraries or
+    /// search indexes.
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
     /// Copy only this database of the source, into database 0 [default: all, with their numbers].
     #[arg(long, value_name = "N")]
     db: Option<u64>,
-    /// Give a database another number, such as 0=16 for the standalone port. Numbers above 15 need
-    /// this. May be repeated.
+    /// Give a database another number, such as 0=1. Numbers above 15 need this. May be repeated.
     #[arg(long, value_name = "FROM=TO")]
     map: Vec<Renumbering>,
+    /// Leave the search indexes out.
+    #[arg(long, value_name = "WHAT")]
+    without: Vec<Part>,
     /// Add this prefix to every key name.
     #[arg(long, value_name = "PREFIX", default_value = "")]
     prefix: String,
@@ -89,14 +94,19 @@ pub(super) struct MigrateOptions {
     /// this command as one of them.
     #[arg(long, requires = "follow")]
     count_as_replica: bool,
-    /// Overwrite keys that already exist on the target. With --follow, first delete the keys of the
-    /// databases that it writes to, within --match and --prefix.
+    /// Overwrite keys, function libraries and search indexes that already exist on the target. With
+    /// --follow, first delete the keys of the databases that it writes to, within --match and
+    /// --prefix.
     #[arg(long)]
     replace: bool,
     /// Accept a source that is written to during the copy, a standby that may lack data, a
-    /// standalone port, which does not serve database 0, or streams that lose their IDMP IDs.
+    /// standalone port, which does not serve database 0, streams that lose their IDMP IDs, or keys
+    /// that the target already has with other values.
     #[arg(long)]
     allow_partial: bool,
+    /// Exit with 0 although some checks could not be made, which are listed as "not checked".
+    #[arg(long)]
+    allow_unchecked: bool,
     /// Maximum read rate in MiB per second; 0 means no limit.
     #[arg(long, value_name = "MIB", default_value_t = 64)]
     rate: u64,
@@ -116,17 +126,17 @@ impl MigrateOptions {
         }
     }
 
-    /// Combines `--map` with the databases that were chosen on each side.
+    /// Combines `--map` with the databases that were chosen on each side. One that is chosen only
+    /// on the target receives database 0.
     fn database_map(
         &self,
-        from: Option<u64>,
+        mut from: Option<u64>,
         to: Option<u64>,
     ) -> Result<DatabaseMap, MigrateError> {
         let mut renumberings = self.map.clone();
         if let Some(to) = to.filter(|to| *to != 0) {
             let usage = |reason: String| MigrateError::Usage(format!("--to: {reason}"));
-            let advice = format!("choose the source's database with --db N, or use --map 0={to}");
-            let from = from.ok_or_else(|| usage(format!("the URL names a database: {advice}")))?;
+            let from = from.get_or_insert(0);
             renumberings.push(format!("{from}={to}").parse().map_err(usage)?);
         }
         Ok(DatabaseMap::new(from, &renumberings)?)
@@ -176,6 +186,7 @@ pub(super) fn run(options: &MigrateOptions, load: SharedCheck<'_>) -> ExitCode {
     }
     let mut report = Report::default();
     let result = migrate(options, load, &mut report);
+    report.judge_unchecked(options.allow_unchecked);
     let is_complete = result.is_ok() && report.is_complete();
     if result.is_ok() || report.keys() > 0 {
         if !options.quiet {
@@ -198,20 +209,20 @@ fn migrate(
     load: SharedCheck<'_>,
     report: &mut Report,
 ) -> Result<(), MigrateError> {
-    let (from, mut to) = (endpoint::of_source(options)?, endpoint::of_target(options)?);
+    let (from, mut to) = endpoint::of_both(options)?;
     let map = options.database_map(from.database, to.database.take())?;
-    let selected = Selected::of(options.pattern.as_deref(), map.chosen());
     let mut source = Source::connect(from)?;
     let mut target = Target::connect(to)?;
-    overlap::check(&mut source, &mut target, false)?;
+    let relation = overlap::check(&mut source, &mut target, false)?;
     source.for_each_node(report, |node, _| node.prepare())?;
-    let plan = Plan::new(options, map, &mut source, &mut target, report)?;
+    let plan = Plan::new(options, map, (&mut source, &mut target), relation, report)?;
     source.await_standby(options.allow_partial, report)?;
     let status = source.check_standby(options.allow_partial, report)?;
-    // Within one cluster, the counters would show this command's own writes.
-    let writes = match overlap::is_same_cluster(status.as_ref(), &mut target)? {
-        true => None,
-        false => Some(Writes::of(&source, status.as_ref(), selected)),
+    let selected = Selected::of(options.pattern.as_deref(), plan.map.chosen());
+    let writes = match relation {
+        // Within one CrabCache, the counters would show this command's own writes.
+        Some(_) => Writes::uncounted(selected),
+        None => Writes::of(&source, status.as_ref(), selected),
     };
     let mut total = 0;
     source.for_each_node(report, |node, _| {
@@ -219,8 +230,15 @@ fn migrate(
         Ok(())
     })?;
     let evictions = Evictions::of(&mut target.server);
-    let mut writer = Writer { target, options: options.write_options() };
-    let mut names = match options.allow_partial || matches!(selected, Selected::All) {
+    let numbering = source.numbering();
+    IndexWriter::new(&target, plan.offer.clone(), options.write_options()).copy(
+        (&mut source.seed, numbering),
+        options,
+        &plan.map,
+        report,
+    )?;
+    let mut writer = Writer::new(target, options.write_options());
+    let mut names = match options.allow_partial {
         true => CopiedKeys::default(),
         false => CopiedKeys::new(options.rate),
     };
@@ -228,6 +246,7 @@ fn migrate(
     let copy = |route: &Route| copier.copy_database(*route, &mut source, report);
     let copied: Result<Vec<_>, _> = plan.routes.iter().map(copy).collect();
     drop(copier);
+    writer.report_uncompared(report);
     // Checked only now, because copying one database may evict keys of another.
     for (route, copied) in plan.routes.iter().zip(copied?) {
         verify::check_database(options, *route, &copied, &mut source, &mut writer, report)?;
@@ -239,14 +258,10 @@ fn migrate(
     report.note_pattern(options.pattern.as_deref());
     plan.check_databases(&mut source, report)?;
     inventory::copy_libraries(options, &mut source, &mut writer, load, report)?;
-    indexes::of_source(&mut source.seed, &plan.map).into_iter().for_each(|line| report.note(line));
     source.check_slots_unchanged(report)?;
-    match writes {
-        Some(writes) => writes.check(options.allow_partial, report, |report| {
-            names.recheck(&plan.routes, &mut source, &mut writer, report)
-        })?,
-        None => report.note("not checked: writes to the source, which is the target too".into()),
-    }
+    writes.check(options.allow_partial, report, |report| {
+        names.recheck(&plan.routes, &mut source, &mut writer, report)
+    })?;
     // Where the counters are unknown, every key has been looked up.
     evictions.check(&mut writer.target.server, report);
     if options.replace {

@@ -10,7 +10,7 @@ use crabcache_protocol::command::error_codes::{ErrorClass, code_of};
 pub(in crate::cli) enum Outcome {
     /// The target has it now.
     Copied,
-    /// The target already had it, and keeps its own value.
+    /// The target already had it, and its value is not known to differ.
     Existed,
     /// The source no longer has it.
     Gone,
@@ -74,6 +74,11 @@ impl From<ClientError> for KeyError {
 const UNSUPPORTED: [&str; 2] = ["ERR unknown command", "ERR DUMP is not"];
 
 impl Outcome {
+    /// Whether the target has the key now.
+    pub(super) fn is_on_target(&self) -> bool {
+        matches!(self, Outcome::Copied | Outcome::Existed)
+    }
+
     /// Classifies an error reply.
     pub(super) fn of_error(side: Side, text: &str) -> Outcome {
         match ErrorClass::of_any_server(text) {

@@ -1,13 +1,14 @@
-//! Refuses a migration that would write to its own source.
+//! Refuses a migration that would write to what it reads.
 
 use super::server::Server;
 use super::source::Source;
 use super::target::Target;
 use super::{MigrateError, MigrateOptions};
-use crate::cli::cluster::document::Status;
 use cluster::database::Database;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+
+const SAME_SERVER: &str = "are the same server";
 
 /// What a server can be recognised by.
 struct Identity {
@@ -38,7 +39,7 @@ impl Identity {
             _ => self.addresses.iter().any(|address| other.addresses.contains(address)),
         };
         if is_same {
-            return Some("are the same server");
+            return Some(SAME_SERVER);
         }
         (self.replication_id.is_some() && self.replication_id == other.replication_id)
             .then_some("replicate the same data")
@@ -47,17 +48,26 @@ impl Identity {
 
 /// Compares the named servers and all primaries of both sides. If the run `clears` a Redis or
 /// Valkey, different addresses are not enough, since one server can have several.
+///
+/// One CrabCache may be on both sides, and then [`check_databases`] decides. In that case the
+/// result says how the two are related.
 pub(super) fn check(
     source: &mut Source,
     target: &mut Target,
     clears: bool,
-) -> Result<(), MigrateError> {
+) -> Result<Option<&'static str>, MigrateError> {
+    if is_same_cluster(source, target)? {
+        return Ok(Some("are in the same cluster"));
+    }
     let mut targets = vec![Identity::of(&mut target.server)];
     let primaries = target.server.router.iter_mut().flat_map(|router| &mut router.primaries);
     targets.extend(primaries.map(Identity::of));
     let sources: Vec<_> = source.servers().map(Identity::of).collect();
     for from in &sources {
         if let Some((to, reason)) = targets.iter().find_map(|to| Some((to, from.overlap(to)?))) {
+            if source.is_crabcache() && reason == SAME_SERVER {
+                return Ok(Some(reason));
+            }
             return Err(MigrateError::Usage(format!("{} and {} {reason}", from.name, to.name)));
         }
     }
@@ -69,41 +79,35 @@ pub(super) fn check(
                 unknown.name
             )))
         }
-        _ => Ok(()),
+        _ => Ok(None),
     }
 }
 
-/// Refuses to write to a database that is also read, if both sides are one CrabCache cluster.
+/// Refuses to write to a database that is also read, for two sides that have this `relation`.
 /// `sources` has the source's number for each database of the target.
 pub(super) fn check_databases(
     options: &MigrateOptions,
     sources: &BTreeMap<Database, u64>,
-    source: &mut Source,
-    target: &mut Target,
+    (source, target): (&Source, &Target),
+    relation: &str,
 ) -> Result<(), MigrateError> {
     let read: Vec<u64> =
         sources.values().map(|it| if *it == 0 { source.zero } else { *it }).collect();
     let shared = sources.keys().find(|to| read.contains(&to.number().into()));
     let Some(database) = shared.filter(|_| may_select_copies(options)) else { return Ok(()) };
-    if is_same_cluster(source.seed.cluster_status()?.as_ref(), target)? {
-        return Err(MigrateError::Usage(format!(
-            "{} and {} are in the same cluster, whose database {database} would be both read and \
-             written. To copy one database to another, use --db FROM --map FROM=TO. To copy within \
-             one, use --prefix and a --match pattern that differs from the prefix before its \
-             first wildcard, such as --prefix copy: --match 'user:*'",
-            source.seed, target.server
-        )));
-    }
-    Ok(())
+    Err(MigrateError::Usage(format!(
+        "{} and {} {relation}, whose database {database} would be both read and written. To copy \
+         one database to another, end the URLs with their numbers, such as /0 and /1. To copy \
+         within one, use --prefix and a --match pattern that differs from the prefix before its \
+         first wildcard, such as --prefix copy: --match 'user:*'",
+        source.seed, target.server
+    )))
 }
 
-/// Whether the target is known to be in the CrabCache cluster that has sent this status.
-pub(super) fn is_same_cluster(
-    source: Option<&Status>,
-    target: &mut Target,
-) -> Result<bool, MigrateError> {
-    let Some(from) = source else { return Ok(false) };
-    Ok(target.server.cluster_status()?.is_some_and(|to| to.is_same_cluster(from)))
+/// Whether both sides are known to be in one CrabCache cluster.
+fn is_same_cluster(source: &mut Source, target: &mut Target) -> Result<bool, MigrateError> {
+    let Some(from) = source.seed.cluster_status()? else { return Ok(false) };
+    Ok(target.server.cluster_status()?.is_some_and(|to| to.is_same_cluster(&from)))
 }
 
 /// Whether `--match` can select a name that begins with `--prefix`.

@@ -1,5 +1,6 @@
-//! Compares all copied keys with the source again. INFO counts the writes of a whole server, so
-//! only this shows whether they have changed the keys that `--match` or `--db` selects.
+//! Compares keys on the target with the source's: those that the target already had, and after the
+//! copy all keys again. INFO counts the changes of a whole server, so only that shows whether they
+//! concern the selected keys.
 
 use super::MigrateError;
 use super::budget::Budget;
@@ -16,9 +17,12 @@ use super::verify::{is_same, last_field_deadline};
 use crate::cli::client::Reply;
 use crate::limits::operators::MIGRATE_TTL_TOLERANCE_MS;
 use crabcache_common::clock;
-use crabcache_wal::wal::backup::unnamed_file;
+use crabcache_wal::wal::backup::{StoredKey, unnamed_file};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek, Write};
+
+pub(super) const OTHER_VALUE: &str = "the target has another value or TTL, which --replace \
+    overwrites and --allow-partial accepts";
 
 /// The address of a node, a database, and keys whose values fit into one reply of that node. A
 /// large key is alone in its batch, and is followed by its estimated size.
@@ -47,6 +51,21 @@ struct Found {
     payload: Option<Vec<u8>>,
     /// 0 for a missing key, and `u64::MAX` for one that does not expire.
     ttl_ms: u64,
+}
+
+impl Found {
+    fn is_same(&self, other: &Found, now_ms: u64, tolerance_ms: u64) -> bool {
+        let has_same_ttl = self.ttl_ms.abs_diff(other.ttl_ms) <= tolerance_ms;
+        let horizon_ms = now_ms + tolerance_ms;
+        match (&self.payload, &other.payload) {
+            (Some(own), Some(other)) => has_same_ttl && is_same(own, other, horizon_ms),
+            // The key, or its last field, may have expired a little earlier on the other side.
+            (Some(only), None) | (None, Some(only)) => {
+                has_same_ttl || last_field_deadline(only).is_some_and(|at| at <= horizon_ms)
+            }
+            (None, None) => true,
+        }
+    }
 }
 
 impl CopiedKeys {
@@ -102,6 +121,45 @@ impl CopiedKeys {
     }
 }
 
+/// Compares the keys that the target already had, and fails those that differ.
+pub(super) fn compare_existing(
+    writer: &mut Writer,
+    keys: &[StoredKey],
+    outcomes: &mut [Outcome],
+) -> Result<(), MigrateError> {
+    let existing = keys.iter().zip(outcomes).filter(|(_, outcome)| **outcome == Outcome::Existed);
+    let existing = Vec::from_iter(existing);
+    if existing.is_empty() || !writer.options.compares_existing() {
+        return Ok(());
+    }
+    let began_ms = writer.target.now_ms();
+    let names = Vec::from_iter(existing.iter().map(|(key, _)| writer.name(&key.name)));
+    let copies = read(&mut writer.target.server, &names)?;
+    let now_ms = writer.target.now_ms();
+    let tolerance_ms = MIGRATE_TTL_TOLERANCE_MS + now_ms.saturating_sub(began_ms);
+    for ((key, outcome), copy) in existing.into_iter().zip(copies) {
+        let ttl_ms = key.deadline_ms.map_or(u64::MAX, |at| at.saturating_sub(now_ms));
+        let original = Found { payload: key.payload.clone().ok(), ttl_ms };
+        *outcome = writer.keep(copy.map(|copy| original.is_same(&copy, now_ms, tolerance_ms)));
+    }
+    Ok(())
+}
+
+/// The outcome of a large key that the target already had.
+pub(super) fn compare_existing_large(
+    (key, size): (&[u8], u64),
+    node: &mut Node,
+    writer: &mut Writer,
+    meter: &mut Meter,
+) -> Result<Outcome, MigrateError> {
+    if !writer.options.compares_existing() {
+        return Ok(Outcome::Existed);
+    }
+    let mut result = Rechecked::default();
+    compare_large(key, size, node, writer, meter, &mut result)?;
+    Ok(writer.keep((result.equal + result.changed > 0).then_some(result.changed == 0)))
+}
+
 /// Counts a large key in `result`. Like its copy, this falls back from pieces to one DUMP.
 fn compare_large(
     key: &[u8],
@@ -144,22 +202,12 @@ fn compare(
     let originals = read(&mut node.server, keys)?;
     let copies = read(&mut writer.target.server, &names)?;
     let tolerance_ms = MIGRATE_TTL_TOLERANCE_MS + (clock::boot_millis() - began_ms);
-    let horizon_ms = writer.target.now_ms() + tolerance_ms;
     let shift_ms = writer.target.clock_shift_ms(node.clock_offset_ms);
     for (original, copy) in originals.into_iter().zip(copies).filter_map(|(a, b)| a.zip(b)) {
         bytes += original.payload.as_ref().map_or(0, Vec::len);
-        let has_same_ttl = original.ttl_ms.abs_diff(copy.ttl_ms) <= tolerance_ms;
+        let payload = original.payload.map(|it| shift_field_expiry(it, shift_ms));
         let is_equal =
-            match (original.payload.map(|it| shift_field_expiry(it, shift_ms)), copy.payload) {
-                (Some(original), Some(copy)) => {
-                    has_same_ttl && is_same(&original, &copy, horizon_ms)
-                }
-                // The key, or its last field, may have expired a little earlier on the other side.
-                (Some(only), None) | (None, Some(only)) => {
-                    has_same_ttl || last_field_deadline(&only).is_some_and(|at| at <= horizon_ms)
-                }
-                (None, None) => true,
-            };
+            Found { payload, ..original }.is_same(&copy, writer.target.now_ms(), tolerance_ms);
         result.equal += u64::from(is_equal);
         result.changed += u64::from(!is_equal);
     }

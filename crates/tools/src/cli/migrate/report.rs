@@ -15,6 +15,16 @@ use std::process::ExitCode;
 const FULL: &str = "the target is full: raise its memory.max_memory (maxmemory in Redis) or add \
     nodes, and run the same command again";
 
+/// How every line begins that names a check which could not be made.
+const NOT_CHECKED: &str = "not checked: ";
+pub(super) const ACCEPT_UNCHECKED: &str = "what is not checked counts as incomplete, and gives \
+    exit code 1. To accept that, add --allow-unchecked";
+
+/// Whether a line names a check that could not be made.
+pub(super) fn is_unchecked(line: &str) -> bool {
+    line.starts_with(NOT_CHECKED)
+}
+
 /// The results of a run.
 #[derive(Debug, Default)]
 pub(in crate::cli) struct Report {
@@ -221,6 +231,30 @@ impl Report {
         }
     }
 
+    /// Names a check that could not be made. See [`Report::judge_unchecked`].
+    pub(super) fn not_checked(&mut self, what: &str) {
+        self.note(format!("{NOT_CHECKED}{what}"));
+    }
+
+    pub(super) fn has_unchecked(&self) -> bool {
+        self.notes.iter().any(|line| is_unchecked(line))
+    }
+
+    /// Makes the report incomplete if a check could not be made, unless the user allows that. Call
+    /// this after the last check.
+    pub(super) fn judge_unchecked(&mut self, allow_unchecked: bool) {
+        if self.has_unchecked() && !allow_unchecked {
+            self.problems.extend(self.notes.extract_if(.., |line| is_unchecked(line)));
+            self.problem(ACCEPT_UNCHECKED.to_owned());
+        }
+    }
+
+    /// Adds the lines of another report.
+    pub(super) fn add(&mut self, other: &Report) {
+        other.failures().for_each(|line| self.problem(line));
+        other.notes.iter().for_each(|line| self.note(line.clone()));
+    }
+
     /// The lines that make it incomplete, without compared keys.
     pub(in crate::cli) fn failures(&self) -> impl Iterator<Item = String> {
         let failed = self.failed.lines().map(|line| self.omission(&line));
@@ -278,6 +312,18 @@ impl fmt::Display for Report {
 #[cfg(test)]
 mod tests {
     use super::Report;
+
+    #[test]
+    fn skipped_check_makes_a_report_incomplete_unless_that_is_allowed() {
+        let mut report = Report::default();
+        report.judge_unchecked(false);
+        report.not_checked("evictions");
+        report.judge_unchecked(true);
+        assert!(report.is_complete());
+        report.judge_unchecked(false);
+        let failures = Vec::from_iter(report.failures());
+        assert_eq!(failures, ["not checked: evictions", super::ACCEPT_UNCHECKED]);
+    }
 
     #[test]
     fn failures_and_problems_make_a_report_incomplete() {

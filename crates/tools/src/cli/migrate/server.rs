@@ -83,6 +83,8 @@ pub(super) struct Server {
     pub(super) endpoint: Endpoint,
     /// Whether this is a CrabCache node, which serves the keys of its whole cluster.
     pub(super) is_crabcache: bool,
+    /// Whether it has accepted the request to forward commands to the other nodes of its cluster.
+    pub(super) is_forwarding: bool,
     /// Whether a rate limit has refused a command.
     pub(super) has_throttled: bool,
     /// Set for a target that is a Redis or Valkey cluster.
@@ -97,6 +99,7 @@ impl Server {
             side,
             endpoint,
             is_crabcache: false,
+            is_forwarding: false,
             has_throttled: false,
             router: None,
             limits: ClientLimits::TRANSFER,
@@ -345,7 +348,8 @@ impl Server {
                 false => MigrateError::Usage(message),
             });
         }
-        self.is_crabcache |= refusal.is_none();
+        self.is_forwarding = refusal.is_none();
+        self.is_crabcache |= self.is_forwarding;
         Ok(client)
     }
 
@@ -366,7 +370,7 @@ impl Server {
             Err(ClientError::Protocol) => {
                 return Err(MigrateError::Fatal(format!(
                     "{self} does not speak the Redis protocol, and may be an HTTP or memcached \
-                     port: name a client port, such as 6379 or 7001"
+                     port: name a client port, such as 6379 or 7201"
                 )));
             }
         }

@@ -10,6 +10,7 @@ use crate::cli::client::{ClientError, Endpoint, Reply, check_release};
 use crate::cli::cluster::document::Status;
 use crate::cli::completeness::{Evidence, Policy, check_source};
 use crate::limits::operators::MIGRATE_SCAN_KEYS;
+use cluster::database::{Database, Numbering};
 use std::collections::BTreeSet;
 
 /// Slot ranges, each with the address of its primary.
@@ -66,6 +67,11 @@ impl Source {
         self.seed.is_crabcache
     }
 
+    /// How its port numbers the databases.
+    pub(super) fn numbering(&self) -> Numbering {
+        Numbering { zero: u8::try_from(self.zero).ok().and_then(Database::new).unwrap_or_default() }
+    }
+
     /// The named server, and the others that keys are read from.
     pub(super) fn servers(&mut self) -> impl Iterator<Item = &mut Server> {
         let named = self.seed.endpoint.address.clone();
@@ -103,9 +109,9 @@ impl Source {
 
     /// The status of a CrabCache cluster, if the user may see it.
     fn status(&mut self, report: &mut Report) -> Result<Option<Status>, MigrateError> {
-        const UNCHECKED: &str = "not checked: whether the source is a standby, and writes to its \
-            other nodes; the user needs +crabcache|status";
-        self.seed.cluster_status_or(|| report.note(UNCHECKED.to_owned()))
+        const UNCHECKED: &str = "whether the source is a standby, and writes to its other nodes; \
+            the user needs +crabcache|status";
+        self.seed.cluster_status_or(|| report.not_checked(UNCHECKED))
     }
 
     /// Visits the nodes in turn, each on a new connection. A node that fails is reported and not
@@ -262,7 +268,7 @@ pub(super) fn is_resharding(node: &mut Server, report: &mut Report) -> Result<bo
         Ok(nodes) => return Ok(nodes.contains("->-") || nodes.contains("-<-")),
         Err(ClientError::Refused(text)) if text.contains("support disabled") => {}
         Err(ClientError::Refused(text)) if text.starts_with("NOPERM") => {
-            report.note("not checked: half-moved slots; the user needs +cluster|nodes".to_owned());
+            report.not_checked("half-moved slots; the user needs +cluster|nodes");
         }
         Err(error) => report.omit(&format!("any keys of half-moved slots: {error}")),
     }
@@ -292,13 +298,22 @@ pub(super) fn describe(server: &mut Server) -> Result<Info, MigrateError> {
             info.0.extend(value.map(|value| (field.to_owned(), value)));
         }
     }
-    if info.text("redis_mode").or(info.text("server_mode")) == Some("sentinel") {
+    // A forwarding port answers CLUSTER SLOTS, but must not be taken for a node of a Redis cluster.
+    server.is_crabcache |= info.text("crabcache_version").is_some();
+    let mode = info.text("redis_mode").or(info.text("server_mode"));
+    if mode == Some("sentinel") {
         let advice =
-            if server.is_crabcache { "a client port, such as 7001" } else { "the primary" };
+            if server.is_crabcache { "a client port, such as 7201" } else { "the primary" };
         return Err(MigrateError::Usage(format!("{server} is a Sentinel: name {advice}")));
     }
     if let Some(Err(error)) = info.text("crabcache_version").map(check_release) {
         return Err(MigrateError::Fatal(format!("cannot use {server}: {error}")));
+    }
+    if server.is_crabcache && mode == Some("cluster") && !server.is_forwarding {
+        return Err(MigrateError::Fatal(format!(
+            "{server} serves only its own node's keys to this user: allow +client|routing, or name \
+             a forwarding port, such as 7201"
+        )));
     }
     Ok(info)
 }

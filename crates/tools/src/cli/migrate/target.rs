@@ -39,6 +39,7 @@ pub(super) struct Target {
 }
 
 /// The databases that the target's port offers.
+#[derive(Clone)]
 pub(super) struct Offer {
     pub(super) numbering: Numbering,
     /// The replies to SELECT for those that cannot be used.

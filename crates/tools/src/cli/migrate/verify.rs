@@ -110,9 +110,11 @@ pub(super) fn is_same(a: &[u8], b: &[u8], horizon_ms: u64) -> bool {
             fields.retain(|field| field.deadline_ms.is_none_or(|deadline| deadline > horizon_ms));
         }
         if let rdb::Value::Stream(stream) = &mut value {
-            // Redis 7.0 does not store this time.
-            let consumers = stream.groups.iter_mut().flat_map(|group| &mut group.consumers);
-            consumers.for_each(|consumer| consumer.active_ms = None);
+            // A copy in pieces keeps idle times only approximately.
+            for group in &mut stream.groups {
+                group.pending.iter_mut().for_each(|entry| entry.delivered_ms = 0);
+                group.consumers.iter_mut().for_each(|it| (it.seen_ms, it.active_ms) = (0, None));
+            }
             // Idempotent IDs expire, and most servers do not store them.
             stream.idempotence = rdb::Idempotence::default();
         }

@@ -36,7 +36,7 @@ pub(super) struct Writes {
     selected: Selected,
     /// Whether the source may have databases in use that the INFO of a node does not list.
     has_unlisted_databases: bool,
-    /// Whether a node could not be asked.
+    /// Whether the writes of some node are not counted.
     has_unknown_node: bool,
 }
 
@@ -85,6 +85,12 @@ impl Selected {
 }
 
 impl Writes {
+    /// For a source whose counters are of no use, so that all keys are compared again.
+    pub(super) fn uncounted(selected: Selected) -> Writes {
+        let (nodes, pinned) = Default::default();
+        Writes { nodes, pinned, selected, has_unlisted_databases: false, has_unknown_node: true }
+    }
+
     /// `status` is that of a CrabCache cluster, whose nodes each count their own writes.
     pub(super) fn of(source: &Source, status: Option<&Status>, selected: Selected) -> Writes {
         let seed = Endpoint { database: None, ..source.seed.endpoint.clone() };
@@ -130,8 +136,6 @@ impl Writes {
         report: &mut Report,
         recheck: impl FnOnce(&mut Report) -> Result<Rechecked, MigrateError>,
     ) -> Result<(), MigrateError> {
-        const UNCHECKED: &str =
-            "not checked: writes to the source during the copy, which needs INFO on all its nodes";
         let mut total = Count::default();
         for (server, before) in &mut self.nodes {
             let now = Counters::of(server, before.kind == Kind::Records);
@@ -155,25 +159,25 @@ impl Writes {
             total = Count { all: own.all, certain: own.certain.min(total.all) };
         }
         report.check_source(Evidence::Writes(total.certain), allow_partial);
-        if total.certain == 0 && total.all > 0 {
-            let Rechecked { equal, changed, failed } = recheck(report)?;
-            let changes = plural(total.all, "possible change", "possible changes");
-            report.check_source(Evidence::Writes(changed), allow_partial);
-            report.check_source(Evidence::Uncompared(failed), allow_partial);
-            report.note(match report.copied.saturating_sub(equal + changed) {
-                0 => format!(
-                    "compared again after {changes} on the source: all copied keys, of which \
-                     {changed} differ"
-                ),
-                rest => format!(
-                    "not checked: whether {rest} of the copied keys lack any of {changes} on the \
-                     source during the copy; INFO does not tell writes to them from expiries or \
-                     other writes"
-                ),
-            });
+        if allow_partial || total.certain > 0 || total.all == 0 && !self.has_unknown_node {
+            return Ok(());
         }
-        if self.has_unknown_node {
-            report.note(UNCHECKED.to_owned());
+        let Rechecked { equal, changed, failed } = recheck(report)?;
+        let changes = match total.all {
+            0 => "possible changes".to_owned(),
+            all => plural(all, "possible change", "possible changes"),
+        };
+        report.check_source(Evidence::Writes(changed), allow_partial);
+        report.check_source(Evidence::Uncompared(failed), allow_partial);
+        match (report.copied + report.existed).saturating_sub(equal + changed) {
+            0 => report.note(format!(
+                "compared again after {changes} on the source: all copied keys, of which \
+                 {changed} differ"
+            )),
+            rest => report.not_checked(&format!(
+                "whether {rest} of the copied keys lack any of {changes} on the source during the \
+                 copy; comparing them needs a writable TMPDIR, and +@read on both sides"
+            )),
         }
         Ok(())
     }

@@ -18,9 +18,9 @@ pub use appendix::Appendix;
 pub use assemble::BackupWriter;
 pub use database_map::{DatabaseMap, MapError, Renumbering, describe_size, describe_sources};
 pub use import::{
-    Contents, DirectoryWriter, Evaluator, KeyFile, SpillMap, StoredKey, has_long_producer_id,
-    idempotence_of, key_positions, library_name, loses_producers, raw_library_name, replayable,
-    unnamed_file,
+    Contents, DirectoryWriter, Evaluator, KeyFile, RedisIndex, RedisIndexes, SpillMap, StoredKey,
+    has_long_producer_id, idempotence_of, key_positions, library_name, loses_producers,
+    raw_library_name, replayable, unnamed_file,
 };
 pub use omissions::{Omissions, quoted};
 pub use read::{BackupFacts, verify};

@@ -16,6 +16,8 @@ pub(super) enum Replicated {
     },
     /// Changes function libraries.
     Function(Vec<Bytes>),
+    /// Changes search indexes.
+    Indexes,
     /// Its effect needs a full copy, for this reason.
     NeedsFullCopy(&'static str),
     /// Moves or copies the key `from` to the key `to` of another database.
@@ -63,6 +65,7 @@ impl Replicated {
             }
             ("FLUSHALL" | "FLUSHDB", _) => return Replicated::Flush { all: name == "FLUSHALL" },
             ("FUNCTION", _) => return Replicated::Function(words),
+            (name, _) if changes_indexes(name) => return Replicated::Indexes,
             ("SWAPDB", _) => return Replicated::NeedsFullCopy("the source swapped two databases"),
             ("RESTORE-ASKING" | "TRIMSLOTS" | "CLUSTER", _) => {
                 return Replicated::NeedsFullCopy("the source is moving slots");
@@ -265,6 +268,11 @@ impl Write {
     fn pxat(&self) -> Option<u64> {
         option(self.words.get(3..)?, "PXAT")
     }
+}
+
+/// Whether a command belongs to the search module and writes no key, as its suggestions do.
+fn changes_indexes(name: &str) -> bool {
+    name.trim_start_matches('_').strip_prefix("FT.").is_some_and(|rest| !rest.starts_with("SUG"))
 }
 
 /// The position of the word FIELDS.

@@ -139,8 +139,6 @@ impl Losses {
     }
 
     fn add(&self, found: &Report) {
-        let mut report = self.report.lock();
-        found.failures().for_each(|line| report.problem(line));
-        found.notes().iter().for_each(|line| report.note(line.clone()));
+        self.report.lock().add(found);
     }
 }

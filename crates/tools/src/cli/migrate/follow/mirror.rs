@@ -22,7 +22,7 @@ use crabcache_wal::limits::IMPORT_REASONS_MAX;
 use crabcache_wal::wal::backup::{Evaluator, StoredKey, library_name, quoted, raw_library_name};
 use std::collections::{BTreeMap, BTreeSet};
 
-const CROSSES_SLOTS: &str = "its keys are in different slots; see --map 0=16";
+const CROSSES_SLOTS: &str = "its keys are in different slots; end the target's URL with /1";
 
 pub(super) struct Mirror<'a> {
     pub(super) loader: Loader,
@@ -178,7 +178,9 @@ impl<'a> Mirror<'a> {
             Replicated::Flush { all } => {
                 self.scope.clear((!all).then_some(self.selected), &mut self.loader)?;
                 self.ledger.rewind();
+                self.scope.selection.note_index_change();
             }
+            Replicated::Indexes => self.scope.selection.note_index_change(),
             Replicated::Function(words) => self.change_libraries(&words)?,
             Replicated::NeedsFullCopy(reason) => return Err(start_over(reason)),
             Replicated::Transfer { from, database, to, is_move } => {

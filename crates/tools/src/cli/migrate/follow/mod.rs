@@ -19,17 +19,20 @@ mod sentinel;
 mod status;
 mod topology;
 
-use super::loader::Loader;
+use super::indexes::IndexWriter;
+use super::inventory::check_implied_choice;
+use super::loader::{Loader, WriteOptions};
 use super::server::{Server, Side};
 use super::source::{Source, is_resharding};
 use super::target::Target;
-use super::{MigrateError, MigrateOptions, Report, endpoint, indexes, overlap};
+use super::{MigrateError, MigrateOptions, Report, endpoint, overlap};
 use crate::cli::SharedCheck;
 use crate::cli::backup::say;
 use crate::cli::client::Endpoint;
 use crate::limits::operators::{
     FOLLOW_CHECK_MS, FOLLOW_FINISH_MS_MAX, FOLLOW_OUTAGE_MS_MAX, FOLLOW_SETTLE_MS, FOLLOW_TICK_MS,
 };
+use cluster::database::Numbering;
 use crabcache_common::clock;
 use follower::{Follower, History};
 use losses::Losses;
@@ -55,6 +58,7 @@ struct Run<'a> {
     selection: Selection<'a>,
     console: Console,
     losses: Losses,
+    indexes: Mutex<IndexWriter>,
     /// What the followers leave to their successors when slots move, by their primaries' addresses.
     histories: Mutex<BTreeMap<String, History>>,
 }
@@ -76,6 +80,7 @@ pub(super) fn run(options: &MigrateOptions, load: SharedCheck<'_>) -> Result<boo
     let mut signals = Signals::new().map_err(|error| MigrateError::Fatal(error.to_string()))?;
     let informant = &mut Server::probe(Side::Source, run.from.clone());
     let mut have_slots_moved = false;
+    run.copy_indexes(Server::new(Side::Source, run.any_primary(&shards)))?;
     loop {
         let progress: Vec<Mutex<Progress>> = shards.iter().map(|_| Mutex::default()).collect();
         let control = Control { have_slots_moved, ..Control::default() };
@@ -97,7 +102,7 @@ pub(super) fn run(options: &MigrateOptions, load: SharedCheck<'_>) -> Result<boo
             (moved, results.collect::<Result<Vec<bool>, _>>())
         });
         run.console.line.lock().end();
-        let is_complete = results?.into_iter().all(|is_complete| is_complete);
+        let mut is_complete = results?.into_iter().all(|is_complete| is_complete);
         if let Some(moved) = moved {
             run.console.event("the source's slots have moved: waiting until they are stable");
             shards = run.await_stable_slots(moved, &mut signals, informant)?;
@@ -116,12 +121,14 @@ pub(super) fn run(options: &MigrateOptions, load: SharedCheck<'_>) -> Result<boo
         if total.is_written || !total.has_caught_up() || !is_unchanged(&shards, informant) {
             return Err(MigrateError::Fatal(STOPPED_EARLY.into()));
         }
+        is_complete &= run.copy_indexes(Server::new(Side::Source, run.any_primary(&shards)))?;
+        is_complete &= !run.console.has_unchecked.load(Ordering::Relaxed);
         if !options.quiet {
             say(&format!("copied: {} keys, then {} writes", total.keys, total.writes));
             say(if is_complete {
                 "the target has all writes of the source"
             } else {
-                "some keys or libraries are missing, or could not be checked: see above"
+                "some keys, libraries or indexes are missing, or could not be checked: see above"
             });
         }
         return Ok(is_complete);
@@ -141,7 +148,8 @@ fn prepare<'a>(
     options: &'a MigrateOptions,
     load: SharedCheck<'a>,
 ) -> Result<(Run<'a>, Vec<Shard>), MigrateError> {
-    let (mut from, mut to) = (endpoint::of_source(options)?, endpoint::of_target(options)?);
+    let (mut from, mut to) = endpoint::of_both(options)?;
+    let is_chosen = from.database.is_some();
     let map = options.database_map(from.database.take(), to.database.take())?;
     let (mut source, mut target) = (Source::connect(from.clone())?, Target::connect(to.clone())?);
     if source.is_crabcache() {
@@ -149,7 +157,8 @@ fn prepare<'a>(
         return Err(MigrateError::Usage(reason.into()));
     }
     overlap::check(&mut source, &mut target, options.replace)?;
-    let (shards, console) = (Shard::all(source.slots.as_ref(), &from), Console::new(options.quiet));
+    let shards = Shard::all(source.slots.as_ref(), &from);
+    let console = Console::new(options.quiet, options.allow_unchecked);
     let (mut databases, losses) = (vec![map.chosen().unwrap_or(0)], Losses::default());
     for shard in &shards {
         let address = shard.address.lock().clone();
@@ -172,26 +181,50 @@ fn prepare<'a>(
                 "the clocks of {server} and the target differ by {shift_ms} ms, and so will TTLs"
             ));
         }
+        if !is_chosen {
+            let counts = info.keyspaces().into_iter().map(|(number, it)| (number, it.keys));
+            check_implied_choice(&map, &counts.collect())?;
+        }
         let in_use = info.0.keys().filter_map(|name| name.strip_prefix("db")?.parse::<u64>().ok());
         databases.extend(in_use.filter(|_| map.chosen().is_none()));
     }
-    indexes::of_source(&mut source.seed, &map).iter().for_each(|line| console.event(line));
     if databases.len() > 1 {
         // The default database is claimed only for a source that reports no others.
         databases.remove(0);
     }
-    let (claimed, libraries, histories) = Default::default();
+    let (claimed, libraries, have_indexes_changed, histories) = Default::default();
+    let offer = target.databases()?;
+    // Unlike keys, the target's own indexes are overwritten only on request.
+    let write = WriteOptions { replace: options.replace, ..options.write_options() };
+    let indexes = IndexWriter::new(&target, offer.clone(), write).into();
     let selection =
-        Selection { options, map, offer: target.databases()?, claimed, libraries, load };
+        Selection { options, map, offer, claimed, libraries, have_indexes_changed, load };
     let mut loader = Loader::new(target, options.write_options());
     databases.into_iter().try_for_each(|number| selection.claim(number, &mut loader).map(drop))?;
-    Ok((Run { from, to, selection, console, losses, histories }, shards))
+    Ok((Run { from, to, selection, console, losses, indexes, histories }, shards))
 }
 
 impl Run<'_> {
     /// A connection for short queries to a server of the source.
     fn probe(&self, address: &str) -> Server {
         Server::probe(Side::Source, Endpoint { address: address.to_owned(), ..self.from.clone() })
+    }
+
+    /// One of the primaries, which all have the same search indexes.
+    fn any_primary(&self, shards: &[Shard]) -> Endpoint {
+        let address = shards.first().map(|shard| shard.address.lock().clone());
+        let address = address.unwrap_or_else(|| self.from.address.clone());
+        Endpoint { address, ..self.from.clone() }
+    }
+
+    /// Gives the target the search indexes that the source has now, since a stream does not have
+    /// their definitions in a usable form. Returns whether that has succeeded.
+    fn copy_indexes(&self, mut source: Server) -> Result<bool, MigrateError> {
+        let (Selection { options, map, .. }, mut report) = (&self.selection, Report::default());
+        self.indexes.lock().copy((&mut source, Numbering::default()), options, map, &mut report)?;
+        let notes = report.notes().iter().cloned();
+        self.console.warn_once(report.failures().chain(notes));
+        Ok(report.is_complete())
     }
 
     /// Fails if the primary would count the link as a replica that it needs for writes.
@@ -292,6 +325,13 @@ impl Run<'_> {
                 checked_ms = now_ms;
                 if let Slots::Moved(moved) = topology::refresh(shards, informant) {
                     return Some(moved);
+                }
+                if self.selection.have_indexes_changed.swap(false, Ordering::Relaxed)
+                    && self
+                        .copy_indexes(Server::probe(Side::Source, self.any_primary(shards)))
+                        .is_err()
+                {
+                    self.selection.note_index_change();
                 }
             }
         }

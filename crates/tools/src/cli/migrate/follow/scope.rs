@@ -14,6 +14,7 @@ use crabcache_engine::engine::glob_match;
 use crabcache_wal::wal::backup::{DatabaseMap, quoted};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// What all primaries of a run have in common.
 pub(super) struct Selection<'a> {
@@ -24,6 +25,8 @@ pub(super) struct Selection<'a> {
     pub(super) claimed: Mutex<BTreeSet<u64>>,
     /// The quoted names of the target's function libraries that are copies of the source's.
     pub(super) libraries: Mutex<BTreeSet<String>>,
+    /// Whether the source's search indexes may have changed since they were last copied.
+    pub(super) have_indexes_changed: AtomicBool,
     pub(super) load: SharedCheck<'a>,
 }
 
@@ -35,6 +38,10 @@ pub(super) struct Scope<'a> {
 }
 
 impl Selection<'_> {
+    pub(super) fn note_index_change(&self) {
+        self.have_indexes_changed.store(true, Ordering::Relaxed);
+    }
+
     fn matches(&self, name: &[u8]) -> bool {
         self.options.pattern.as_ref().is_none_or(|pattern| glob_match(pattern.as_bytes(), name))
     }

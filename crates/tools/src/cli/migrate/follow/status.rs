@@ -1,11 +1,13 @@
 //! The status line of `migrate --follow`, and the events printed above it.
 
 use crate::cli::cluster::wait::Line;
+use crate::cli::migrate::report::{ACCEPT_UNCHECKED, is_unchecked};
 use crabcache_common::clock;
 use crabcache_wal::limits::IMPORT_REASONS_MAX;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
@@ -78,11 +80,15 @@ impl fmt::Display for Progress {
 pub(super) struct Console {
     pub(super) line: Mutex<Line>,
     warned: Mutex<BTreeSet<String>>,
+    allow_unchecked: bool,
+    /// Whether a check could not be made, and the user has not allowed that.
+    pub(super) has_unchecked: AtomicBool,
 }
 
 impl Console {
-    pub(super) fn new(quiet: bool) -> Console {
-        Console { line: Line::new(quiet).into(), warned: Mutex::default() }
+    pub(super) fn new(quiet: bool, allow_unchecked: bool) -> Console {
+        let (warned, has_unchecked) = Default::default();
+        Console { line: Line::new(quiet).into(), warned, allow_unchecked, has_unchecked }
     }
 
     pub(super) fn event(&self, text: &str) {
@@ -96,6 +102,13 @@ impl Console {
         for line in lines {
             if warned.len() < 2 * IMPORT_REASONS_MAX && warned.insert(line.clone()) {
                 self.event(&line);
+            }
+            // The user learns this at once, rather than at the cutover.
+            if is_unchecked(&line)
+                && !self.allow_unchecked
+                && !self.has_unchecked.swap(true, Ordering::Relaxed)
+            {
+                self.event(ACCEPT_UNCHECKED);
             }
         }
     }

@@ -2,6 +2,7 @@
 //! append-only files to its databases.
 
 use super::database::Clocks;
+use super::indexes::RedisIndexes;
 use super::journal::Change;
 use super::keyspace::Keyspace;
 use super::stream_commands::replayable;
@@ -27,6 +28,7 @@ pub(super) struct Dataset {
     pub(super) databases: BTreeMap<u64, Keyspace>,
     /// The code of the function libraries, by their quoted names.
     pub(super) libraries: BTreeMap<String, Vec<u8>>,
+    pub(super) indexes: RedisIndexes,
     /// The database that commands apply to.
     pub(super) selected: u64,
 }
@@ -34,7 +36,8 @@ pub(super) struct Dataset {
 impl Dataset {
     pub(super) fn new(now: Time) -> Dataset {
         let clocks = Clocks { now, ..Clocks::EARLY };
-        Dataset { clocks, databases: BTreeMap::new(), libraries: BTreeMap::new(), selected: 0 }
+        let (databases, libraries, indexes) = Default::default();
+        Dataset { clocks, databases, libraries, indexes, selected: 0 }
     }
 
     fn database(&mut self, number: u64) -> Result<&mut Keyspace, ReplayError> {
@@ -65,6 +68,11 @@ impl Dataset {
     pub(super) fn replay(&mut self, words: &[Bytes]) -> Result<(), ReplayError> {
         let Some((name, args)) = words.split_first() else { return Ok(()) };
         let name = name.to_ascii_uppercase();
+        if name == b"FLUSHALL" || name == b"FLUSHDB" && self.selected == 0 {
+            self.indexes = RedisIndexes::default();
+        } else if name.contains(&b'.') && self.indexes.replay(&name, args) {
+            return Ok(());
+        }
         let numbers = || [0, 1].map(|at| args.get(at).and_then(number));
         match (name.as_slice(), args) {
             (b"SELECT", [_]) if let [Some(database), _] = numbers() => self.selected = database,

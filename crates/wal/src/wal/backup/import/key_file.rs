@@ -4,6 +4,7 @@
 use super::database::{Clocks, Database};
 use super::dataset::{Dataset, ReplayError};
 use super::files::{self, Files, Format, Progress};
+use super::indexes::RedisIndexes;
 use super::load::{load, read_rdb};
 use super::sorter::Sorter;
 use crate::wal::backup::read::scan;
@@ -62,6 +63,8 @@ pub struct Contents {
     pub appendix: Appendix,
     /// For the files of Redis, the number of unexpired keys in each database that has any.
     pub live_keys: BTreeMap<u64, u64>,
+    /// For the files of Redis, their search indexes.
+    pub redis_indexes: RedisIndexes,
     /// For the files of Redis, their size and CRC.
     pub checksum: [u64; 2],
     /// Data that [`KeyFile::read`] will not return: its database if known, and a description.
@@ -218,6 +221,7 @@ fn verify_rdb(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<Option<Contents>
         Ok(())
     })?;
     contents.libraries = reader.libraries().to_vec();
+    contents.redis_indexes.has_undecoded = reader.has_search_indexes();
     let has_ended = reader.into_rest().fill_buf().is_ok_and(<[u8]>::is_empty);
     Ok(has_ended.then_some(Contents { checksum: progress.checksum(), ..contents }))
 }
@@ -237,6 +241,7 @@ fn replay(
     }
     let libraries = dataset.libraries.values().cloned().collect();
     let mut contents = Contents { libraries, checksum: progress.checksum(), ..Contents::default() };
+    contents.redis_indexes = std::mem::take(&mut dataset.indexes);
     for (&number, database) in &mut dataset.databases {
         let counts = database.finish(dataset.clocks);
         let (keys, live_keys) = counts.map_err(|error| unusable(path, ReplayError::from(error)))?;

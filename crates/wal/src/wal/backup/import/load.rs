@@ -108,6 +108,7 @@ pub(super) fn read_rdb<R: Read, E: From<BackupError>>(
 fn load_rdb<R: Read>(path: &Path, file: R, dataset: &mut Dataset) -> Result<BufReader<R>, Stop> {
     let reader = read_rdb(path, file, |item| dataset.add_item(item).map_err(|e| failed(path, e)))?;
     reader.libraries().iter().for_each(|code| dataset.add_library(code));
+    dataset.indexes.has_undecoded |= reader.has_search_indexes();
     Ok(reader.into_rest())
 }
 
