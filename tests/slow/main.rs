@@ -35,6 +35,7 @@ mod long_scripts;
 mod lost_nodes;
 mod memcached;
 mod memory_model;
+mod one_url;
 #[cfg(feature = "scripts")]
 mod partial_faults;
 #[cfg(feature = "scripts")]

@@ -84,6 +84,7 @@ fn client_libraries_connect_over_tls() {
         nodes.until_well();
         nodes.steady_from_now();
         use_clients(ports[0], "cluster", files);
+        use_clients(nodes.forward_port(1), "cluster", files);
         use_clients(nodes.forward_port(1), "plain", files);
     }
 }

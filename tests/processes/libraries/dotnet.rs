@@ -68,3 +68,13 @@ pub(super) fn stackexchange_as_cluster_client(ports: &Ports) {
         check_replicates(&mut master, &mut replica, &shard.key);
     }
 }
+
+/// The library would refuse SELECT and commands on several slots if it detected a cluster.
+pub(super) fn stackexchange_on_the_forwarding_port(ports: &Ports) {
+    let (_, is_replica) = connect(ports.forwarding[0], "standalone");
+    assert!(!is_replica);
+    // Old versions, such as 2.6.70, send no library name.
+    let old = &mut Client::connect(ports.forwarding[0]);
+    assert_eq!(info(old, "server")["redis_mode"], "standalone");
+    assert!(matches!(run(old, "CLUSTER NODES"), Reply::Error(_)));
+}

@@ -94,3 +94,20 @@ pub(super) fn rueidis_as_cluster_client(ports: &Ports) {
         check_cached_read(shard.master, replica, &shard.key);
     }
 }
+
+/// The library stays a plain client only after an error that mentions the cluster.
+pub(super) fn rueidis_on_the_forwarding_port(ports: &Ports) {
+    let port = ports.forwarding[0];
+    // Old versions, such as 1.0.4, send no library name.
+    let mut old = Client::connect(port);
+    run(&mut old, "HELLO 3");
+    ok(&mut old, "CLIENT TRACKING ON OPTIN");
+    for (mut client, command) in [(connect(port), "CLUSTER SHARDS"), (old, "CLUSTER SLOTS")] {
+        let reply = ask(&mut client, command);
+        assert!(reply.starts_with('-') && reply.to_uppercase().contains("CLUSTER"), "{reply}");
+        // `DoCache` wraps an MGET of any keys in a transaction.
+        let lines = ["CLIENT CACHING YES", "MULTI", "PTTL a", "PTTL b", "MGET a b", "EXEC"];
+        let replies = lines.map(|line| run(&mut client, line));
+        assert!(matches!(&replies[5], Reply::Array(all) if all.len() == 3), "{replies:?}");
+    }
+}

@@ -140,3 +140,14 @@ pub(super) fn lettuce_as_cluster_client(ports: &Ports) {
         }
     }
 }
+
+/// Redisson probes for sharded channels first, and Lettuce reads INFO after the list of nodes.
+pub(super) fn cluster_clients_on_the_forwarding_port(ports: &Ports) {
+    let seed = &mut Client::connect(ports.forwarding[0]);
+    assert_eq!(run(seed, "PUBSUB SHARDNUMSUB").array(), []);
+    let nodes = seed.text(&["CLUSTER", "NODES"]);
+    let lines = nodes.lines().map(|line| line.split(' ').collect::<Vec<_>>());
+    let masters = lines.filter(|line| line.len() > 8).map(|line| node_port(&line));
+    assert_eq!(BTreeSet::from_iter(masters), ports.cluster.iter().copied().collect());
+    assert!(info(seed, "default").contains_key("connected_clients"));
+}

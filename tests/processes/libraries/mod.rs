@@ -1,6 +1,6 @@
 //! What client libraries need of the replies when they look for a primary and its replicas. The
 //! gate cannot install these libraries, so each function sends the commands that one of them sends
-//! to Redis, and checks what its parser requires. The versions are in `docs/use/clients.md`.
+//! to Redis, and checks what its parser requires. The versions are in `docs/internals/testing.md`.
 
 mod dotnet;
 mod go;
@@ -22,6 +22,7 @@ struct Ports {
     replicas: BTreeSet<u16>,
     sentinels: Vec<u16>,
     standalone: Vec<u16>,
+    forwarding: Vec<u16>,
     cluster: Vec<u16>,
 }
 
@@ -46,6 +47,7 @@ impl Ports {
             replicas: others.map(|number| cluster.database_port(*number)).collect(),
             sentinels: all(&|number| cluster.nodes.sentinel_port(number)),
             standalone: all(&|number| cluster.nodes.standalone_port(number)),
+            forwarding: all(&|number| cluster.nodes.forward_port(number)),
             cluster: all(&|number| cluster.nodes.port(number)),
         };
         eventually("Sentinels that agree", || {
@@ -181,11 +183,14 @@ fn check_all(ports: &Ports) {
     java::lettuce_with_one_address(ports);
     java::lettuce_with_all_addresses(ports);
     java::lettuce_as_cluster_client(ports);
+    java::cluster_clients_on_the_forwarding_port(ports);
+    dotnet::stackexchange_on_the_forwarding_port(ports);
     dotnet::stackexchange_with_all_addresses(ports);
     dotnet::stackexchange_with_sentinel(ports);
     dotnet::stackexchange_as_cluster_client(ports);
     node::ioredis_with_sentinel(ports);
     node::node_redis_with_sentinel(ports);
+    go::rueidis_on_the_forwarding_port(ports);
     go::rueidis_with_sentinel(ports);
     go::rueidis_as_cluster_client(ports);
 }
