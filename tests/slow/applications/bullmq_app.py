@@ -22,7 +22,7 @@ async def record(job, _token):
 
 async def work():
     worker = Worker("jobs", record, OPTIONS)
-    await asyncio.sleep(support.SECONDS_MAX)
+    await asyncio.sleep(4 * support.SECONDS_MAX)
     await worker.close()
 
 

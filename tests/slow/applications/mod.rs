@@ -3,10 +3,12 @@
 //!
 //! Their scripts take the port of a server from `PORT` and `DATABASE`, or those of Sentinels
 //! from `SENTINEL_PORTS`. Workers append the number and time of each job to `$JOBS_DIR/done`. They
-//! and the command `trickle` are slow until `$JOBS_DIR/hurry` exists.
+//! and the command `trickle` are slow until `$JOBS_DIR/hurry` exists. Jobs wait while
+//! `$JOBS_DIR/hold` exists.
 
 mod defaults;
 mod load_balancer;
+mod queues;
 mod replicas;
 mod standby;
 
@@ -155,9 +157,11 @@ fn applications_work_on_a_single_node() {
 }
 
 #[test]
-fn applications_work_on_the_standalone_port_of_a_node_that_forwards() {
+fn applications_work_through_a_node_that_forwards_or_are_told_to_use_database_1() {
     let nodes = Nodes::steady();
-    check_all(nodes.standalone_port(primary(&nodes) % 3 + 1));
+    let number = primary(&nodes) % 3 + 1;
+    check_all(nodes.standalone_port(number));
+    queues::check_advice(&nodes);
 }
 
 /// Enqueues jobs, and waits until the workers are at them and a replica has them.

@@ -1,11 +1,16 @@
 """RQ, with its default key names."""
 
+import contextlib
 import sys
+import time
 from datetime import timedelta
 
 import support
+from redis import ConnectionError as RedisConnectionError
 from redis import Redis
 from rq import Queue, Retry, SimpleWorker
+
+STARTS_MAX = 20
 
 queue = Queue(connection=Redis.from_url(support.URL))
 
@@ -31,4 +36,8 @@ match sys.argv[1:]:
             # With a TTL, the hash of a job looks like a cache entry.
             queue.enqueue(support.record, number, ttl=3600 if number % 2 else None)
     case ["work"]:
-        SimpleWorker([queue], connection=queue.connection).work(logging_level="WARNING")
+        # A worker quits if its connection breaks during a job, so RQ needs a supervisor.
+        for _ in range(STARTS_MAX):
+            with contextlib.suppress(RedisConnectionError):
+                SimpleWorker([queue], connection=queue.connection).work(logging_level="WARNING")
+            time.sleep(0.5)

@@ -23,6 +23,7 @@ class Record
   include Sidekiq::Worker
 
   def perform(number)
+    wait_until { !File.exist?(File.join(ENV["JOBS_DIR"], "hold")) }
     dawdle
     File.write(DONE, "#{number} #{Time.now.to_f}\n", mode: "a")
   end

@@ -20,6 +20,7 @@ def dawdle() -> None:
 
 def record(number):
     """The job of the failover test. It does not use the server that is being tested."""
+    until("the end of the hold", lambda: not Path(os.environ["JOBS_DIR"], "hold").exists())
     dawdle()
     with open(Path(os.environ["JOBS_DIR"], "done"), "a") as done:
         done.write(f"{number} {time.time()}\n")
