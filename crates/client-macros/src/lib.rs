@@ -35,7 +35,9 @@ fn expand(arguments: Tokens, item: Tokens) -> Result<Tokens> {
         Some(false) => quote!(::std::option::Option::None),
     };
     let invalidate = options.invalidate.clone().map(|ident| {
-        let signature = Signature { ident, output: ReturnType::Default, ..signature };
+        let output =
+            syn::parse_quote!(-> ::std::result::Result<(), ::crabcache_client::CacheError>);
+        let signature = Signature { ident, output, ..signature };
         let doc = format!("Removes the cached result of `{}` for these arguments.", sig.ident);
         quote! {
             #[doc = #doc]

@@ -11,7 +11,7 @@ async fn main() -> Result<(), BoxError> {
     let stock: Cache<u64, Option<u64>> = client.cache("stock").preset(Preset::QUERY).build();
     for count in [10, 9] {
         db.clone().write(vec![(7, count)]).await?;
-        stock.remove(&7).await;
+        stock.remove(&7).await?;
         // Three requests cause one read.
         let request = || stock.get_or_set(&7, || db.clone().read(7));
         assert_eq!(

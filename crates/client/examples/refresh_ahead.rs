@@ -15,7 +15,7 @@ async fn main() -> Result<(), BoxError> {
         .refresh_ahead(millis(700))
         .loader(move |id| source.clone().read(id));
     db.clone().write(vec![(7, 108)]).await?;
-    rates.remove(&7).await;
+    rates.remove(&7).await?;
     assert_eq!(rates.load(&7).await?, Some(108));
 
     // None of these calls waits for the database.

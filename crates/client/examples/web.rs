@@ -26,9 +26,11 @@ async fn show(State(shop): State<Shop>, Path(id): Path<u64>, tags: PageTags) -> 
     ([("cache-control", "max-age=0, s-maxage=300")], name_of(&shop, id).await)
 }
 
-async fn rename(State(shop): State<Shop>, Path(id): Path<u64>, name: String) {
+async fn rename(State(shop): State<Shop>, Path(id): Path<u64>, name: String) -> StatusCode {
     shop.names.lock().await.insert(id, name);
-    shop.client.invalidate_tag(format!("product:{id}")).await; // the result and the page
+    // Invalidates the result and the page. After an error, the client keeps trying.
+    let invalidated = shop.client.invalidate_tag(format!("product:{id}")).await;
+    if invalidated.is_ok() { StatusCode::OK } else { StatusCode::ACCEPTED }
 }
 
 fn app(client: Client) -> Router {

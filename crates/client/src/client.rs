@@ -107,12 +107,15 @@ impl Client {
         CacheBuilder::new(self.store.clone(), name, Box::new(codec))
     }
 
-    /// Invalidates the entries with this tag, in all caches with the client's prefix. If the server
-    /// is down, that is done when it returns.
-    pub async fn invalidate_tag(&self, tag: impl AsRef<str>) {
-        if let Err(error) = self.store.invalidate_tag(tag.as_ref()).await {
-            self.store.local.hooks.emit(Event::Error { cache: String::new(), error });
-        }
+    /// Invalidates the entries with this tag, in all caches with the client's prefix. Errors are as
+    /// for [`Cache::remove`](crate::Cache::remove).
+    pub async fn invalidate_tag(&self, tag: impl AsRef<str>) -> Result<()> {
+        self.store.invalidate_tag(tag.as_ref()).await.inspect_err(|error| {
+            self.store
+                .local
+                .hooks
+                .emit(Event::Error { cache: String::new(), error: error.clone() });
+        })
     }
 
     /// Sends the removals that have failed so far. Call it before the process exits, since they

@@ -5,7 +5,7 @@
 //!
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! // With a server: Client::connect("redis://127.0.0.1:7001").await?
+//! // With a server: Client::connect("redis://127.0.0.1:7201").await?
 //! let client = Client::in_memory();
 //! let names: Cache<u64, String> = client.cache("name").ttl(minutes(5)).near_cache(10_000).build();
 //!
@@ -14,14 +14,14 @@
 //! assert_eq!(names.get(&7).await.as_deref(), Some("Ferris"));
 //!
 //! // After the source has changed:
-//! names.remove(&7).await;
+//! names.remove(&7).await?;
 //! # Ok(()) }
 //! ```
 //!
 //! - A missing key is loaded once, however many tasks and processes request it.
 //! - A removal also discards the loads in progress, so an old value never overwrites a new one.
-//! - While the server is down, calls use their loaders, a bounded number at a time. Removals are
-//!   applied when it returns.
+//! - While the server is down, calls use their loaders, a bounded number at a time. Removals return
+//!   an error, and are applied when it returns.
 //!
 //! | to | use |
 //! |---|---|
@@ -99,12 +99,12 @@ pub use stats::CacheStats;
 /// }
 ///
 /// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> std::io::Result<()> {
+/// # async fn main() -> Result<(), crabcache_client::BoxError> {
 /// # let (client, db) = (Client::in_memory(), Database);
 /// client.set_global(); // once, when the application starts
 /// price(&db, 7, "EUR").await?; // cached as price:7:EUR
-/// forget_price(7, "EUR").await;
-/// client.invalidate_tag("product:7").await; // in all currencies
+/// forget_price(7, "EUR").await?;
+/// client.invalidate_tag("product:7").await?; // in all currencies
 /// # Ok(()) }
 /// ```
 ///
@@ -114,7 +114,7 @@ pub use stats::CacheStats;
 /// | `skip(db, self)` | arguments that the result does not depend on |
 /// | `key = "{self.tenant}:{id}"` | a format string in place of the default key |
 /// | `tags("org:{user.org}")` | format strings, for [`Client::invalidate_tag`] |
-/// | `invalidate = name` | defines a function that takes the key's arguments and removes a result |
+/// | `invalidate = name` | defines a function that does [`Cache::remove`] for the key's arguments |
 /// | `errors = "own"` or `"shared"` | see below |
 /// | `stale_while_revalidate`, `near_cache`, `version` | as in [`CacheBuilder`] |
 ///
@@ -133,7 +133,7 @@ pub use stats::CacheStats;
 ///
 /// # Errors
 ///
-/// Errors are not stored, and a stale value is served in place of one.
+/// Errors are not stored, and with `stale_while_revalidate` a stale value takes their place.
 ///
 /// - With `"own"`, each caller gets the error of its own call, unchanged. After a failure, the
 ///   callers that waited for it run the function themselves.

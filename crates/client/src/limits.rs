@@ -79,6 +79,8 @@ pub(crate) const BUFFER_BYTES: usize = 32 << 10;
 pub(crate) const PING_INTERVAL: Duration = secs(1);
 /// Interval at which the slot map and the server's time are fetched without a reason.
 pub(crate) const REFRESH_INTERVAL: Duration = secs(30);
+/// Least time between attempts to reach the nodes behind a forwarding port.
+pub(crate) const DIRECT_UPDATE_PAUSE: Duration = secs(1);
 /// Interval at which a Sentinel is polled for the address of the primary.
 pub(crate) const SENTINEL_INTERVAL: Duration = millis(200);
 /// Least time between searches for a primary by a client that has seen only replicas.

@@ -71,7 +71,7 @@ async fn a_removal_discards_the_load_in_progress() {
     let ((_, cache), (send, old)) = (numbers(), oneshot::channel());
     let mut slow = Box::pin(cache.get_or_set("k", || old));
     assert!((&mut slow).now_or_never().is_none());
-    cache.remove("k").await;
+    cache.remove("k").await.unwrap();
     assert_eq!(cache.get_or_set("k", || ok(2)).await.unwrap(), 2);
     send.send(1).unwrap();
     assert_eq!(
@@ -81,8 +81,30 @@ async fn a_removal_discards_the_load_in_progress() {
 }
 
 #[tokio::test]
-async fn a_stale_value_covers_slow_and_failed_loads() {
+async fn by_default_no_value_outlives_its_ttl() {
     let (client, cache) = numbers();
+    cache.set("k", 1).await;
+    client.advance_time(minutes(10));
+    let mut slow = Box::pin(cache.get_or_set("k", never));
+    assert!((&mut slow).now_or_never().is_none());
+    assert!(cache.get_or_set("k", never).now_or_never().is_none());
+    drop(slow);
+    assert!(cache.get_or_set("k", fail).await.is_err());
+}
+
+#[tokio::test]
+async fn removing_many_keys_reports_an_invalid_one_and_removes_the_others() {
+    let (_, cache) = numbers();
+    cache.set("k", 1).await;
+    let removed = cache.remove_many(&[&*"x".repeat(600), "k"]).await;
+    assert!(matches!(removed, Err(CacheError::TooLarge { .. })));
+    assert_eq!(cache.get("k").await, None);
+}
+
+#[tokio::test]
+async fn a_stale_value_covers_slow_and_failed_loads() {
+    let client = Client::in_memory();
+    let cache = client.cache("n").ttl(minutes(10)).stale_while_revalidate(minutes(10)).build();
     cache.set("k", 1).await;
     client.advance_time(minutes(11));
     let mut slow = Box::pin(cache.get_or_set("k", never));
@@ -106,6 +128,7 @@ async fn timeouts_end_the_wait_for_a_loader() {
     let soft = client
         .cache("soft")
         .ttl(minutes(5))
+        .stale_while_revalidate(minutes(5))
         .soft_timeout(millis(1))
         .loader(move |_: u8| source.clone().acquire_owned().map(|it| it.map(|_| 2)));
     soft.set(&1, 1).await;
@@ -240,7 +263,7 @@ async fn a_cached_function_runs_once_per_key() {
     let (client, cache) = numbers();
     assert!(client.set_global());
     assert_eq!([call("10").await, call("10").await, call("x").await], [Some(11), Some(11), None]);
-    cache.remove("10").await;
+    cache.remove("10").await.unwrap();
     assert_eq!(call("10").await, Some(12));
 }
 
@@ -258,8 +281,8 @@ async fn futures_that_borrow_can_be_spawned() {
             .await?;
         cache.write_through("c", 1, async |value| ok(*value + source.len() as u64).await).await?;
         cache.set_many(&[("d", 4), ("e", 5)]).await;
-        cache.remove_many(&["e"]).await;
-        client.invalidate_tag(&source).await;
+        cache.remove_many(&["e"]).await.unwrap();
+        client.invalidate_tag(&source).await.unwrap();
         assert_eq!(
             cache.get_many(&["a", "b", "c", "d", "e"]).await,
             [Some(3), None, Some(1), Some(4), None]
@@ -269,7 +292,7 @@ async fn futures_that_borrow_can_be_spawned() {
             ok([("f", read().await?)]).await
         });
         assert_eq!(found.await?, [Some(3), Some(3), None, Some(3)]);
-        cache.clear().await;
+        cache.clear().await.unwrap();
         let loading = client.cache("l").ttl(hours(1)).loader(|id: u64| ok(id));
         let queue = (*loading).clone().write_behind(|_| ok(()));
         queue.set(1, loading.load(&2).await?).await?;
@@ -332,7 +355,7 @@ async fn sets_removals_and_evictions_are_counted() {
         cache.set(&key, key).await;
         assert!(cache.contains(&key).await);
     }
-    cache.remove_many(&[98, 99]).await;
+    cache.remove_many(&[98, 99]).await.unwrap();
     let stats = cache.stats();
     assert_eq!(
         (stats.sets, stats.removals, stats.near_evictions, stats.remote_hits),

@@ -15,7 +15,7 @@ const AWAITS_MAX: usize = 200;
 const READS: &str = "get try_get get_many contains get_or_set get_or_set_with failing_load \
     get_or_set_many load follower";
 const WRITES: &str = "set try_set set_with_tags set_with_ttl try_set_with_ttl set_many remove \
-    try_remove remove_many write_through write_through_with_tags invalidate_tag clear";
+    remove_many write_through write_through_with_tags invalidate_tag clear";
 const OTHERS: &str = "connect command batch script publish subscribe psubscribe add consumer \
     try_increment try_reset_counter flush_removals";
 
@@ -119,13 +119,12 @@ async fn write(call: &str, client: &Client, cache: &Cache<u8, u64>, source: Sour
         "set_many" => {
             cache.set_many(&(0..=255).rev().map(|key| (key, 2)).collect::<Vec<_>>()).await
         }
-        "remove" => cache.remove(&0).await,
-        "try_remove" => cache.try_remove(&0).await?,
-        "remove_many" => cache.remove_many(&(0..=255).rev().collect::<Vec<_>>()).await,
+        "remove" => cache.remove(&0).await?,
+        "remove_many" => cache.remove_many(&(0..=255).rev().collect::<Vec<_>>()).await?,
         "write_through" => cache.write_through(&0, 2, save).await?,
         "write_through_with_tags" => cache.write_through_with_tags(&0, 2, &["a"], save).await?,
-        "invalidate_tag" => client.invalidate_tag("tag").await,
-        "clear" => cache.clear().await,
+        "invalidate_tag" => client.invalidate_tag("tag").await?,
+        "clear" => cache.clear().await?,
         _ => unreachable!("{call}"),
     }
     Ok(())

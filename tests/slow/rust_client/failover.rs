@@ -53,7 +53,7 @@ async fn follow_failover(clients: &[Client; 2], new: &Redis, trigger: impl FnOnc
         clients.each_ref().map(|it| it.cache("c").ttl(hours(1)).build());
     let keys: Vec<u32> = (0..200).collect();
     writer.try_set(&500, 1).await?;
-    writer.try_remove(&500).await?;
+    writer.remove(&500).await?;
     writer.set_many(&keys.iter().map(|key| (*key, 1)).collect::<Vec<_>>()).await;
     until("replication", async || new.client().number(&["EXISTS", "app:c:199"]) == 1).await;
     let mut news = clients[1].subscribe(&["news"]).await?;
@@ -63,7 +63,7 @@ async fn follow_failover(clients: &[Client; 2], new: &Redis, trigger: impl FnOnc
     trigger();
     let (began, mut removed) = (Instant::now(), 0);
     let write = until("a write on the new primary", async || {
-        writer.remove(&keys[removed]).await;
+        let _ = writer.remove(&keys[removed]).await;
         removed = (removed + 1).min(keys.len() - 1);
         assert!(writer.get_many(&keys[..removed]).await.iter().all(Option::is_none));
         sleep(millis(20)).await;
@@ -88,7 +88,7 @@ async fn follow_failover(clients: &[Client; 2], new: &Redis, trigger: impl FnOnc
 
     // The reader gets no error that would make it look for the primary.
     assert_eq!(timeout(PATIENCE, news.next()).await??, Message::Gap);
-    writer.try_remove(&199).await?;
+    writer.remove(&199).await?;
     for key in keys[..removed].iter().chain(&[199]) {
         assert_eq!(reader.get_or_set(key, || ok(2)).await?, 2);
     }
@@ -205,7 +205,7 @@ fn removals_are_repeated_when_a_sentinel_port_reports_another_primary() {
     run(async {
         let url = format!("redis+sentinel://127.0.0.1:{}/mymaster", nodes.sentinel_port(1));
         let client = connect(&url).await?;
-        client.cache::<u8, u8>("c").ttl(hours(1)).build().try_remove(&1).await?;
+        client.cache::<u8, u8>("c").ttl(hours(1)).build().remove(&1).await?;
         client.command("SET").key("app:c:1").arg("as if the removal were lost").send().await?;
         let is_first = client.health()[1].address.ends_with(&nodes.standalone_port(1).to_string());
         nodes.operate(1, &["move", "--db", "16", "--to", if is_first { "2" } else { "1" }]);

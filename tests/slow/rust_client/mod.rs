@@ -1,6 +1,7 @@
 //! `crabcache-client` against one node, each port of a cluster, and Redis and Valkey.
 
 mod cancellation;
+mod direct;
 mod failover;
 mod migration;
 mod outages;
@@ -56,9 +57,9 @@ async fn ok<T>(value: T) -> Outcome<T> {
 
 async fn stores_are_conditional(a: &Client, b: &Client) -> Outcome {
     let [ours, theirs] = [a, b].map(|it| it.cache::<str, u8>("load").ttl(hours(1)).build());
-    ours.clear().await;
+    ours.clear().await?;
     let outdated = ours.get_or_set("k \r\n", async || {
-        theirs.remove("k \r\n").await;
+        theirs.remove("k \r\n").await.expect("removed");
         theirs.get_or_set("k \r\n", || ok(2)).await.map(|_| 1)
     });
     assert_eq!((outdated.await?, ours.try_get("k \r\n").await?), (1, Some(2)));
@@ -69,7 +70,7 @@ async fn stores_are_conditional(a: &Client, b: &Client) -> Outcome {
     Ok(())
 }
 
-async fn near_copies_are_invalidated(a: &Client, b: &Client) {
+async fn near_copies_are_invalidated(a: &Client, b: &Client) -> Outcome {
     let [near, other] =
         [a, b].map(|it| it.cache::<u8, u8>("near").ttl(hours(1)).near_cache(99).build());
     for key in 0..12 {
@@ -81,12 +82,13 @@ async fn near_copies_are_invalidated(a: &Client, b: &Client) {
         .await;
         match key % 4 {
             0 => other.set(&key, 2).await,
-            1 => other.remove(&key).await,
-            2 => b.invalidate_tag("tag").await,
-            _ => other.clear().await,
+            1 => other.remove(&key).await?,
+            2 => b.invalidate_tag("tag").await?,
+            _ => other.clear().await?,
         }
         until("the invalidation", async || near.get(&key).await != Some(1)).await;
     }
+    Ok(())
 }
 
 async fn batches_codecs_and_scans_work(client: &Client) -> Outcome {
@@ -105,7 +107,7 @@ async fn batches_codecs_and_scans_work(client: &Client) -> Outcome {
         found.insert(str::from_utf8(&key)?.parse::<u32>()?);
     }
     assert!(found.iter().eq(&keys));
-    plain.clear().await;
+    plain.clear().await?;
     assert_eq!(plain.scan().next().await?, None);
 
     let texts = client
@@ -119,7 +121,7 @@ async fn batches_codecs_and_scans_work(client: &Client) -> Outcome {
     client.command("RPUSH").key("app:text:list").arg("a").send().await?;
     assert!(matches!(texts.try_get("list").await, Err(CacheError::Decode { .. })));
     assert_eq!(texts.get_or_set("list", || ok("v".to_owned())).await?, "v");
-    texts.remove_many(&["huge", "list"]).await;
+    texts.remove_many(&["huge", "list"]).await?;
     if cfg!(feature = "scripts") {
         texts.try_reset_counter("n").await?;
         assert_eq!(
@@ -192,7 +194,7 @@ fn use_all_features(url: &str) {
     run(async {
         let (a, b) = (connect(url).await?, connect(url).await?);
         stores_are_conditional(&a, &b).await?;
-        near_copies_are_invalidated(&a, &b).await;
+        near_copies_are_invalidated(&a, &b).await?;
         batches_codecs_and_scans_work(&a).await?;
         batches_keep_their_order(&a).await?;
         entries_have_their_own_ttl(&a).await?;
@@ -318,7 +320,7 @@ fn a_tagged_and_compressed_value_of_an_earlier_release_is_read() {
         }
         let cache = client.cache::<u8, String>("old").ttl(hours(1)).build();
         assert_eq!(cache.try_get(&7).await?, Some("ab".repeat(600)));
-        client.invalidate_tag("tag").await;
+        client.invalidate_tag("tag").await?;
         assert_eq!(cache.try_get(&7).await?, None);
         Ok(())
     });

@@ -41,7 +41,7 @@ impl Application {
         let (source, removed) = &self.versions[key];
         if number.is_multiple_of(50) {
             let version = source.fetch_add(1, SeqCst) + 1;
-            cache.remove(&key).await;
+            let _ = cache.remove(&key).await;
             removed.fetch_max(version, SeqCst);
         } else {
             let least = removed.load(SeqCst);
@@ -184,11 +184,12 @@ fn an_outage_has_a_fallback_and_loses_no_invalidation() {
             [few.get_or_set(&2, || ok(2)).await?, few.get_or_set(&2, || ok(3)).await?],
             [2, 2]
         );
-        assert!(few.try_remove(&2).await.is_err_and(|error| error.is_transient()));
+        assert!(few.remove(&2).await.is_err_and(|error| error.is_transient()));
         assert!(few.get(&2).await.is_none() && client.health()[0].unavailable_since.is_some());
         few.set(&3, 2).await;
-        client.invalidate_tag("tag").await;
-        many.remove_many(&(0..11_000).collect::<Vec<_>>()).await;
+        assert!(client.invalidate_tag("tag").await.is_err());
+        assert!(many.remove_many(&(0..11_000).collect::<Vec<_>>()).await.is_err());
+        assert!(client.cache::<u8, u8>("all").ttl(hours(1)).build().clear().await.is_err());
         let stuck = |key| few.get_or_set(key, std::future::pending::<Outcome<u8>>);
         let first = tokio::select! { result = stuck(&8) => result, result = stuck(&9) => result };
         assert!(matches!(first, Err(LoadError::Overloaded)));
@@ -216,6 +217,21 @@ fn an_outage_has_a_fallback_and_loses_no_invalidation() {
 
 mod quiet {
     use super::{Nodes, under_load, url};
+
+    #[test]
+    fn nodes_fail_over_behind_the_forwarding_port() {
+        let mut nodes = Nodes::with_default_timeouts(3, &[]);
+        nodes.until_well();
+        nodes.hurry();
+        under_load(&url(nodes.forward_port(1)), |application| {
+            nodes.pause(2);
+            application.settle();
+            nodes.signal(2, "CONT");
+            nodes.until_well();
+            nodes.kill(3);
+            application.settle();
+        });
+    }
 
     #[test]
     fn nodes_fail_over_join_and_leave() {

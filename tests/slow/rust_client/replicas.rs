@@ -28,15 +28,15 @@ async fn change_replicated_values(url: &str, before: impl FnOnce()) -> Outcome<[
     .await;
 
     before();
-    ours.remove(&0).await;
+    ours.remove(&0).await?;
     ours.set(&1, 2).await;
     ours.write_through(&2, 2, async |_| ok(()).await).await?;
-    clients[0].invalidate_tag("tag3").await;
+    clients[0].invalidate_tag("tag3").await?;
     assert_eq!(ours.get_many(&KEYS).await, [None, Some(2), Some(2), None, Some(1), Some(1)]);
     theirs.set(&9, 1).await;
     assert_eq!((ours.get_or_set(&9, || ok(2)).await?, ours.stats().loads), (1, 0));
     stores_are_conditional(&clients[0], &clients[1]).await?;
-    theirs.remove(&4).await;
+    theirs.remove(&4).await?;
     until("another client's removal", async || ours.get(&4).await.is_none()).await;
     Ok([ours, theirs])
 }

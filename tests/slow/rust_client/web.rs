@@ -97,7 +97,7 @@ async fn show(Path(page): Path<u64>, tags: PageTags) -> impl axum::response::Int
 /// Changes all pages and requests each of them twice. Returns how many were then cached.
 async fn change_and_request(client: &Client, site: &Router) -> u64 {
     let (current, mut hits) = (VERSION.fetch_add(1, SeqCst) + 1, 0);
-    client.invalidate_tag("all").await;
+    let _ = client.invalidate_tag("all").await;
     for _ in 0..2 {
         let pages = try_join_all((0..PAGES).map(|page| fetch(site, page))).await.expect("pages");
         assert!(pages.iter().all(|page| page.0 == current), "{pages:?} is not {current}");
@@ -117,7 +117,7 @@ async fn cancel_requests(client: &Client, site: &Router) -> Outcome {
         let current = VERSION.fetch_add(1, SeqCst) + 1;
         cancel_at(point, random, forget_version(0)).await;
         assert_eq!(version(0).await?, current);
-        client.invalidate_tag("all").await;
+        let _ = client.invalidate_tag("all").await;
         let has_completed = cancel_at(point, random, fetch(site, 0)).await.is_some();
         assert_eq!(fetch(site, 0).await?.0, current);
         if has_completed {

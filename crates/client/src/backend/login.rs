@@ -39,7 +39,7 @@ pub(super) async fn log_in(node: &Node, router: &Router) -> Result<Connection> {
         router.is_cluster.fetch_or(is_cluster, Relaxed);
         router.is_crabcache.store(field("server_name") == Some("crabcache"), Relaxed);
         router.primary.note_role(node, &reply);
-    } else if is_cluster {
+    } else if is_cluster && node.kind == NodeKind::Replica {
         node.prepare(&connection, &[b"READONLY"]).await?;
     }
     Ok(connection)

@@ -2,6 +2,7 @@
 
 mod circuit_breaker;
 mod connection;
+mod direct;
 mod login;
 mod memory;
 mod node;

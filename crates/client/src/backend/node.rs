@@ -43,6 +43,8 @@ pub struct NodeHealth {
 pub(super) enum NodeKind {
     /// All requests.
     Data,
+    /// Only the operations of caches, as a shortcut past a forwarding port.
+    Direct,
     /// Only reads that may be outdated.
     Replica,
     /// Only the address of the primary.
@@ -250,7 +252,8 @@ impl Node {
             return Ok(());
         }
         let connection = log_in(self, router).await?;
-        let serves_caches = router.serves_caches && self.kind == NodeKind::Data;
+        let serves_caches =
+            router.serves_caches && matches!(self.kind, NodeKind::Data | NodeKind::Direct);
         if serves_caches {
             start_tracking(self, router, &connection).await?;
         }
@@ -354,6 +357,7 @@ impl Listener for NodeListener {
 
     fn closed(&self, node: &str, reason: &str) {
         self.caches.iter().for_each(|caches| caches.closed(node, reason));
+        self.router.upgrade().iter().for_each(|router| router.direct.update_soon());
     }
 
     fn timed_out(&self) {

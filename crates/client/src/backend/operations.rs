@@ -23,6 +23,7 @@ impl Backend for Router {
                     key: Some(key),
                     words: &[b"GET", key],
                     track,
+                    may_go_direct: true,
                     ..Request::default()
                 })
                 .await
@@ -83,7 +84,7 @@ impl Backend for Router {
 }
 
 fn write<'a>(key: &'a [u8], words: &'a [&'a [u8]]) -> Request<'a> {
-    Request { key: Some(key), words, writes: true, ..Request::default() }
+    Request { key: Some(key), words, writes: true, may_go_direct: true, ..Request::default() }
 }
 
 /// Whether the server lacks a command or option, or denies the command to the user.

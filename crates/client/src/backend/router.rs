@@ -1,5 +1,6 @@
 //! Sends each request to its node, follows redirects, retries, and keeps the slot map current.
 
+use super::direct::{self, Direct};
 use super::node::{CIRCUIT_OPEN, Node, NodeHealth, NodeKind};
 use super::primary::{self, Primary};
 use super::replicas::{self, Replicas};
@@ -32,6 +33,8 @@ pub(crate) struct Request<'a> {
     pub(crate) at_most_once: bool,
     pub(crate) track: bool,
     pub(crate) is_asking: bool,
+    /// Whether it concerns only `key`, and so needs no forwarding port.
+    pub(crate) may_go_direct: bool,
     /// Whether the router sends it to a certain node, which need not be a primary.
     pub(crate) is_internal: bool,
 }
@@ -47,6 +50,7 @@ pub(crate) struct Router {
     pub(super) is_crabcache: AtomicBool,
     pub(super) slots: RwLock<SlotMap>,
     pub(super) primary: Primary,
+    pub(super) direct: Direct,
     /// `None` if all reads go to primaries.
     pub(super) replicas: Option<Replicas>,
     /// Requests that have to pass until all retries so far are paid for.
@@ -62,6 +66,7 @@ impl Router {
             this: this.clone(),
             slots: RwLock::new(SlotMap::new(&settings.url.nodes, kind)),
             primary: Primary::default(),
+            direct: Direct::default(),
             replicas: reads_replicas.then(Replicas::new),
             settings,
             local,
@@ -73,6 +78,10 @@ impl Router {
             is_outdated: Arc::default(),
         });
         tokio::spawn(maintain(Arc::downgrade(&router), router.is_outdated.clone()));
+        if serves_caches && kind == NodeKind::Data && router.settings.url.database == 0 {
+            let is_outdated = router.direct.is_outdated.clone();
+            tokio::spawn(direct::maintain(Arc::downgrade(&router), is_outdated));
+        }
         if reads_replicas {
             tokio::spawn(replicas::monitor(Arc::downgrade(&router)));
         }
@@ -104,7 +113,7 @@ impl Router {
                 None => nodes.push(replica),
             }
         }
-        nodes.iter().map(|node| node.health()).collect()
+        nodes.iter().chain(&self.direct.nodes()).map(|node| node.health()).collect()
     }
 
     pub(super) fn default_node(&self) -> Arc<Node> {
@@ -120,7 +129,7 @@ impl Router {
 
     pub(crate) async fn send(&self, request: Request<'_>) -> Result<Value> {
         self.earn_retry();
-        let node = self.slots.read().node_for(request.key);
+        let node = self.route(&request).await;
         let result = match self.call(&node, &request).await {
             failed @ (Err(_) | Ok(Value::Error(_))) => {
                 Box::pin(self.recover(request, node, failed)).await
@@ -129,6 +138,15 @@ impl Router {
         };
         self.note_write(&request);
         result
+    }
+
+    async fn route(&self, request: &Request<'_>) -> Arc<Node> {
+        if let Some(key) = request.key.filter(|_| request.may_go_direct)
+            && let Some(node) = self.direct.node_for(key).await
+        {
+            return node;
+        }
+        self.slots.read().node_for(request.key)
     }
 
     /// Keeps reads of a written key on the primary until the replicas have the write.
@@ -169,6 +187,13 @@ impl Router {
             let error = match result {
                 Ok(Value::Error(text)) => {
                     match parse_redirect(&text, &node).zip(redirects.next()) {
+                        // The forwarding port knows the way, and the new address is not checked.
+                        Some(_) if node.kind == NodeKind::Direct => {
+                            request.key.inspect(|key| self.direct.forget(key));
+                            node = self.default_node();
+                            result = self.call(&node, &request).await;
+                            continue;
+                        }
                         Some(((slot, address), _)) => {
                             request.is_asking = text.starts_with("ASK");
                             node = self.redirect(&request, slot, &address);
@@ -186,13 +211,16 @@ impl Router {
             }
             if error.is_retryable() || node.is_failing() {
                 self.refresh_soon();
+                if node.kind == NodeKind::Direct {
+                    request.key.inspect(|key| self.direct.forget(key));
+                }
             }
             let is_safe = error.is_retryable() && !(request.at_most_once && uncertain.is_some());
             if !is_safe || !self.wait_for_retry(&error, retries).await {
                 return Err(uncertain.unwrap_or(error));
             }
             (retries, request.is_asking) = (retries + 1, false);
-            node = self.slots.read().node_for(request.key);
+            node = self.route(&request).await;
             result = self.call(&node, &request).await;
         }
     }
@@ -306,7 +334,9 @@ impl Router {
 
     /// Fetches the server's time and the slot map, and chooses the default node.
     pub(crate) async fn refresh(&self) -> Result<()> {
-        primary::choose(self).await?;
+        let chosen = primary::choose(self).await;
+        self.direct.update_soon();
+        chosen?;
         self.slots.write().prune();
         Ok(())
     }
@@ -380,6 +410,7 @@ impl Router {
 impl Drop for Router {
     fn drop(&mut self) {
         self.refresh_soon();
+        self.direct.update_soon();
     }
 }
 

@@ -53,7 +53,7 @@ pub enum Format {
 pub(super) struct Options {
     pub(super) name: String,
     ttl: Duration,
-    stale: Option<Duration>,
+    stale: Duration,
     negative_ttl: Option<Duration>,
     refresh_ahead: Duration,
     has_jitter: bool,
@@ -72,11 +72,10 @@ pub(super) struct Options {
 impl Options {
     fn policy(&self) -> Result<Policy> {
         let is_plain = self.format == Format::Plain;
-        let stale = if is_plain { Duration::ZERO } else { self.ttl.min(minutes(10)) };
         let policy = Policy {
             ttl: as_ms(self.ttl),
             negative_ttl: as_ms(self.negative_ttl.unwrap_or(self.ttl.min(secs(30)))),
-            stale: as_ms(self.stale.unwrap_or(stale)),
+            stale: as_ms(self.stale),
             refresh_ahead: as_ms(self.refresh_ahead),
             has_jitter: self.has_jitter,
         };
@@ -143,7 +142,9 @@ impl<K: ?Sized, V> CacheBuilder<K, V> {
 
     /// Applies a preset. Later calls override it.
     pub fn preset(mut self, preset: Preset) -> Self {
-        self.options.stale = preset.is_exact.then_some(Duration::ZERO).or(self.options.stale);
+        if preset.is_exact {
+            self.options.stale = Duration::ZERO;
+        }
         self.ttl(preset.ttl).jitter(!preset.is_exact)
     }
 
@@ -160,9 +161,9 @@ impl<K: ?Sized, V> CacheBuilder<K, V> {
     }
 
     /// How long after its TTL a value is still served while one caller reloads it, or if that
-    /// fails. Default: the TTL, at most 10 minutes. Use zero for permissions and prices.
+    /// fails. Default: zero, so that no value outlives its TTL.
     pub fn stale_while_revalidate(mut self, window: Duration) -> Self {
-        self.options.stale = Some(window);
+        self.options.stale = window;
         self
     }
 

@@ -39,8 +39,8 @@ use writes::Write;
 
 /// Values of type `V` under keys of type `K`, which may be `str`. Build it once; clones share it.
 ///
-/// Only the `try_` methods return errors of the cache. The others count them, report an
-/// [`Event`](crate::Event), and treat a failed read as a miss. Keys are formatted with `Display`
+/// Only removals and the `try_` methods return errors of the cache. The others count them, report
+/// an [`Event`](crate::Event), and treat a failed read as a miss. Keys are formatted with `Display`
 /// and may have 512 bytes, and values 16 MiB. Use an `Option` for what may not exist, and a
 /// [`TupleKey`](crate::TupleKey) for a key of several parts.
 pub struct Cache<K: ?Sized, V> {
@@ -50,7 +50,8 @@ pub struct Cache<K: ?Sized, V> {
 
 impl<K: Display + ?Sized, V: Clone + Send + Sync + 'static> Cache<K, V> {
     /// Returns the value, or loads and stores it. One caller of all processes runs its loader, and
-    /// the others wait or get the stale value. If that caller is cancelled, another takes over.
+    /// the others wait, or get the [stale value](CacheBuilder::stale_while_revalidate) if the cache
+    /// allows one. If that caller is cancelled, another takes over.
     ///
     /// A loader's error goes to all that waited in this process, and for one second to later
     /// callers, unless there is a stale value.
@@ -79,7 +80,7 @@ impl<K: Display + ?Sized, V: Clone + Send + Sync + 'static> Cache<K, V> {
     ///     std::io::Result::Ok(11)
     /// })
     /// .await?;
-    /// client.invalidate_tag("org:7").await;
+    /// client.invalidate_tag("org:7").await?;
     /// assert_eq!(ages.get("ferris").await, None);
     /// # Ok(()) }
     /// ```
@@ -209,15 +210,20 @@ impl<K: Display + ?Sized, V: Clone + Send + Sync + 'static> Cache<K, V> {
         self.write(key)?.set(value.borrow(), &[], Some(as_ms(ttl))).await
     }
 
-    /// Removes a value, and discards the loads of it in all processes. If the server is down, that
-    /// is done when it returns; this client does not see the value meanwhile.
-    pub async fn remove(&self, key: &K) {
-        let _ = self.try_remove(key).await;
+    /// Removes a value, and discards the loads of it in all processes.
+    ///
+    /// # Errors
+    /// If the server has not confirmed the removal, so that other processes may still read the
+    /// value. This client does not, and repeats the removal for as long as it exists; see
+    /// [`Client::flush_removals`](crate::Client::flush_removals).
+    pub async fn remove(&self, key: &K) -> Result<()> {
+        self.write(key)?.remove().await
     }
 
-    /// Like [`Cache::remove`], but returns why the removal had to be postponed.
+    /// The same as [`Cache::remove`].
+    #[deprecated(note = "use `remove`")]
     pub async fn try_remove(&self, key: &K) -> Result<()> {
-        self.write(key)?.remove().await
+        self.remove(key).await
     }
 
     /// Lets `writer` save a value to its source, and caches it. Readers wait meanwhile. If the
@@ -262,21 +268,21 @@ impl<K: Display + ?Sized, V: Clone + Send + Sync + 'static> Cache<K, V> {
         in_batches(writes).await;
     }
 
-    /// Like [`Cache::remove`], for many keys together.
-    pub async fn remove_many(&self, keys: &[impl Borrow<K>]) {
+    /// Like [`Cache::remove`], for many keys together. It tries all, and returns the first error.
+    pub async fn remove_many(&self, keys: &[impl Borrow<K>]) -> Result<()> {
         // All have begun, so all are removed even if this call is cancelled.
-        let removals =
-            keys.iter().filter_map(|key| Some(self.write(key.borrow()).ok()?.remove())).collect();
-        in_batches(removals).await;
+        let writes = keys.iter().map(|key| self.write(key.borrow()));
+        let removals = writes.map(|write| async move { write?.remove().await }).collect();
+        in_batches(removals).await.into_iter().collect()
     }
 
     /// Invalidates all values with one command. Their memory is freed when they expire.
-    /// [`Format::Plain`] scans and removes them instead.
-    pub async fn clear(&self) {
+    /// [`Format::Plain`] scans and removes them instead. Errors are as for [`Cache::remove`].
+    pub async fn clear(&self) -> Result<()> {
         let all = &self.entries.everything;
         let cleared =
             self.entries.store.remove(Removal { target: all.clone(), wider: all.clone() }).await;
-        let _ = cleared.inspect_err(|error| self.entries.report(error));
+        cleared.inspect_err(|error| self.entries.report(error))
     }
 
     /// Adds to a counter atomically, and returns the sum. It starts at 0 again one TTL after its

@@ -114,7 +114,7 @@ impl<K: Display + Clone + Send + Sync + 'static, V: Clone + Send + Sync + 'stati
         queue.cache.set(&entry.0, &entry.1).await;
         if !queue.unsaved.lock().contains_key(&name) {
             // A flush has overtaken this write, perhaps with a newer value.
-            queue.cache.remove(&entry.0).await;
+            let _ = queue.cache.remove(&entry.0).await;
         }
         Ok(())
     }
@@ -195,7 +195,7 @@ impl<K: Display + Clone + Send + Sync + 'static, V: Clone + Send + Sync + 'stati
             }
         }
         // That may have overwritten the newer value.
-        self.cache.remove(&entry.0).await;
+        let _ = self.cache.remove(&entry.0).await;
     }
 
     async fn save(&self, batch: Vec<(K, V)>) -> Flushed {

@@ -114,7 +114,7 @@ impl ClientBuilder {
             }
         }
         if builder.url.is_empty() && !builder.is_disabled {
-            return Err(expected("CRABCACHE_URL", "a URL such as redis://127.0.0.1:7001"));
+            return Err(expected("CRABCACHE_URL", "a URL such as redis://127.0.0.1:7201"));
         }
         Ok(builder)
     }

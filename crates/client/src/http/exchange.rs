@@ -51,7 +51,8 @@ pub(super) async fn respond<E>(
     let response = handler(head).await?;
     guard.disarm();
     if (200..400).contains(&response.status().as_u16()) {
-        layer.cache.remove(&key).await;
+        // The change has succeeded, and a failed removal is repeated.
+        let _ = layer.cache.remove(&key).await;
     }
     Ok(with_status(response, BYPASS))
 }

@@ -115,9 +115,9 @@ impl CacheLayer {
         self
     }
 
-    /// Invalidates all pages.
-    pub async fn clear(&self) {
-        self.cache.clear().await;
+    /// Invalidates all pages. Errors are as for [`Cache::remove`].
+    pub async fn clear(&self) -> Result<(), crate::CacheError> {
+        self.cache.clear().await
     }
 
     /// The statistics of its cache. A request for a page with `Vary` can count as two reads.

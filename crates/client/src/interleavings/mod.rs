@@ -32,7 +32,7 @@ fn remover(world: &Arc<World>) -> Actor {
     let (world, (_, cache)) = (world.clone(), world.process());
     Box::pin(async move {
         world.write_source(1).await.unwrap();
-        cache.remove(&0).await;
+        cache.remove(&0).await.unwrap();
     })
 }
 
@@ -102,7 +102,7 @@ fn two_tagged_loaders_an_invalidation_and_an_evicted_tag() {
         let (world, (client, _)) = (it.clone(), it.process());
         let writer = Box::pin(async move {
             world.write_source(1).await.unwrap();
-            client.invalidate_tag(TAG).await;
+            client.invalidate_tag(TAG).await.unwrap();
             // Another entry with the tag creates it again.
             client.store.record_tag(xxhash_rust::xxh3::xxh3_64(TAG.as_bytes()), 0).await.unwrap();
         });

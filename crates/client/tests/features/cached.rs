@@ -91,7 +91,7 @@ async fn the_default_key_tells_the_types_of_self_apart() {
     for expected in [[1, 2], [3, 2]] {
         let counts = [a.count(source, hook).await, b.count(source, || ()).await];
         assert_eq!(counts.map(Result::unwrap), expected);
-        Repo::<u8>::forget().await;
+        Repo::<u8>::forget().await.unwrap();
     }
     assert_eq!([Repo::<u8>::size().await, Repo::<u16>::size().await].map(Result::unwrap), [1, 2]);
     assert_eq!([0u8.width().await, 0u16.width().await].map(Result::unwrap), [1, 2]);
@@ -130,9 +130,9 @@ async fn keys_and_tags_use_fields_and_results_can_be_removed() {
     };
     assert_eq!([read().await, read().await], [[1, 2, 3]; 2]);
     assert_eq!(client.scan("stock:b").next().await.unwrap().unwrap(), "stock:b:001");
-    a.forget_stock(2..9).await;
+    a.forget_stock(2..9).await.unwrap();
     assert_eq!(read().await, [1, 4, 3]);
-    client.invalidate_tag("tenant:a").await;
+    client.invalidate_tag("tenant:a").await.unwrap();
     assert_eq!(read().await, [5, 6, 3]);
     assert_eq!(client.caches().iter().find(|it| it.name == "stock").unwrap().removals, 1);
 }

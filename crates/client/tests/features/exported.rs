@@ -57,7 +57,7 @@ async fn statistics_and_latencies_are_exported() {
         cache.get_or_set(&1, load).await.unwrap();
     }
     cache.set(&1, 2).await;
-    cache.remove(&1).await;
+    cache.remove(&1).await.unwrap();
     let counts = ["misses", "remote_hits", "near_hits", "sets", "removals", "errors"].map(|name| {
         recorder.counters.lock()[&format!("crabcache_client_{name}_total cache=c")].load(SeqCst)
     });

@@ -112,8 +112,8 @@ async fn each_variant_is_loaded_once_and_all_are_invalidated() {
         assert!(first.into_iter().eq(8 * round + 1..8 * round + 8));
         send(site, if round == 0 { "DELETE /a" } else { "POST /b" }, "").await;
         match round {
-            1 => client.invalidate_tag("tag").await,
-            2 => layer.clear().await,
+            1 => client.invalidate_tag("tag").await.unwrap(),
+            2 => layer.clear().await.unwrap(),
             _ => {}
         }
     }
@@ -231,7 +231,7 @@ async fn an_invalidation_discards_the_page_in_progress() {
     let site = &site(layer(&client), PUBLIC);
     let mut outdated = Box::pin(fetch(site, ""));
     assert!((&mut outdated).now_or_never().is_none());
-    client.invalidate_tag("tag").await;
+    client.invalidate_tag("tag").await.unwrap();
     assert_eq!([outdated.await, fetch(site, "").await], [1, 2]);
 }
 

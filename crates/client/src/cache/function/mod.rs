@@ -8,7 +8,7 @@ pub use default_key::{key_of, key_part};
 use super::entries::{check_key, own_tag};
 use super::{Cache, Entry, loads};
 use crate::client::Client;
-use crate::error::{BoxError, LoadError};
+use crate::error::{BoxError, CacheError, LoadError};
 use crate::events::Event;
 use crate::removals::{Removal, Target};
 use std::fmt::Display;
@@ -121,8 +121,13 @@ pub async fn call<V: Clone + Send + Sync + 'static, E>(
 }
 
 /// Like [`Cache::remove`], for a cache that may not have been built in this process.
-pub async fn remove(name: &str, key: Option<String>) {
-    let Some((Client { store, .. }, key)) = client().zip(key) else { return };
+pub async fn remove(name: &str, key: Option<String>) -> Result<(), CacheError> {
+    // Other processes may have cached the result.
+    let Some(Client { store, .. }) = Client::global() else {
+        let advice = "call Client::set_global before invalidating a #[cached] function";
+        return Err(CacheError::Config(advice.into()));
+    };
+    let Some(key) = key else { return Ok(()) };
     let key = format!("{}{name}:{key}", store.local.prefix).into_bytes();
     let cache = store.local.caches(Some(&key)).pop();
     let result = match check_key(&key) {
@@ -136,7 +141,7 @@ pub async fn remove(name: &str, key: Option<String>) {
         cache.counters().removals.add(1);
         cache.counters().errors.add(result.is_err().into());
     }
-    if let Err(error) = result {
-        store.local.hooks.emit(Event::Error { cache: name.into(), error });
-    }
+    result.inspect_err(|error| {
+        store.local.hooks.emit(Event::Error { cache: name.into(), error: error.clone() });
+    })
 }
