@@ -74,10 +74,8 @@ pub(crate) fn fail_over(
     }
     // An in-sync node that may return is better than any learner. A learner that was in sync until
     // it restarted takes over after a while, unless it may lack writes that the absent disk holds.
-    let has_primarys_log =
-        state.restarted_primary(group).is_some_and(|it| copies.iter().any(|(to, _)| *to == it));
     let is_overdue = |node| {
-        (has_primarys_log || !waits_for_disks(state, health))
+        (lacks_nothing(state, group, &copies) || !waits_for_disks(state, health))
             && health.is_gone_for(node, state.settings.lost_group_after_ms, now)
             && !is_stale(state, group, &copies)
     };
@@ -134,6 +132,12 @@ fn recover(
         Some(to) => Some(Change::Recreate { to }),
         None => recreate(state, health, now, group),
     }
+}
+
+/// Whether one of these learners was the primary, or gets what it lacks from the active cluster.
+fn lacks_nothing(state: &ControlState, group: Group, copies: &[(Member, Position)]) -> bool {
+    let has_copy = |primary| copies.iter().any(|(member, _)| *member == primary);
+    state.restarted_primary(group).is_some_and(has_copy) || !state.pairing.role.is_source()
 }
 
 /// Whether the most up-to-date of these learners is known to lack writes.
