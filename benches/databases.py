@@ -28,6 +28,8 @@ class Client:
     def __init__(self, port: int, database: int) -> None:
         self.socket = socket.create_connection(("127.0.0.1", port), timeout=60)
         self.replies = self.socket.makefile("rb")
+        # An outage then gives an error instead of closing the connection.
+        self.call(b"CLIENT", b"ROUTING", b"FORWARD")
         self.call(b"SELECT", b"%d" % database)
 
     def call(self, *words: bytes) -> bytes:

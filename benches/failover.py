@@ -29,6 +29,8 @@ class Client:
     def __init__(self, node: int, database: str) -> None:
         self.socket = connect(BASE + FORWARD + node)
         self.replies = self.socket.makefile("rb")
+        # An outage then gives an error instead of closing the connection.
+        self.call("CLIENT", "ROUTING", "FORWARD")
         self.call("SELECT", database)
 
     def call(self, *words: str) -> str:

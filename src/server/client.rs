@@ -358,6 +358,7 @@ fn routing(word: &[u8], session: &mut Session) -> Result<(), &'static str> {
     if !forwards && session.client.always_forwards() {
         return Err("ERR routing cannot be changed on a forwarding port");
     }
+    session.client.set_knows_cluster(true);
     session.prefer_forwarding(forwards);
     Ok(())
 }

@@ -290,6 +290,7 @@ impl Server {
         client.names.lock().name.clear();
         client.set_no_evict(false);
         client.set_no_touch(false);
+        client.set_knows_cluster(false);
         client.protocol.set(2);
         session.version = Version::Resp2;
         session.replies = Replies::On;

@@ -65,6 +65,7 @@ pub struct Client {
     closes_in_outage: AtomicBool,
     closes_after_reply: AtomicBool,
     has_read_info: AtomicBool,
+    knows_cluster: AtomicBool,
     proxied: AtomicBool,
     stateless: AtomicBool,
     event_stream: AtomicBool,
@@ -195,6 +196,7 @@ impl Client {
             closes_in_outage: AtomicBool::new(false),
             closes_after_reply: AtomicBool::new(false),
             has_read_info: AtomicBool::new(false),
+            knows_cluster: AtomicBool::new(false),
             proxied: AtomicBool::new(false),
             stateless: AtomicBool::new(false),
             event_stream: AtomicBool::new(false),
@@ -262,6 +264,7 @@ impl Client {
     flag!(is_subscriber, set_subscriber, subscribed, "it has subscribed to anything");
     flag!(is_no_evict, set_no_evict, no_evict, "CLIENT NO-EVICT is on");
     flag!(has_read_info, set_has_read_info, has_read_info, "it has sent INFO");
+    flag!(knows_cluster, set_knows_cluster, knows_cluster, "it has sent CLIENT ROUTING");
     flag!(closes_in_outage, set_closes_in_outage, closes_in_outage, "an outage closes it");
     flag!(closes_after_reply, set_closes_after_reply, closes_after_reply, "it has killed itself");
     flag!(is_no_touch, set_no_touch, no_touch, "CLIENT NO-TOUCH is on");

@@ -160,11 +160,13 @@ impl Session {
         session
     }
 
-    /// Selects a database. While a pinned one is selected, a connection forwards, and behaves like
-    /// that of a single Redis in an outage. Clients of HTTP and memcached expect errors instead.
+    /// Selects a database. While a pinned one is selected, a connection forwards, and closes in an
+    /// outage like that of a single Redis, unless its client can handle the cluster's errors.
     pub fn select(&mut self, database: Database) {
-        let speaks_resp = !self.client.is_memcached() && !self.client.is_stateless();
-        self.client.set_closes_in_outage(database.is_pinned() && speaks_resp);
+        let client = &self.client;
+        let handles_errors =
+            client.is_memcached() || client.is_stateless() || client.knows_cluster();
+        client.set_closes_in_outage(database.is_pinned() && !handles_errors);
         self.database = database;
         self.forwards = self.client.prefers_forwarding() || database.is_pinned();
         self.client.set_database(self.numbering.shown(database).unwrap_or(0));

@@ -6,8 +6,8 @@ use std::thread;
 use testkit::replies::Reply;
 use testkit::{Client, eventually};
 
-const CROSSED: &str = "-CROSSSLOT Keys in request don't hash to the same slot. Database 0 is spread \
-    over the cluster; for job queues and transactions, end the URL with /1\r\n";
+const CROSSED: &str = "-CROSSSLOT Keys in request don't hash to the same slot. Database 0 is \
+    spread over the cluster; for job queues and transactions, end the URL with /1\r\n";
 const ABORTED: &str = "-EXECABORT Transaction discarded because of previous errors.\r\n";
 const QUEUED: &str = "+QUEUED\r\n";
 

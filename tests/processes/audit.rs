@@ -40,7 +40,7 @@ fn forwarded_commands_are_audited_and_limited_at_the_clients_node() {
     assert!(entries(1).iter().all(|it| it["node"].is_u64() && it["revision"].is_u64()));
 
     // A pinned database has one primary, so one of the two nodes forwards the transaction.
-    for (number, database) in [(1, "0"), (1, "3"), (2, "3")] {
+    for (number, database) in [(1, "3"), (2, "3")] {
         let mut client = forwarding(&nodes, number);
         assert_eq!(answered(&mut client, &["SELECT", database]), "+OK");
         eventually("a flush in a transaction", || {

@@ -10,6 +10,7 @@ use testkit::{Client, eventually};
 
 fn select(nodes: &Nodes, node: u16, database: &str) -> Client {
     let mut client = nodes.plain(node);
+    client.keep_open_in_outages();
     client.check(&["SELECT", database], "+OK\r\n");
     client
 }

@@ -30,6 +30,7 @@ fn cluster_clients_get_the_redirecting_ports_and_plain_clients_stay() {
         ("SELECT 1", "CLUSTER SLOTS"),
         ("CLIENT SETINFO LIB-NAME SE.Redis", "CLUSTER NODES"),
         ("CLIENT SETINFO LIB-NAME SE.Redis-aspnet", "CLUSTER SLOTS"),
+        ("CLIENT SETNAME web1(SE.Redis-v2.6.70)", "CLUSTER NODES"),
         ("INFO server", "CLUSTER NODES"),
         ("CLIENT SETINFO LIB-NAME rueidis", "CLUSTER SLOTS"),
         ("CLIENT SETINFO LIB-NAME valkey", "CLUSTER SHARDS"),
@@ -197,9 +198,13 @@ fn an_outage_closes_the_connections_of_a_pinned_database_on_every_port() {
         client.send_command(&["BRPOP", "jobs", "0"]);
     }
     ["SELECT 1", "SELECT 0"].into_iter().for_each(|command| ok(&mut cache, command));
+    let mut tool = nodes.plain(1);
+    ["CLIENT ROUTING FORWARD", "SELECT 1"].into_iter().for_each(|command| ok(&mut tool, command));
     (2..=3).for_each(|number| nodes.kill(number));
     waiting.iter_mut().for_each(Client::expect_end);
-    assert!(ask(&mut cache, "GET page").starts_with("-CLUSTERDOWN"));
+    for client in [&mut cache, &mut tool] {
+        assert!(ask(client, "GET page").starts_with("-CLUSTERDOWN"));
+    }
 }
 
 #[test]

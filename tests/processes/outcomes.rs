@@ -20,6 +20,7 @@ fn a_forwarding_node_reports_what_its_clients_experience() {
     nodes.until_well();
     nodes.steady_from_now();
     let client = &mut nodes.plain(1);
+    client.keep_open_in_outages();
     check(client, "SELECT 16", "+OK");
     check_answered(client, &["SET", "key", "value"], "+OK\r\n");
     let mut primary = None;
@@ -63,6 +64,7 @@ fn slow_commands_name_their_client(nodes: &Nodes, front: u16, primary: u16) {
 
 fn latency_includes_forwarding_and_commit(nodes: &Nodes, front: u16) {
     let client = &mut nodes.plain(front);
+    client.keep_open_in_outages();
     check(client, "SELECT 16", "+OK");
     // The dashboard averages over an interval, which at first includes the time before this load.
     eventually("a p99 and a command rate like the client's", || {

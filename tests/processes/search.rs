@@ -154,6 +154,7 @@ fn query_during(nodes: &mut Nodes, change: impl FnOnce(&mut Nodes)) {
     let (is_done, started) = (AtomicBool::new(false), AtomicUsize::new(0));
     let query = |port, database| {
         let mut client = Client::connect(port);
+        client.keep_open_in_outages();
         accept(&mut client, &format!("SELECT {database}"));
         started.fetch_add(1, Ordering::Relaxed);
         eventually("a complete result after the change", || {

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 use testkit::eventually;
+use testkit::import::Run;
 use testkit::nodes::{Nodes, check_answered};
 use testkit::replies::Reply;
 
@@ -26,6 +27,14 @@ fn info_counts_each_key_once(nodes: &Nodes) {
         client.text(&["INFO", "keyspace"]).contains("db0:keys=6,expires=2,avg_ttl=8")
     });
     assert!(client.text(&["INFO", "everything"]).contains("# Keyspace\r\ndb0:keys="));
+    // Tools add up the numbers of all nodes on the cluster port.
+    for node in 1..=3 {
+        let mut own = nodes.client(node);
+        let (keys, text) = (own.number(&["DBSIZE"]), own.text(&["INFO", "keyspace"]));
+        let shown = text.split_once("db0:keys=").and_then(|it| it.1.split(',').next());
+        assert_eq!(shown.unwrap_or("0"), keys.to_string(), "node {node}");
+        assert_eq!(nodes.metric(node, "redis_db_keys{db=\"db0\"}"), keys as f64, "node {node}");
+    }
 }
 
 fn backups_contain_the_pinned_databases_of_their_nodes(nodes: &Nodes) {
@@ -37,14 +46,15 @@ fn backups_contain_the_pinned_databases_of_their_nodes(nodes: &Nodes) {
     let backup = |number| {
         let (file, port) = (nodes.folder(number).join("backup"), nodes.port(number));
         let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
-        command.args(["backup", "--address", &format!("127.0.0.1:{port}"), "--to"]).arg(&file);
+        command.args(["backup", "--node", "-a", &format!("127.0.0.1:{port}"), "--to"]).arg(&file);
         let out = command.env_clear().output().expect("the binary runs");
         assert!(out.status.success(), "{out:?}");
         let text = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
         let mut verify = Command::new(env!("CARGO_BIN_EXE_crabcache"));
         verify.args(["restore", "--verify-only", "--from"]).arg(file);
-        let warning = verify.env_clear().output().expect("the binary runs").stderr;
-        let warning = String::from_utf8_lossy(&warning);
+        let verified = verify.env_clear().output().expect("the binary runs");
+        assert_eq!(verified.status.code(), Some(1));
+        let warning = String::from_utf8_lossy(&verified.stderr);
         let stored = &nodes.status(number).expect("a status")["nodes"][usize::from(number) - 1];
         let absent = 1024 - stored["copies"].as_u64().expect("a number");
         assert!(warning.contains(&format!("did not store {absent} of the 1024")), "{warning}");
@@ -57,11 +67,18 @@ fn backups_contain_the_pinned_databases_of_their_nodes(nodes: &Nodes) {
     let mut found = [1, 2, 3].map(backup);
     found.sort_unstable();
     assert_eq!(found, [(false, true), (true, false), (true, false)]);
+
+    for number in 1..=3 {
+        let file = nodes.folder(number).join("whole").display().to_string();
+        Run::of(&["backup", "--to", &file, "-a", &nodes.port(number).to_string()])
+            .expect(0, &[": 2 items, 1040 groups"]);
+        Run::of(&["restore", "--verify-only", "--from", &file]).expect(0, &["is complete"]);
+    }
 }
 
 fn different_policies_are_a_finding(nodes: &Nodes) {
     let set = |node| {
-        nodes.plain(node).check(&["CONFIG", "SET", "maxmemory-policy", "noeviction"], "+OK\r\n");
+        nodes.client(node).check(&["CONFIG", "SET", "maxmemory-policy", "noeviction"], "+OK\r\n");
     };
     let metric = "crabcache_finding{code=\"policies_differ\",level=\"attention\"} 1";
     set(1);
@@ -71,7 +88,7 @@ fn different_policies_are_a_finding(nodes: &Nodes) {
     });
     [2, 3].into_iter().for_each(set);
     let set_quota = |node| {
-        nodes.plain(node).check(&["CONFIG", "SET", "databases.max_memory", "1=32MiB"], "+OK\r\n");
+        nodes.client(node).check(&["CONFIG", "SET", "databases.max_memory", "1=32MiB"], "+OK\r\n");
     };
     set_quota(1);
     eventually("the finding about quotas", || {

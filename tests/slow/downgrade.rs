@@ -47,6 +47,7 @@ mod after_upgrade {
         let status = nodes.status(1).expect("a status");
         assert_eq!(status["sync_databases"], serde_json::json!([16]));
         let client = &mut nodes.plain(1);
+        client.keep_open_in_outages();
         client.check(&["SELECT", "16"], "+OK\r\n");
         check_answered(client, &["SET", "after", "1"], "+OK\r\n");
         nodes.kill(2);

@@ -63,6 +63,7 @@ fn until_finding(nodes: &Nodes, asked: u16, text: &str) {
 fn replica_and_third(nodes: &Nodes) -> (u16, u16) {
     let has_replica = |node: &u16| {
         let mut client = nodes.client(*node);
+        client.keep_open_in_outages();
         client.run_all(&[["SELECT", "2"].as_slice(), &["READONLY"]]);
         answered(&mut client, &["EXISTS", "dataset:0"]) == ":1"
     };

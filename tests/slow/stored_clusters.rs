@@ -107,6 +107,9 @@ impl Stored {
 
 /// Sends commands that are safe to repeat until none has a transient error, and joins the replies.
 fn served(client: &mut Client, commands: &[&[&str]]) -> String {
+    if commands.iter().any(|words| words[0] == "SELECT") {
+        client.keep_open_in_outages();
+    }
     let mut replies = String::new();
     eventually(&format!("replies to {commands:?}"), || {
         replies = Vec::from_iter(commands.iter().map(|words| call(client, words))).join(" ");

@@ -130,10 +130,12 @@ fn assert_databases_work(nodes: &Nodes) {
     nodes.until_well();
     for (number, database) in [(1, "1"), (2, "7"), (3, "16")] {
         let [mut writer, mut reader] = [number, number % 3 + 1].map(|number| nodes.plain(number));
+        writer.keep_open_in_outages();
         writer.check(&["SELECT", database], "+OK\r\n");
         check_answered(&mut writer, &["MSET", "a", "1", "b", "2"], "+OK\r\n");
         writer.check(&["WAIT", "1", "60000"], ":1\r\n");
         check_answered(&mut reader, &["EXISTS", "a", "b"], ":0\r\n");
+        reader.keep_open_in_outages();
         reader.check(&["SELECT", database], "+OK\r\n");
         check_answered(&mut reader, &["EXISTS", "a", "b"], ":2\r\n");
     }
@@ -375,6 +377,15 @@ fn assert_reports_and_settings_cover_all_nodes(nodes: &Nodes, asked: u16, slowlo
             reply.contains(&slowlog_len.to_string())
         })
     });
+    // An upgraded node stores this in the cluster, and an old one sends it to each node.
+    let (mut queue, limit) = (nodes.plain(asked), (5000 + slowlog_len).to_string());
+    queue.keep_open_in_outages();
+    assert_eq!(call(&mut queue, &["SELECT", DATABASES[0]]), "+OK");
+    assert_eq!(call(&mut queue, &["CONFIG", "SET", "lua-time-limit", &limit]), "+OK");
+    for number in 1..=3 {
+        let reply = call(&mut nodes.client(number), &["CONFIG", "GET", "lua-time-limit"]);
+        assert!(reply.contains(&limit), "node {number}: {reply}");
+    }
 }
 
 #[test]
@@ -447,7 +458,7 @@ fn previous_release_is_backed_up_and_starts_from_its_backups() {
     nodes.until_well();
     dataset::write(&mut nodes.plain(1), &[0, 16], 100);
     for (name, option, tool, libraries) in [
-        ("node", "--replace", binary(), 1),
+        ("node", "--node", binary(), 1),
         ("cluster", "--cluster", binary(), 1),
         ("keys", "--without=functions,users,settings", previous.clone(), 0),
         ("whole", "--cluster", previous.clone(), 1),

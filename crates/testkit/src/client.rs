@@ -175,6 +175,12 @@ impl Client {
         Some(String::from_utf8_lossy(&line[..line.len() - 2]).into_owned())
     }
 
+    /// Asks for errors instead of a closed connection when a pinned database is unavailable. Redis
+    /// refuses the command, so its reply is not checked.
+    pub fn keep_open_in_outages(&mut self) {
+        self.run(&["CLIENT", "ROUTING", "FORWARD"]);
+    }
+
     /// Another connection to the same address.
     pub fn reconnect(&mut self) {
         let address = self.stream.peer_addr().expect("it was connected");

@@ -59,6 +59,9 @@ fn run(client: &mut Client, commands: &[Vec<&str>]) -> Vec<Reply> {
 #[track_caller]
 fn run_in(client: &mut Client, database: u8, lines: &[String]) -> Vec<Reply> {
     let commands: Vec<Vec<&str>> = lines.iter().map(|line| line.split(' ').collect()).collect();
+    if database != 0 {
+        client.keep_open_in_outages();
+    }
     run(client, &[vec!["SELECT", &database.to_string()]]);
     commands.chunks(PIPELINE_MAX).flat_map(|chunk| run(client, chunk)).collect()
 }

@@ -51,6 +51,10 @@ pub struct Nodes {
 /// be carried out twice.
 pub fn answered(client: &mut Client, words: &[&str]) -> String {
     let passing = ["-CLUSTERDOWN ", "-TRYAGAIN ", "-UNCERTAIN ", "-LOADING "];
+    // A new connection would be in database 0 again.
+    if matches!(words, ["SELECT", database] if *database != "0") {
+        client.keep_open_in_outages();
+    }
     let mut line = String::new();
     eventually(&format!("an answer to {}", words[..words.len().min(2)].join(" ")), || {
         client.send_command(words);

@@ -34,15 +34,18 @@ impl Server {
 
 /// Whether the client asks for the slot map only to find out what kind of server this is.
 fn detects_mode(kind: TopologyAnswer, session: &Session) -> bool {
-    // Older versions send no name. StackExchange.Redis reads INFO before CLUSTER NODES, and rueidis
-    // turns on tracking with OPTIN before CLUSTER SLOTS, which no cluster client does on its seed.
+    // Older versions send no library name. StackExchange.Redis reads INFO before CLUSTER NODES, and
+    // rueidis turns on tracking with OPTIN before CLUSTER SLOTS. Cluster clients do neither.
     let has_their_handshake = match kind {
         TopologyAnswer::Nodes => session.client.has_read_info(),
         TopologyAnswer::Slots | TopologyAnswer::Shards => {
             session.tracked.as_ref().is_some_and(|tracked| tracked.options().opt_in)
         }
     };
-    has_their_handshake || is_detecting_library(&session.client.names.lock().library)
+    let names = session.client.names.lock();
+    // This is part of the default name that StackExchange.Redis gives a connection.
+    let has_its_name = String::from_utf8_lossy(&names.name).contains("(SE.Redis");
+    has_their_handshake || has_its_name || is_detecting_library(&names.library)
 }
 
 fn is_detecting_library(library: &[u8]) -> bool {

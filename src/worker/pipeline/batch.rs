@@ -371,7 +371,8 @@ fn run_batch(
     let room = worker.shared.buffers_left().for_answers();
     let output_max = state.output_max.min(room);
     let answer = Answer::new(out, state.session.version, worker.metrics()).pausing_at(room);
-    let patient = state.patience.may_last();
+    // A batch may end with SELECT, which changes what an outage does.
+    let (patient, closes) = (state.patience.may_last(), state.session.client.closes_in_outage());
     // The slow log names the command that ends a batch, and its time must not get old.
     let nanos_max = state.slow_nanos.min(limits::TURN_NANOS_MAX);
     let mut batch =
@@ -380,7 +381,7 @@ fn run_batch(
     tracked.into_iter().for_each(|tracked| tracked.end(&mut state.session, executed));
     let ended_nanos = clock::monotonic_nanos();
     let (begun, slow) = (&planned[..executed.max(1)], (&state.session, state.slow_nanos));
-    let outage = batch.answer.outage().filter(|_| state.session.client.closes_in_outage());
+    let outage = batch.answer.outage().filter(|_| closes);
     let timed = timed_commands(&planned[..executed], &batch.last);
     let (condition, Progress { rest, may_be_whole, .. }) =
         batch.finish(ended_nanos, slow, begun, commands);

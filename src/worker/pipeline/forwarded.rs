@@ -106,8 +106,9 @@ impl Batch<'_> {
         args: Args<'_>,
         scope: Scope,
     ) -> bool {
-        let (shared, caller) = (&self.worker.shared, self.dispatch.caller);
-        let Some(waiting) = BlockedCommand::new(shared, caller, (spec, args), scope) else {
+        let sender = (self.dispatch.caller, session.client.closes_in_outage());
+        let Some(waiting) = BlockedCommand::new(&self.worker.shared, sender, (spec, args), scope)
+        else {
             return false;
         };
         self.last.waits_elsewhere = true;

@@ -114,7 +114,7 @@ impl BlockedCommand {
     /// Begins the wait of a command; `None` if it does not wait.
     pub(super) fn new(
         shared: &Arc<Shared>,
-        caller: Caller,
+        (caller, closes_in_outage): (Caller, bool),
         (spec, args): (&'static spec::Spec, Args<'_>),
         scope: Scope,
     ) -> Option<BlockedCommand> {
@@ -128,7 +128,8 @@ impl BlockedCommand {
         };
         let (client, keys) = (Waiter::Forwarding(caller.id), wait.keys(caller.database));
         let blocked = Blocked::begin(shared, client, keys, wait.timeout_ms);
-        let (sender, hang_up) = (Sender { shared: shared.clone(), caller }, HangUp::default());
+        let sender = Sender { shared: shared.clone(), caller, closes_in_outage };
+        let hang_up = HangUp::default();
         Some(BlockedCommand { sender, hang_up, spec, requests, ends: wait.ends, blocked })
     }
 
@@ -260,14 +261,13 @@ impl BlockedCommand {
 struct Sender {
     shared: Arc<Shared>,
     caller: Caller,
+    closes_in_outage: bool,
 }
 
 impl Sender {
     /// Whether this is a client of a pinned database that the node is about to disconnect.
     fn gets_no_jobs(&self) -> bool {
-        self.caller.database.is_pinned()
-            && !self.caller.is_http
-            && self.shared.status.flags().shedding() >= Shedding::NoJobs
+        self.closes_in_outage && self.shared.status.flags().shedding() >= Shedding::NoJobs
     }
 
     /// Waits for the start of a reply. The client's invalidations stay behind it, unless the

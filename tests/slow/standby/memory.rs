@@ -16,7 +16,7 @@ fn queue(max_memory: &str) -> Region {
 /// Repeats a command, with a new key each time, until the node replies OOM.
 fn fill(region: &Region, before_key: &[&str], value: &str) {
     let mut client = region.nodes.plain(1);
-    client.check(&["SELECT", "16"], "+OK\r\n");
+    assert_eq!(answered(&mut client, &["SELECT", "16"]), "+OK");
     let refusal = (0..50_000).find_map(|i| {
         let key = format!("{}:{i}", before_key[0]);
         let reply = answered(&mut client, &[before_key, &[&key, value]].concat());
