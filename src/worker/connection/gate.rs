@@ -3,8 +3,8 @@
 
 use crate::dispatch::{NodeContext, ReplyCondition, ReplyState};
 use crate::limits::GATE_WAITS_KEPT_MAX;
-use crate::worker::Worker;
 use crate::worker::pipeline::pause::Next;
+use crate::worker::{Shared, Worker};
 use crabcache_wal::wal::bell::Listener;
 use crabcache_wal::wal::log::Log;
 use std::cell::{Cell, RefCell};
@@ -84,7 +84,7 @@ impl Gate {
     /// Performs a turn of the keeper, after those of the connections.
     fn keep(
         &self,
-        node: &NodeContext,
+        node: &Shared,
         listeners: &Listeners,
         cx: &Context<'_>,
         mut wake: impl FnMut(usize),
@@ -98,6 +98,10 @@ impl Gate {
         drop(keeper);
         if self.hurries.take() {
             node.commits.hurry();
+            if self.asked.get() > 0 {
+                // The replicas store the records while this node writes them to its log.
+                node.others.lanes.get().inspect(|lanes| lanes.send_early());
+            }
         }
         match (&node.log, self.asked.take()) {
             (Some(log), answers @ 1..) => log.ask(answers),

@@ -402,6 +402,16 @@ impl Lanes {
         self.deliver(lane, events, driver);
     }
 
+    /// Sends what would otherwise leave at the end of the round. The other nodes can then work
+    /// while this worker does something that takes long.
+    pub fn send_early(&self) {
+        self.call_hook();
+        if let Some(unflushed) = UNFLUSHED.get() {
+            UNFLUSHED.set(Some(0));
+            set_bits(unflushed).for_each(|lane| self.flush(lane));
+        }
+    }
+
     /// Delivers the events that a worker has caused on its own lanes, and calls the hook.
     #[inline]
     pub fn end_round(&self, worker: usize) {
