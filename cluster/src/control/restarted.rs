@@ -41,7 +41,7 @@ impl ControlState {
         restarted.filter_map(|node| self.member(*node))
     }
 
-    /// The one of those that was the primary. No other node has a write that it did not log.
+    /// The one of those that was the primary. Its log lacks at most the last moment's writes.
     pub(super) fn restarted_primary(&self, group: Group) -> Option<Member> {
         let roles = self.restarted.0.get(&group)?;
         self.restarted_replicas(group).find(|it| roles.get(&it.node) == Some(&Role::Primary))
