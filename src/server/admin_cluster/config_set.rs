@@ -17,7 +17,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const CONTENDED: &str = "other changes of the settings are still in progress; try again";
-const ONE_NODE: &str = "To change one node until it restarts, send CONFIG SET to its server.port";
+const ONE_NODE: &str = "To change one node until it restarts, send CONFIG SET to its server.port, \
+    after CLIENT ROUTING REDIRECT if cluster.routing is forward";
 
 /// A shareable setting in a CONFIG SET.
 pub(in crate::server) struct Assignment {
@@ -55,8 +56,10 @@ impl Server {
             let published = admin.published();
             let state = published.me.map(|_| &*published.state).ok_or(NO_MEMBER)?;
             // A list of policies depends on the stored one, so each attempt computes it again.
-            let values = new_values(&state.shared.values(), assignments, database)?;
             let reports = self.settings_of_nodes().await;
+            let stored = state.shared.values();
+            let in_force = with_own_policies(&stored, reports.values());
+            let values = new_values(&in_force, assignments, database)?;
             if awaits_import(state, &reports) {
                 sleep(Duration::from_millis(SHARED_SETTINGS_POLL_MS)).await;
                 continue;
@@ -67,6 +70,10 @@ impl Server {
                 return Ok(());
             }
             check_own_values(&values, &reports)?;
+            let sets_list = assignments.iter().any(|it| it.key.name == "databases.policy");
+            if sets_policy(assignments) && !sets_list {
+                check_other_databases(&stored, &values, database, &reports)?;
+            }
             let entry = |(name, value): (&String, &String)| (name.clone(), Some(value.clone()));
             let change: SharedChange = values.iter().map(entry).collect();
             if let Some(why) = self.lockout(state, &change, client)? {
@@ -123,7 +130,7 @@ impl Server {
 
 /// The shared settings that a command changes, in the form in which the cluster stores them.
 fn new_values(
-    stored: &Values,
+    in_force: &Values,
     assignments: &[Assignment],
     database: Database,
 ) -> Result<Values, String> {
@@ -132,22 +139,67 @@ fn new_values(
         let value = shared::parse(key, name, value).map_err(|why| format!("{why}. {ONE_NODE}"))?;
         values.insert(key.name.to_owned(), value);
     }
-    if assignments.iter().any(|it| it.name.eq_ignore_ascii_case(POLICY)) {
-        confine_policy(&mut values, stored, database);
+    if sets_policy(assignments) {
+        confine_policy(&mut values, in_force, database);
     }
     Ok(values)
 }
 
-/// Turns a change of `memory.policy` into one of the selected database only. An application that
-/// sets the policy of its cache must not expose another one's jobs.
-fn confine_policy(values: &mut Values, stored: &Values, database: Database) {
+fn sets_policy(assignments: &[Assignment]) -> bool {
+    assignments.iter().any(|it| it.name.eq_ignore_ascii_case(POLICY))
+}
+
+/// The stored values, with the policies by which these nodes override them.
+fn with_own_policies<'r>(
+    stored: &Values,
+    reports: impl IntoIterator<Item = &'r NodeSettings>,
+) -> Values {
+    let mut values = stored.clone();
+    for (name, own) in reports.into_iter().flat_map(|report| &report.values) {
+        if own.is_local && matches!(name.as_str(), "memory.policy" | "databases.policy") {
+            values.insert(name.clone(), own.value.clone());
+        }
+    }
+    values
+}
+
+/// The configuration before and after a change.
+fn before_and_after(in_force: &Values, change: &Values) -> (Config, Config) {
     let config_with = |values: &Values| {
         let mut config = Config::default();
         shared::apply(&mut config, values, |_| false);
         config
     };
-    let before = config_with(stored);
-    let mut next = config_with(&stored.clone().into_iter().chain(values.clone()).collect());
+    let next = in_force.clone().into_iter().chain(change.clone()).collect();
+    (config_with(in_force), config_with(&next))
+}
+
+/// Refuses a policy that would reach other databases on some node, because the nodes differ.
+fn check_other_databases(
+    stored: &Values,
+    values: &Values,
+    database: Database,
+    reports: &Reports,
+) -> Result<(), String> {
+    let nodes = nodes_where(reports, |report| {
+        let (before, next) = before_and_after(&with_own_policies(stored, [report]), values);
+        Database::pinned().any(|it| it != database && next.policy_of(it) != before.policy_of(it))
+    });
+    if nodes.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "this would change the policies of other databases on {}, because the nodes differ in \
+         memory.policy or databases.policy: remove the nodes' own values, or use `crabcache \
+         cluster config set`",
+        name_nodes(&nodes)
+    ))
+}
+
+/// Turns a change of `memory.policy` into one of the selected database only. An application that
+/// sets the policy of its cache must not expose another one's jobs.
+fn confine_policy(values: &mut Values, in_force: &Values, database: Database) {
+    let (before, mut next) = before_and_after(in_force, values);
     let listed = next.databases.policy.clone();
     if database.is_pinned() {
         values.remove("memory.policy");
@@ -216,7 +268,31 @@ fn nodes_where(reports: &Reports, matches: impl Fn(&NodeSettings) -> bool) -> Ve
 
 #[cfg(test)]
 mod tests {
-    use super::{Assignment, Database, POLICY, Values, new_values, shared};
+    use super::{Assignment, Database, NodeSettings, POLICY, Reports, Values, shared};
+    use super::{check_other_databases, new_values, with_own_policies};
+
+    fn report(policy: &str, is_local: bool) -> NodeSettings {
+        let own = serde_json::json!({"value": policy, "source": "file", "is_local": is_local});
+        let report = serde_json::json!({"version": 1, "values": {"memory.policy": own}});
+        serde_json::from_value(report).unwrap()
+    }
+
+    #[test]
+    fn own_policies_of_nodes_stay_in_force_in_other_databases() {
+        let list = |policy: &str| Values::from([("memory.policy".into(), policy.into())]);
+        for (shared, own) in [("auto", "allkeys-lru"), ("allkeys-lru", "noeviction")] {
+            let (stored, zero) = (list(shared), Database::SPREAD);
+            let mut reports = Reports::from_iter([(1, report(own, true))]);
+            let key = shared::find(POLICY).unwrap();
+            let assignment = Assignment { key, name: POLICY.into(), value: own.into() };
+            let in_force = with_own_policies(&stored, reports.values());
+            let values = new_values(&in_force, &[assignment], zero).unwrap();
+            assert_eq!(values, list(own));
+            assert_eq!(check_other_databases(&stored, &values, zero, &reports), Ok(()));
+            reports.insert(2, report(shared, false));
+            assert!(check_other_databases(&stored, &values, zero, &reports).is_err());
+        }
+    }
 
     /// The changed settings after `maxmemory-policy` is set in a database.
     fn set_policy(stored: &[(&str, &str)], database: u8, policy: &str) -> String {
