@@ -106,6 +106,10 @@ impl Libraries {
         for source in payload::sources(&payload).map_err(unreadable)? {
             let loaded = learn(&source, FUNCTION_FOLLOW_MS_MAX);
             if let Err(reason) = loaded.and_then(|library| put(&mut libraries, library)) {
+                // After a timeout the machine may only have stalled, and the next start may work.
+                if reason.contains(TIMEOUT) {
+                    return Err(unreadable(reason));
+                }
                 let library = unloaded(&source, &reason).map_err(unreadable)?;
                 libraries.insert(library.name.clone(), Arc::new(library));
             }
