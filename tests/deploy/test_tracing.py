@@ -92,7 +92,8 @@ class Tracing(Case):
         self.span(trace=3, name="EXEC", parent=7)
         self.span(trace=3, name="execute forwarded")
         self.assertRaisesRegex(redis.ResponseError, "traceparent", client.execute_command, "CLIENT TRACE", "x")
-        client.config_set("slowlog-log-slower-than", 0)
+        with redis.Redis("127.0.0.1", ports["server.port"], socket_timeout=PATIENCE) as node:
+            node.config_set("slowlog-log-slower-than", 0)
         client.echo("secret")
         self.span(name="slow ECHO", parent=0)
         self.assertEqual(self.spans(trace=9), [])

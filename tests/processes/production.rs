@@ -497,7 +497,10 @@ fn add_copies_every_local_setting_except_those_of_one_node() {
     let _node = site.start(".", &format!("{start} --set '{}'", sets.join("' --set '")));
     site.operate(&format!("{add} full"));
     let full = site.config("full");
-    for key in copied() {
+    // For these, CONFIG GET has the values of the running cluster, and not the node's own.
+    let decided = "cluster.replication cluster.replication_factor cluster.sync_databases \
+        cluster.lost_group_after cluster.join";
+    for key in copied().filter(|key| !decided.split(' ').any(|name| name == key.name)) {
         assert_ne!(key.get(&first), key.get(&Config::default()), "{}", key.name);
         assert_eq!(key.get(&full), key.get(&first), "{}", key.name);
     }

@@ -74,7 +74,7 @@ fn every_way_to_publish_counts_all_nodes(cluster: &Cluster) {
         ("PUBLISH adder sum", ":3"),
         ("MULTI|SET a 1|PUBLISH adder sum|EXEC", "+OK|+QUEUED|+QUEUED|*2|+OK|:3"),
         (
-            "MULTI|SET a 1|PUBLISH adder sum|SET b 1|EXEC",
+            "MULTI|SET a 1|PUBLISH adder sum|SET {a}b 1|EXEC",
             "+OK|+QUEUED|+QUEUED|+QUEUED|*3|+OK|:3|+OK",
         ),
     ];

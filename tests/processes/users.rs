@@ -28,7 +28,12 @@ fn users_reach_all_nodes_and_survive_restarts() {
     assert_eq!(retried(&mut admin, "SET app:a 1"), "+OK");
     assert_eq!(retried(&mut admin, "ACL SETUSER app on >pw ~app:* +@all"), "+OK");
     assert_eq!(retried(&mut admin, "CONFIG SET requirepass pw"), "+OK");
-    let knows_app = |port| ask(&mut connect(port), "AUTH app pw") == "+OK";
+    // A joining node closes the connections that it has accepted before it knew the users.
+    let knows_app = |port| {
+        let mut client = connect(port);
+        client.send_command(&["AUTH", "app", "pw"]);
+        client.line_or_end().is_some_and(|line| line == "+OK")
+    };
     eventually("the user on the other node", || knows_app(nodes.port(2)));
 
     // The new node's configuration has no password.
