@@ -143,6 +143,10 @@ fn missing_sections_give_exit_code_1_unless_they_are_named() {
     let into = |name: &str| format!("--data-dir {}", dir.path().join(name).display());
     restore(&into("first")).expect(1, &["add --without functions", "a node can start"]);
     restore(&format!("{} --without functions", into("second"))).expect(0, &["1 items"]);
+    let import = |options: &str| run(&format!("import {} -a {address} {options}", file.display()));
+    import("--replace").expect(1, &["made without functions", "add --without functions"]);
+    import("--without functions").expect(0, &[]);
+    import("--match a").expect(0, &[]);
 }
 
 #[test]

@@ -122,7 +122,7 @@ fn a_restarted_survivor_keeps_its_data_and_fences_the_old_majority() {
     assert_eq!(dataset::intact_keys(&mut nodes.plain(1), 0, KEYS), kept);
 
     // The fenced node still had the keys that the survivor lacked.
-    run(&nodes, 1, "import fenced.crab");
+    run(&nodes, 1, "import fenced.crab --allow-partial");
     verify(&nodes, 2, DATABASES);
 }
 

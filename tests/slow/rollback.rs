@@ -117,7 +117,12 @@ fn files_of_every_format_version_are_imported() {
         for name in ["backup.crab", "00000000000000000001.snap"] {
             let path = format!("{}/tests/data/format-{version}/{name}", env!("CARGO_MANIFEST_DIR"));
             server.run(["FLUSHALL"]);
-            import(Path::new(&path), &address, &[]).expect(0, &[]).expect_no("imported: 0 keys");
+            // Before format 6, a backup had only keys.
+            let options: &[&str] =
+                if name == "backup.crab" { &["--without=functions"] } else { &[] };
+            import(Path::new(&path), &address, options)
+                .expect(0, &[])
+                .expect_no("imported: 0 keys");
         }
     }
 }

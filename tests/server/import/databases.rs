@@ -68,7 +68,31 @@ fn one_node_is_both_source_and_target_with_one_login() {
     copy(0).expect(2, &["the same server, whose database 0 would be both read and written"]);
     copy(1).expect(0, &["copied: 1 keys", "0 as 1", "ignored: database 3"]).expect_no("database 1");
     copy(1).expect(0, &["already on the target: 1"]);
-    assert_eq!(take(&mut server), [(0, 0), (1, 0), (3, 3)]);
+    server.run(["SELECT 1", "SET key 1"]);
+    copy(1).expect(1, &["queues are not merged"]).expect_no("--allow-partial");
+    assert_eq!(take(&mut server), [(0, 0), (1, 1), (3, 3)]);
+}
+
+#[test]
+fn evictions_within_one_node_count_only_if_a_selected_key_disappears() {
+    for loses_key in [false, true] {
+        let (_node, address, mut server) = start_node(&["memory.max_items=500"]);
+        server.run(["RPUSH rq:jobs a"]);
+        let to = proxy(&address, move |command| {
+            if command.starts_with("RESTORE") {
+                server.run((0..1000).map(|n| format!("SET cached{n} 1")));
+                if loses_key {
+                    server.run(["DEL rq:jobs"]);
+                }
+            }
+            Action::Forward
+        });
+        let run = migrate(&address, &format!("redis://{to}/1"), &["--match", "rq:*"]);
+        match loses_key {
+            false => run.expect(0, &["copied: 1 keys", "evicted keys meanwhile"]),
+            true => run.expect(1, &["keys during the copy: raise"]),
+        };
+    }
 }
 
 #[test]

@@ -40,6 +40,14 @@ fn migrate_creates_indexes_and_replaces_them_only_on_request() {
     migrate(&from, &to, &["--without", "indexes"]).expect(0, &[]).expect_no("indexes");
     migrate(&from, &to, &["--match", "*"]).expect(0, &["left behind: 'books', 'notes' in"]);
     migrate(&from, &to, &["--prefix", "p:"]).expect(1, &["'books'", "--without indexes"]);
+    let renamed = proxy(&from, |command| match command.split(' ').next() {
+        Some("FT._LIST" | "BACKUP") => Action::Reply("-ERR unknown command\r\n".into()),
+        Some("INFO") if command.ends_with("everything") => {
+            Action::bulk("search_number_of_indexes:2\r\n")
+        }
+        _ => Action::Forward,
+    });
+    migrate(&renamed, &to, &[]).expect(1, &["not checked: whether the source has search indexes"]);
     assert!(names(&mut target).is_empty());
     for _ in 0..2 {
         migrate(&from, &to, &[]).expect(0, &["search indexes: 2", "index aliases: 1"]);

@@ -122,6 +122,11 @@ impl TlsOptions {
         }
     }
 
+    /// Whether any of them is given, as an option or in the environment.
+    pub(in crate::cli) fn is_any_given(&self, names: OptionNames) -> bool {
+        self.or_environment(names).is_requested(names) != Ok(false)
+    }
+
     /// These options, with the missing ones taken from the environment.
     pub(super) fn or_environment(&self, names: OptionNames) -> TlsOptions {
         let path = |name| names.read(name).map(PathBuf::from);

@@ -7,7 +7,7 @@ use super::large::{Kind, LargeCopy};
 use super::loader::Writer;
 use super::outcome::{Outcome, remaining_ttl};
 use super::progress::Meter;
-use super::recheck::{CopiedKeys, OTHER_VALUE, compare_existing_large};
+use super::recheck::{CopiedKeys, compare_existing_large, is_other_value};
 use super::report::Report;
 use super::server::Side;
 use super::source::{Node, Source};
@@ -134,7 +134,7 @@ impl<'a> Copier<'a> {
         for ((key, size), (kind, outcome)) in batch.iter().zip(&mut results) {
             match outcome {
                 Outcome::Copied => self.sample.offer(node, key, clock::random_u64()),
-                Outcome::Failed(reason) if reason == OTHER_VALUE => {}
+                Outcome::Failed(reason) if is_other_value(reason) => {}
                 // The target may take the elements of a value whose DUMP it refuses.
                 Outcome::Failed(_) if kind != "key" && kind != "string" => {
                     let (name, in_pieces) = self.copy_in_pieces(node, key, *size, budget)?;
@@ -166,7 +166,7 @@ impl<'a> Copier<'a> {
             return Ok(self.copy_whole(node, &[key])?.pop().unwrap_or((kind, outcome)));
         }
         let dump_may_work = match outcome {
-            Outcome::Failed(ref reason) if reason == OTHER_VALUE => false,
+            Outcome::Failed(ref reason) if is_other_value(reason) => false,
             Outcome::Failed(_) => {
                 Kind::named(&kind).is_some() || !self.writer.target.server.is_crabcache
             }

@@ -62,8 +62,7 @@ pub(super) fn of_both(options: &MigrateOptions) -> Result<(Endpoint, Endpoint), 
         if from.auth_arguments().is_empty() {
             (from.user, from.password) = (to.user.clone(), to.password.clone());
         }
-        let SourceOptions { from_cacert, from_server_cert, from_cert, .. } = &options.source;
-        if [from_cacert, from_server_cert, from_cert].iter().all(|file| file.is_none()) {
+        if !options.source.connect_options().tls.is_any_given(OptionNames::SOURCE) {
             from.tls = to.tls.clone().or(from.tls);
         }
     }

@@ -1,8 +1,41 @@
 //! Notices evictions on any node of a source or a target, by comparing their counters.
 
+use super::inventory::Route;
 use super::report::Report;
 use super::server::{Server, Side};
-use std::collections::BTreeMap;
+use super::source::{Scan, Source};
+use super::{MigrateError, key_hash};
+use std::collections::{BTreeMap, HashSet};
+
+/// The hashes of the selected keys of a source. Within one CrabCache, the counters include the
+/// evictions of all other keys, so only two listings show whether a selected key is lost.
+pub(super) struct Listing(HashSet<u64>);
+
+impl Listing {
+    pub(super) fn of(
+        source: &mut Source,
+        routes: &[Route],
+        pattern: Option<&str>,
+        report: &mut Report,
+    ) -> Result<Listing, MigrateError> {
+        let mut hashes = HashSet::new();
+        source.for_each_node(report, |node, _| {
+            for route in routes {
+                node.server.select(route.from)?;
+                let mut scan = Scan::new(pattern);
+                while let Some(keys) = scan.next_page(&mut node.server)? {
+                    hashes.extend(keys.iter().map(|key| key_hash(route.from, key)));
+                }
+            }
+            Ok(())
+        })?;
+        Ok(Listing(hashes))
+    }
+
+    pub(super) fn includes(&self, earlier: &Listing) -> bool {
+        self.0.is_superset(&earlier.0)
+    }
+}
 
 /// The counter of each node, where it is known.
 #[derive(Clone)]
@@ -81,6 +114,19 @@ impl Evictions {
             report.problem(format!("{server} evicted {count} keys during the copy: {advice}"));
         }
         !evicted.contains(&None) && before.keys().all(|node| now.contains_key(node))
+    }
+
+    /// Mentions evictions that have spared the source's selected keys. Those of copies are found by
+    /// looking up every key.
+    pub(super) fn note(&self, server: &mut Server, report: &mut Report) {
+        let mut found = Report::default();
+        self.check(server, &mut found);
+        if !found.is_complete() {
+            report.note(format!(
+                "{server} evicted keys meanwhile, but the source still has all selected keys that \
+                 it listed before the copy"
+            ));
+        }
     }
 
     /// Like [`Evictions::check`] for a source. Keys that it has lost for an unknown reason count as

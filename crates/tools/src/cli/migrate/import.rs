@@ -5,22 +5,30 @@ use super::appendix::{AppendixOptions, Changes};
 use super::evictions::Evictions;
 use super::file::UNDECODED_INDEXES;
 use super::indexes::catalog::{self, Catalog};
-use super::indexes::{ACCEPT_LOSS, IndexWriter, Part};
+use super::indexes::{ACCEPT_LOSS, IndexWriter};
 use super::loader::{Loader, WriteOptions};
 use super::target::{Offer, Target};
 use super::{FileSource, MigrateError, Report, Sink, endpoint, exit_code, indexes, verify};
 use crate::cli::SharedCheck;
 use crate::cli::backup::Progress;
+use crate::cli::backup::sections::{self, Section};
 use crate::cli::client::ConnectOptions;
 use crate::cli::completeness::Evidence;
 use crate::cli::files::with_input;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use crabcache_wal::wal::backup::{
     Contents, DatabaseMap, KeyFile, Renumbering, StoredKey, describe_sources,
 };
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+
+/// What `--without` can leave out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Part {
+    Functions,
+    Indexes,
+}
 
 /// Options of `import`.
 #[derive(Args, Debug)]
@@ -44,8 +52,9 @@ pub(in crate::cli) struct ImportOptions {
     /// Give a database another number, such as 0=1. May be repeated.
     #[arg(long, value_name = "FROM=TO")]
     map: Vec<Renumbering>,
-    /// Leave the search indexes out.
-    #[arg(long, value_name = "WHAT")]
+    /// What to leave out, separated by commas. A backup that was made without functions gives exit
+    /// code 1 unless they are named here.
+    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     without: Vec<Part>,
     /// Overwrite keys, function libraries and search indexes that already exist.
     #[arg(long)]
@@ -89,7 +98,11 @@ fn import(
         return Err(MigrateError::Usage(reason));
     }
     let mut progress = Progress::new(options.quiet, "verified");
-    let file = KeyFile::verify(path, &mut |bytes| progress.report(bytes))?;
+    let mut file = KeyFile::verify(path, &mut |bytes| progress.report(bytes))?;
+    let wants_functions = options.pattern.is_none() && !options.without.contains(&Part::Functions);
+    if !wants_functions {
+        file.contents.libraries.clear();
+    }
     let ImportOptions { replace, dry_run: is_dry_run, allow_partial, rate, quiet, .. } = *options;
     let write = WriteOptions { replace, is_dry_run, allow_partial, ..WriteOptions::default() };
     let mut loader = Loader::new(Target::connect(to)?, write);
@@ -102,6 +115,14 @@ fn import(
         let routes = routes(options, &file, (&catalog, &offer), &mut loader.report)?;
         let evidence = Evidence::of_file(&file.contents, options.db);
         loader.report.check_source(evidence, options.allow_partial);
+        // A snapshot never has libraries.
+        if wants_functions
+            && !file.is_rdb()
+            && KeyFile::check_backup(path).is_ok()
+            && let Some(line) = sections::missing(appendix, &[Section::Functions], &[])
+        {
+            loader.report.problem(line);
+        }
         if !is_dry_run {
             changes.apply_storage_settings(&mut loader.writer.target, &mut loader.report)?;
         }

@@ -56,6 +56,8 @@ impl WriteOptions {
 pub(super) struct Writer {
     pub(super) target: Target,
     pub(super) options: WriteOptions,
+    /// The reason and advice for a key that the target already has with another value.
+    pub(super) other_value: &'static str,
     /// Keys that the target already had and that could not be compared.
     uncompared: u64,
 }
@@ -147,14 +149,14 @@ impl Loader {
 
 impl Writer {
     pub(super) fn new(target: Target, options: WriteOptions) -> Writer {
-        Writer { target, options, uncompared: 0 }
+        Writer { target, options, other_value: recheck::OTHER_VALUE, uncompared: 0 }
     }
 
     /// The outcome of a key that the target keeps, given whether it is equal, if that is known.
     pub(super) fn keep(&mut self, is_equal: Option<bool>) -> Outcome {
         self.uncompared += u64::from(is_equal.is_none());
         match is_equal {
-            Some(false) => Outcome::Failed(recheck::OTHER_VALUE.into()),
+            Some(false) => Outcome::Failed(self.other_value.into()),
             Some(true) | None => Outcome::Existed,
         }
     }

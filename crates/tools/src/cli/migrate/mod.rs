@@ -42,7 +42,7 @@ use clap::Args;
 use copy::Copier;
 use crabcache_wal::wal::backup::{BackupError, DatabaseMap, MapError, Renumbering};
 use endpoint::SourceOptions;
-use evictions::Evictions;
+use evictions::{Evictions, Listing};
 use indexes::{IndexWriter, Part};
 use inventory::{Plan, Route};
 use loader::{WriteOptions, Writer};
@@ -224,6 +224,10 @@ fn migrate(
         Some(_) => Writes::uncounted(selected),
         None => Writes::of(&source, status.as_ref(), selected),
     };
+    let list = |source: &mut Source, report: &mut Report| {
+        Listing::of(source, &plan.routes, options.pattern.as_deref(), report)
+    };
+    let listed = relation.map(|_| list(&mut source, report)).transpose()?;
     let mut total = 0;
     source.for_each_node(report, |node, _| {
         total += node.note_key_count(&plan.routes)?;
@@ -238,6 +242,9 @@ fn migrate(
         report,
     )?;
     let mut writer = Writer::new(target, options.write_options());
+    if relation.is_some() {
+        writer.other_value = recheck::NOT_MERGED;
+    }
     let mut names = match options.allow_partial {
         true => CopiedKeys::default(),
         false => CopiedKeys::new(options.rate),
@@ -251,9 +258,11 @@ fn migrate(
     for (route, copied) in plan.routes.iter().zip(copied?) {
         verify::check_database(options, *route, &copied, &mut source, &mut writer, report)?;
     }
+    let includes = |listed| list(&mut source, report).map(|now| now.includes(&listed));
+    let is_intact = listed.map_or(Ok(false), includes)?;
     source.for_each_node(report, |node, report| {
         node.check_not_resharding(report)?;
-        node.check_unharmed(&plan.routes, report)
+        node.check_unharmed(&plan.routes, is_intact, report)
     })?;
     report.note_pattern(options.pattern.as_deref());
     plan.check_databases(&mut source, report)?;
@@ -263,7 +272,11 @@ fn migrate(
         names.recheck(&plan.routes, &mut source, &mut writer, report)
     })?;
     // Where the counters are unknown, every key has been looked up.
-    evictions.check(&mut writer.target.server, report);
+    if is_intact {
+        evictions.note(&mut writer.target.server, report);
+    } else {
+        evictions.check(&mut writer.target.server, report);
+    }
     if options.replace {
         writer.target.check_no_lost_writes(report)?;
     }

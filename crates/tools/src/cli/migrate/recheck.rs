@@ -23,6 +23,15 @@ use std::io::{self, BufRead, BufReader, Seek, Write};
 
 pub(super) const OTHER_VALUE: &str = "the target has another value or TTL, which --replace \
     overwrites and --allow-partial accepts";
+/// Replaces [`OTHER_VALUE`] within one CrabCache, where the keys are usually those of a job queue.
+pub(super) const NOT_MERGED: &str = "the target has another value or TTL, and queues are not \
+    merged: let the workers finish any jobs in the target database, delete the selected keys \
+    there, and copy again";
+
+/// Whether a key has failed because the target already had it with another value.
+pub(super) fn is_other_value(reason: &str) -> bool {
+    [OTHER_VALUE, NOT_MERGED].contains(&reason)
+}
 
 /// The address of a node, a database, and keys whose values fit into one reply of that node. A
 /// large key is alone in its batch, and is followed by its estimated size.

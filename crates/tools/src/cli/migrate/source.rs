@@ -176,13 +176,17 @@ impl Node {
         routes.iter().map(count).sum()
     }
 
-    /// Reports evictions since [`Node::prepare`].
+    /// Reports evictions since [`Node::prepare`], unless all selected keys are known to be intact.
     pub(super) fn check_unharmed(
         &mut self,
         routes: &[Route],
+        is_intact: bool,
         report: &mut Report,
     ) -> Result<(), MigrateError> {
         self.check_link()?;
+        if is_intact {
+            return Ok(());
+        }
         let has_lost_keys = report.gone > 0 || self.key_count(routes)? < self.keys;
         if let Some(evictions) = &self.evictions {
             evictions.check_source(&mut self.server, has_lost_keys, report);

@@ -92,9 +92,9 @@ pub(super) fn of_server(
 /// The names of the indexes in the selected database.
 fn list(server: &mut Server, report: &mut Report) -> Result<Words, MigrateError> {
     let reply = server.read(&[[b"FT._LIST".as_slice()]])?.remove(0);
+    // A server without search lacks both the command and the field of INFO.
+    let may_lack_search = matches!(&reply, Reply::Error(text) if text.starts_with("ERR"));
     let problem = match reply {
-        // A server without search lacks the command.
-        Reply::Error(text) if text.starts_with("ERR") => return Ok(Vec::new()),
         Reply::Error(text) if text.starts_with("NOPERM") => {
             "the user needs +ft._list +ft.info".to_owned()
         }
@@ -104,7 +104,8 @@ fn list(server: &mut Server, report: &mut Report) -> Result<Words, MigrateError>
             None => "its reply to FT._LIST is invalid".to_owned(),
         },
     };
-    if server.info(&[b"everything"])?.number("search_number_of_indexes") != Some(0) {
+    let count = server.info(&[b"everything"])?.number("search_number_of_indexes");
+    if count.map_or(!may_lack_search, |count| count > 0) {
         report.not_checked(&format!("whether the source has search indexes; {problem}"));
     }
     Ok(Vec::new())
