@@ -10,8 +10,7 @@ use std::sync::LazyLock;
 const SERVER_CRATES: &[&str] =
     &["protocol", "engine", "replication", "common", "wal", "control", "tools"];
 
-/// The server's modules, each with the modules it may use, which must be listed before it. A new
-/// dependency needs half a page in docs/internals/decisions.
+/// The server's modules, each with the modules it may use, which must be listed before it.
 #[rustfmt::skip]
 const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("limits", &[]),

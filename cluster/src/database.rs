@@ -1,5 +1,5 @@
 //! Numbered databases. Database 0 is spread over the cluster by hash slot; each of the others is
-//! pinned to one group of its own. See decision 0024.
+//! pinned to one group of its own. See `docs/internals/replication.md`.
 
 use crate::slot::{GROUPS, Group, Slot};
 use serde::{Deserialize, Deserializer, Serialize, de};

@@ -1,5 +1,5 @@
-//! The one rule that decides whether a copy of a group may be given up. Decision 0043 lists the
-//! places that apply it.
+//! The one rule that decides whether a copy of a group may be given up.
+//! `docs/internals/replication.md` lists the places that apply it.
 
 use crate::mutant::Mutant;
 

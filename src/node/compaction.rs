@@ -1,6 +1,6 @@
 //! The thread that compacts large collections when their memory is fragmented. It sleeps until
 //! collections, search indexes or the tables of clients change, or until other data grows beside
-//! their gaps. See decision 0067.
+//! their gaps. See `docs/internals/memory.md`.
 
 use super::resident::Resident;
 use crate::limits::{COMPACTION_CHECK_MS, COMPACTION_CHECKS, COMPACTION_SLICE_NANOS};

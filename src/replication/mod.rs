@@ -1,5 +1,5 @@
 //! Runs the replication driver of `crates/replication` on threads and QUIC. Knows neither Raft nor
-//! clients. See `docs/internals/decisions/0053-replication-flows.md`.
+//! clients. See `docs/internals/replication.md`.
 //!
 //! Workers collect, send, apply and acknowledge records: follow `batching`, `source`, `outlets`
 //! and `inlet`. The thread `data` (`drive`) connects nodes, ticks, copies groups and gives the

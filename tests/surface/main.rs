@@ -1,6 +1,6 @@
 //! Compares the interfaces of the binary and the chart with those of the last release, which the
 //! files in `released/` list. Entries may be added, but none may disappear or change.
-//! docs/internals/releases.md explains how to record a release.
+//! docs/internals/formats.md explains how to record a release.
 
 mod declared;
 mod running;

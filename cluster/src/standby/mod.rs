@@ -1,5 +1,5 @@
 //! The decisions of a pair of clusters in which a standby follows an active one. See
-//! `docs/internals/decisions/0064-standby-clusters.md`.
+//! `docs/internals/replication.md`.
 //!
 //! - [`Pairing`] is a cluster's role, which its Raft group stores.
 //! - [`switchover`] swaps the roles of the two clusters.

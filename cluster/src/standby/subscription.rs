@@ -105,7 +105,7 @@ impl Subscription {
         if !head.log_ids().matches(labelled) {
             return self.replace(head, from, false);
         }
-        // This notices a restore after which the log has got no new ID; see decision 0071.
+        // This notices a restore after which the log has got no new ID.
         let held = self.held.filter(|_| !Mutant::IgnoredWriteTime.is_on());
         if held.is_some_and(|held| backlog.is_later(head.group, from, held.time)) {
             return self.copy_if(head, false);

@@ -1,6 +1,6 @@
 //! Bounds the bytes of a worker's forwarded commands that have no reply yet. While the window is
 //! full, connections with long requests or replies wait in a queue.
-//! Reads no clock and knows no socket. See decision 0073.
+//! Reads no clock and knows no socket. See `docs/internals/forwarding.md`.
 
 use crate::dispatch::{Held, HeldBytes};
 use crate::limits::{WINDOW_EXEMPT_BYTES, WINDOW_REQUEST_PART, WINDOW_STALL_MS};

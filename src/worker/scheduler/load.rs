@@ -1,7 +1,7 @@
 //! Decides how many workers serve connections, and which connections move. A few busy workers need
 //! less CPU than many half-idle ones: each wake-up does more work, and other programs keep their
 //! cores. A node therefore starts with one worker, and adds another when those are busy and a core
-//! is idle (`docs/internals/decisions/0001-elastic-workers.md`). This module does no I/O.
+//! is idle (`docs/internals/workers.md`). This module does no I/O.
 
 use super::dormant::DormantWorkers;
 use crate::limits;

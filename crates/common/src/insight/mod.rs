@@ -1,5 +1,5 @@
 //! What fills a node's memory and whether more of it would help: memory and traffic by key prefix,
-//! the largest keys, and the miss-ratio curve. See decision 0056.
+//! the largest keys, and the miss-ratio curve. See `docs/internals/observability.md`.
 //!
 //! One thread drives the [`Collector`]. Any thread reads its results from [`Insight`].
 

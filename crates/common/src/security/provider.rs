@@ -1,4 +1,5 @@
-//! Chooses the cryptography behind all TLS and QUIC connections; see decision 0041.
+//! Chooses the cryptography behind all TLS and QUIC connections.
+//! `docs/internals/interfaces.md` has the reasons.
 
 use rustls::CipherSuite;
 use rustls::crypto::CryptoProvider;
@@ -13,7 +14,7 @@ const PREFERRED: [CipherSuite; 3] = [
 /// The provider with its default cipher suites. Always pass it explicitly: the default of the
 /// process depends on which other crates are linked.
 pub fn crypto_provider() -> CryptoProvider {
-    #[allow(deprecated, reason = "newer versions prefer aws-lc-rs; see decision 0041")]
+    #[allow(deprecated, reason = "newer versions prefer aws-lc-rs, but we keep ring")]
     rustls::crypto::ring::default_provider()
 }
 

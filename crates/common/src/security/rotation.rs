@@ -1,5 +1,5 @@
 //! Replaces a cluster's certificate authority in its directory and in those of the nodes
-//! (`docs/internals/decisions/0058-ca-rotation.md`). The files are the only state, and each is
+//! (`docs/internals/cluster.md`). The files are the only state, and each is
 //! replaced in one step, so an interrupted rotation can continue. It changes only files.
 
 use super::ca::NEXT_CERT;

@@ -1,6 +1,6 @@
 //! The node's memory limit as one counter that all shards draw from, and what each shard could
 //! return to it. Only atomics, so a shard uses it under its own lock. `share` has the view of one
-//! database. See decision 0017.
+//! database. See `docs/internals/memory.md`.
 
 use super::BLOCKS_PER_SHARD_LEAST;
 use super::client_memory::ClientMemory;

@@ -1,6 +1,6 @@
 //! Carries out the decisions of `cluster::replication` on the engine. Has no thread, socket or
 //! clock of its own: a [`Host`] provides them, so a node and the simulation run the same code. See
-//! `docs/internals/decisions/0069-replication-driver.md`.
+//! `docs/internals/replication.md`.
 //!
 //! Any thread may call the free functions, which apply records and handle messages. One thread
 //! owns the [`Driver`], which changes roles and copies groups. It runs each [`Task`] of the driver

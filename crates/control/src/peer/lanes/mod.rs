@@ -1,5 +1,5 @@
 //! QUIC connections that the workers drive themselves, so that a forwarded command or a record
-//! passes between no threads (`docs/internals/decisions/0052-lanes.md`).
+//! passes between no threads (`docs/internals/forwarding.md`).
 //!
 //! A lane is a UDP socket, a timer and some connections behind a mutex. There is one for each
 //! worker. A connection carries [`Channel`]s. In a turn, the driver of a lane receives packets,

@@ -1,6 +1,6 @@
 //! Estimates the misses of a database at other sizes, by running its eviction policy on a hash
 //! sample of the keys (Waldspurger, Saemundsson, Ahmad, Park: Cache Modeling and Optimization using
-//! Miniature Simulations, USENIX ATC 2017). See decision 0056.
+//! Miniature Simulations, USENIX ATC 2017). See `docs/internals/observability.md`.
 
 mod entries;
 mod miniature;
