@@ -375,6 +375,7 @@ fn exactly_the_libraries_whose_top_level_a_server_cannot_run_are_left_out() {
         replicate_commands breakpoint debug";
     const STATEMENTS: &str = "local v = math.huge|local v = math.floor(1.5)|type(1)|\
         local v = select('#', 1)|for k in pairs({}) do end|for k in {1} do end|\
+        local v = ('%*'):format(1)|local v = ('%d'):format(1)|local v = ('a*'):gsub('%*', '')|\
         local v = ('a'):upper()|for k in ('ab'):gmatch('.') do end|\
         for k in (function() do end return function() end end)() do end|\
         local function f(...) return arg.n end f(1)|local function f() return math.pi end|\
@@ -427,7 +428,7 @@ fn exactly_the_libraries_whose_top_level_a_server_cannot_run_are_left_out() {
 
     source.run(["FUNCTION FLUSH"]);
     by_both.iter().for_each(|it| source.get_with::<()>("FUNCTION LOAD", &[it.as_bytes()]));
-    export("any").expect(0, &["function libraries: 15"]);
+    export("any").expect(0, &["function libraries: 17"]);
     [&redis, &valkey].into_iter().for_each(|program| assert_starts_with(program, &by_both));
 }
 

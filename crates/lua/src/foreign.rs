@@ -32,7 +32,12 @@ pub(crate) fn compile(text: &[u8]) -> Result<Vec<u8>, String> {
     let text = translate(text);
     // Those globals have no `select`, but the name that this statement would declare.
     let text = text.strip_prefix(KEEP_SELECT.as_bytes()).unwrap_or(&text);
-    compile_luau(&with_checked_loops(text), "user_function")
+    let mut code = with_checked_loops(text);
+    // Only Luau's `format` knows `%*`. `%?` is invalid there too, and also valid in a pattern.
+    for at in memchr::memmem::find_iter(&code, b"%*").collect::<Vec<_>>() {
+        code[at + 1] = b'?';
+    }
+    compile_luau(&code, "user_function")
 }
 
 /// Passes the values of each `for … in` through a function that refuses a table. Luau iterates over
