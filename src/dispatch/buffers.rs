@@ -12,14 +12,14 @@ use crate::limits::{
 };
 use crate::messages::TrackingLimits;
 use crabcache_common::config::Config;
+use crabcache_engine::engine::{Charge, Charges, Engine, MemoryClass};
 use crabcache_protocol::command::Arg;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Bytes in the buffers of all connections of a node.
 #[derive(Debug, Default)]
 pub struct Buffers {
-    used: Arc<AtomicU64>,
+    charges: Arc<Charges>,
     /// What the node holds for the clients of other nodes, which has a limit of its own.
     pub(crate) for_peers: HeldBytes,
 }
@@ -34,6 +34,11 @@ pub struct Left {
 }
 
 impl Buffers {
+    /// Buffers that count in this engine's budget.
+    pub(crate) fn of(engine: &Engine) -> Buffers {
+        Buffers { charges: engine.charges().clone(), for_peers: HeldBytes::default() }
+    }
+
     /// Most bytes of all connections together, on a node with this limit on memory.
     pub fn bytes_max(max_memory: Option<u64>) -> u64 {
         max_memory
@@ -48,7 +53,7 @@ impl Buffers {
 
     /// Bytes in use.
     pub fn used(&self) -> u64 {
-        self.used.load(Ordering::Relaxed)
+        self.charges.bytes(MemoryClass::Buffers)
     }
 
     /// Bytes that are left.
@@ -61,41 +66,12 @@ impl Buffers {
 
     /// Counts `new` bytes of a connection instead of its `old` ones.
     pub(crate) fn change(&self, old: u64, new: u64) {
-        if old != new {
-            self.used.fetch_add(new.wrapping_sub(old), Ordering::Relaxed);
-        }
+        self.charges.change(MemoryClass::Buffers, bytes(old), bytes(new));
     }
 
     /// An empty charge, for memory that no connection holds.
-    pub(crate) fn charge(&self) -> BufferCharge {
-        BufferCharge { used: self.used.clone(), bytes: 0 }
-    }
-}
-
-/// Bytes that count among the buffers until this is dropped.
-pub(crate) struct BufferCharge {
-    used: Arc<AtomicU64>,
-    bytes: usize,
-}
-
-impl BufferCharge {
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Changes the bytes, and returns the previous number.
-    pub(crate) fn set(&mut self, bytes: usize) -> usize {
-        let old = std::mem::replace(&mut self.bytes, bytes);
-        if old != bytes {
-            self.used.fetch_add((bytes as u64).wrapping_sub(old as u64), Ordering::Relaxed);
-        }
-        old
-    }
-}
-
-impl Drop for BufferCharge {
-    fn drop(&mut self) {
-        self.set(0);
+    pub(crate) fn charge(&self) -> Charge {
+        self.charges.charge(MemoryClass::Buffers)
     }
 }
 

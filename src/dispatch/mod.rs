@@ -54,7 +54,6 @@ pub(crate) use admission::{Admission, ExecutedAt};
 pub(crate) use answer::is_outage;
 pub use answer::{Answer, encoded};
 pub(crate) use audit::{audited_name, is_flush, outcome_of};
-pub(crate) use buffers::BufferCharge;
 pub use buffers::{Buffers, Left};
 pub use caller::{Caller, Origin, Reports};
 pub(crate) use caller::{ClientSession, NoSession, SessionCommand};

@@ -11,7 +11,7 @@ use crate::limits::waiters::QUEUE_BYTES;
 use cluster::database::Database;
 use cluster::slot::Group;
 use crabcache_common::clock;
-use crabcache_engine::engine::{Change, ClientMemory, ClientTable, Engine, Listener};
+use crabcache_engine::engine::{Change, Charges, Engine, Listener, MemoryClass};
 use parking_lot::Mutex;
 use queue::{Counts, Queue};
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -76,7 +76,7 @@ impl Waiters {
         if is_refused {
             keys.names = Vec::new();
         }
-        let charge = engine.client_memory().charge(ClientTable::Blocked);
+        let charge = engine.charges().charge(MemoryClass::Blocked);
         let mut queues = self.queues.lock();
         queues.last_number += 1;
         let ticket = Arc::new(Ticket::new(client, queues.last_number, keys, charge));
@@ -178,7 +178,7 @@ impl Waiters {
             let queue = match of_group.get_mut(name) {
                 Some(queue) => queue,
                 None => {
-                    let mut charge = engine.client_memory().charge(ClientTable::Blocked);
+                    let mut charge = engine.charges().charge(MemoryClass::Blocked);
                     charge.set(name.len() + QUEUE_BYTES);
                     of_group.entry(name.clone()).or_insert(Queue::new(charge))
                 }
@@ -244,8 +244,8 @@ impl Waiters {
 /// Whether a client may wait for these keys, if nobody else waits for them yet.
 fn has_memory_for(engine: &Engine, keys: &WaitKeys) -> bool {
     let own = keys.bytes() + keys.names.iter().map(|it| it.len() + QUEUE_BYTES).sum::<usize>();
-    let all = engine.client_memory().bytes(ClientTable::Blocked) + own as u64;
-    ClientMemory::admits(own, all, Buffers::bytes_max(engine.max_memory()))
+    let all = engine.charges().bytes(MemoryClass::Blocked) + own as u64;
+    Charges::admits(own, all, Buffers::bytes_max(engine.max_memory()))
 }
 
 impl Listener for Waiters {

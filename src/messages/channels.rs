@@ -7,7 +7,7 @@ use crate::limits::SUBSCRIPTION_BYTES;
 use bytes::Bytes;
 use cluster::database::Database;
 use crabcache_common::acl::User;
-use crabcache_engine::engine::{ClientMemory, ClientTable, glob_match};
+use crabcache_engine::engine::{Charges, MemoryClass, glob_match};
 use crabcache_engine::limits::CLIENT_TABLE_BYTES_MIN;
 use crabcache_protocol::command::Value;
 use parking_lot::{Mutex, RwLock};
@@ -86,7 +86,7 @@ pub struct Channels {
     table: RwLock<Table>,
     /// Most memory for subscriptions.
     bytes_max: usize,
-    memory: Arc<ClientMemory>,
+    memory: Arc<Charges>,
     /// The counts for other nodes, once there are any. It is locked after `table`.
     count_log: Mutex<Option<CountLog>>,
     counts_are_due: Notify,
@@ -113,7 +113,7 @@ pub struct Full;
 
 impl Channels {
     /// Creates an empty table that may take `bytes_max`, and counts them in `memory`.
-    pub fn new(bytes_max: usize, memory: Arc<ClientMemory>) -> Channels {
+    pub fn new(bytes_max: usize, memory: Arc<Charges>) -> Channels {
         let (table, count_log, counts_are_due) = Default::default();
         Channels { table, bytes_max, memory, count_log, counts_are_due }
     }
@@ -278,7 +278,7 @@ impl Subscriber {
         }
         self.bytes += cost(name);
         table.bytes = bytes;
-        self.channels.memory.change(ClientTable::Subscriptions, 0, cost(name));
+        self.channels.memory.change(MemoryClass::Subscriptions, 0, cost(name));
         let known = table.of(kind).get_key_value(name).map(|(name, _)| name.clone());
         let name = known.unwrap_or_else(|| Bytes::copy_from_slice(name));
         if kind == Kind::Pattern {
@@ -306,7 +306,7 @@ impl Subscriber {
         table.clients -= usize::from(has_channels && !self.has_channels());
         table.bytes -= cost(name);
         self.bytes -= cost(name);
-        self.channels.memory.change(ClientTable::Subscriptions, cost(name), 0);
+        self.channels.memory.change(MemoryClass::Subscriptions, cost(name), 0);
         if let Some(inboxes) = table.names[kind as usize].get_mut(name) {
             inboxes.remove(&self.id);
             self.channels.with_count_log(false, |log| log.set(kind, name, inboxes.len()));

@@ -23,7 +23,7 @@ use broadcast::Prefixes;
 use bytes::Bytes;
 use cluster::database::Database;
 use cluster::slot::Group;
-use crabcache_engine::engine::{Change, Charge, ClientMemory, ClientTable, Engine, Listener};
+use crabcache_engine::engine::{Change, Charge, Charges, Engine, Listener, MemoryClass};
 use keys::{Added, KeyTable, TrackedKey};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
@@ -183,7 +183,7 @@ impl Tracking {
     /// Creates an empty table for the keys of an engine.
     pub fn new(engine: Arc<Engine>, limits: TrackingLimits) -> Tracking {
         Tracking {
-            table: KeyTable::new(engine.client_memory().clone()),
+            table: KeyTable::new(engine.charges().clone()),
             engine,
             trackers: RwLock::default(),
             stale_items: AtomicUsize::new(0),
@@ -222,7 +222,7 @@ impl Tracking {
         let (trackers, own) = (self.trackers.read(), prefix_bytes(options));
         let replaced = trackers.all.get(&who).map_or(0, |old| prefix_bytes(&old.options));
         let bytes_max = self.bytes_max.load(Ordering::Relaxed) / TRACKED_PREFIXES_PART;
-        ClientMemory::admits(own, (trackers.prefix_bytes - replaced + own) as u64, bytes_max)
+        Charges::admits(own, (trackers.prefix_bytes - replaced + own) as u64, bytes_max)
     }
 
     /// Begins to track until the returned value is dropped. If the client tracks already, the new
@@ -233,7 +233,7 @@ impl Tracking {
         options: TrackingOptions,
         target: Target,
     ) -> Tracked {
-        let mut charge = self.engine.client_memory().charge(ClientTable::Tracking);
+        let mut charge = self.engine.charges().charge(MemoryClass::Tracking);
         charge.set(prefix_bytes(&options));
         let mut tracker = Tracker::new(who, options, target);
         let mut trackers = self.trackers.write();
@@ -289,7 +289,7 @@ impl Tracking {
     fn is_over_limit(&self) -> bool {
         let (keys_max, bytes_max) =
             (self.keys_max.load(Ordering::Relaxed), self.bytes_max.load(Ordering::Relaxed));
-        let bytes = self.engine.client_memory().bytes(ClientTable::Tracking);
+        let bytes = self.engine.charges().bytes(MemoryClass::Tracking);
         let excess = || {
             let prefix_bytes = self.trackers.read().prefix_bytes as u64;
             prefix_bytes.saturating_sub(bytes_max / TRACKED_PREFIXES_PART)

@@ -47,7 +47,7 @@ pub(super) fn share(
     }
     let tracking = Tracking::new(engine.clone(), Buffers::tracking_limits(config));
     let channels =
-        Arc::new(Channels::new(subscriptions_bytes_max(config), engine.client_memory().clone()));
+        Arc::new(Channels::new(subscriptions_bytes_max(config), engine.charges().clone()));
     let events = Arc::new(Events::new(engine.clone(), channels.clone()));
     events.enable(&config.server.keyspace_events);
     let log = (config.wal.policy != WalPolicy::None).then(|| {
@@ -57,10 +57,10 @@ pub(super) fn share(
     scripting.set_time_max(config.server.script_time);
     scripting.set_stops_writers(config.server.stop_writing_scripts);
     let node = NodeContext {
+        buffers: Buffers::of(&engine),
         engine,
         log,
         metrics: Arc::new(Metrics::new(workers, commands)),
-        buffers: Buffers::default(),
         tracking: Arc::new(tracking),
         events,
         channels,

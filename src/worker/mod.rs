@@ -73,7 +73,7 @@ use crabcache_common::clock;
 use crabcache_common::insight::{Insight, OtherMemory};
 use crabcache_common::metrics::WorkerMetrics;
 use crabcache_common::security::Certificates;
-use crabcache_engine::engine::ClientTable;
+use crabcache_engine::engine::MemoryClass;
 use crabcache_protocol::command::Value;
 use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 use crabcache_protocol::resp::Output;
@@ -181,12 +181,12 @@ impl Shared {
 
     /// The memory that holds no keys.
     pub fn other_memory(&self) -> OtherMemory {
-        let clients = self.engine.client_memory();
+        let clients = self.engine.charges();
         OtherMemory {
-            subscriptions_bytes: clients.bytes(ClientTable::Subscriptions),
-            tracking_bytes: clients.bytes(ClientTable::Tracking),
-            watches_bytes: clients.bytes(ClientTable::Watches),
-            waiters_bytes: clients.bytes(ClientTable::Blocked),
+            subscriptions_bytes: clients.bytes(MemoryClass::Subscriptions),
+            tracking_bytes: clients.bytes(MemoryClass::Tracking),
+            watches_bytes: clients.bytes(MemoryClass::Watches),
+            waiters_bytes: clients.bytes(MemoryClass::Blocked),
             messages_bytes: self.mailboxes.bytes(),
             buffers_bytes: self.buffers.used(),
             search_bytes: self.engine.search_bytes(),

@@ -171,6 +171,12 @@ const _: () = assert!(cluster::replication::RESTORE_OVERDRAFT_PART < OVERDRAFT_P
 /// Values outside of the shards may take this part of the memory limit. A single value may take all
 /// of it.
 pub const LOOSE_PART: u64 = 2;
+/// Requests in flight may take this part of the memory limit beside it, …
+pub const TRANSIENT_PART: u64 = 8;
+/// … or this much, if that is more. The rest counts against the limit.
+pub const TRANSIENT_BYTES_MIN: u64 = 16 * 1024 * 1024;
+/// A command may allocate this much without a reservation, and reserves at least as much at a time.
+pub const WORKING_STEP_BYTES: usize = 256 * 1024;
 /// Pages of dropped large values that are retained for the next ones, at most …
 pub const RETAINED_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// … and at most this part of the memory limit, as far as it is free.

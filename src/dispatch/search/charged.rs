@@ -5,13 +5,14 @@
 //! messages, which cannot be freed in parts.
 
 use super::{Pace, QUERY_TIMED_OUT};
-use crate::dispatch::{BufferCharge, NodeContext};
+use crate::dispatch::NodeContext;
 use crate::limits::queries::{
     MESSAGE_FREED_BYTES_MAX, MESSAGES_DISCARDED_BYTES_MAX, RESULTS_DISCARDED_MAX,
     RESULTS_PART_BYTES, RESULTS_PURGED_BYTES_MIN,
 };
 use bytes::Bytes;
 use crabcache_common::free_memory;
+use crabcache_engine::engine::Charge;
 use std::ops::{Deref, DerefMut};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -36,7 +37,7 @@ static DISCARDED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// A value with rows, and the charge for their memory.
 pub(crate) struct Charged<T: Send + 'static> {
-    rows: Option<(T, BufferCharge)>,
+    rows: Option<(T, Charge)>,
     /// The largest size that was measured, in this phase of the query or an earlier one.
     peak_bytes: usize,
 }
@@ -47,7 +48,7 @@ impl<T: Send + 'static> Charged<T> {
         Charged { rows: Some((value, node.buffers.charge())), peak_bytes: 0 }
     }
 
-    pub(crate) fn charge(&mut self) -> &mut BufferCharge {
+    pub(crate) fn charge(&mut self) -> &mut Charge {
         &mut self.rows.as_mut().expect(PRESENT).1
     }
 

@@ -11,7 +11,7 @@ pub(super) use flush::IndexRemoval;
 pub(crate) use pace::Pace;
 pub(crate) use remote::{decode_parts, is_query_part, query_part};
 
-use super::{BufferCharge, Caller, Dispatch, NoSession, NodeContext, ReplyCondition, Rules, Tally};
+use super::{Caller, Dispatch, NoSession, NodeContext, ReplyCondition, Rules, Tally};
 use crate::limits::queries::{
     INFO_BUILD_STEPS_MAX, QUERIES_RUNNING_MAX, QUERY_DEFINITION_MS_MAX, RESULTS_BYTES_MAX,
 };
@@ -19,7 +19,7 @@ use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::message::Undone;
 use crabcache_common::clock;
-use crabcache_engine::engine::{Query, QueryStop};
+use crabcache_engine::engine::{Charge, Query, QueryStop};
 use parking_lot::Mutex;
 use search::{Operation, Partial, Request};
 use std::collections::BTreeMap;
@@ -199,11 +199,7 @@ impl NodeContext {
     }
 
     /// Counts results among the client buffers. They may grow to as much as they leave free.
-    pub(crate) fn charge_results(
-        &self,
-        charge: &mut BufferCharge,
-        bytes: usize,
-    ) -> Result<(), String> {
+    pub(crate) fn charge_results(&self, charge: &mut Charge, bytes: usize) -> Result<(), String> {
         let has_grown = charge.set(bytes) < bytes;
         match has_grown && bytes > self.results_bytes_max() {
             true => Err(search::Error::OutOfMemory.to_string()),

@@ -43,7 +43,7 @@ fn first_come_first_served() {
     drop(tickets);
     waiters.rest(&engine);
     assert!(!engine.has_listeners());
-    assert_eq!(engine.client_memory().total(), 0);
+    assert_eq!(engine.charges().client_state_bytes(), 0);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::Who;
 use crate::limits::{TRACKED_KEY_BYTES, TRACKED_READER_BYTES, TRACKED_READERS_BYTES};
 use cluster::slot::Group;
-use crabcache_engine::engine::{ClientMemory, ClientTable};
+use crabcache_engine::engine::{Charges, MemoryClass};
 use parking_lot::Mutex;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ pub(super) struct KeyTable {
     keys: AtomicUsize,
     /// Registrations of these keys.
     items: AtomicUsize,
-    memory: Arc<ClientMemory>,
+    memory: Arc<Charges>,
 }
 
 /// By the hash of the name. Unlike a hash table, a tree grows and shrinks in small steps, and a
@@ -102,7 +102,7 @@ impl TrackedKey {
 }
 
 impl KeyTable {
-    pub(super) fn new(memory: Arc<ClientMemory>) -> KeyTable {
+    pub(super) fn new(memory: Arc<Charges>) -> KeyTable {
         let (groups, hasher, keys, items) = Default::default();
         KeyTable { groups, hasher, keys, items, memory }
     }
@@ -130,7 +130,7 @@ impl KeyTable {
                 sum.fetch_add(new.wrapping_sub(old), Ordering::Relaxed);
             }
         }
-        self.memory.change(ClientTable::Tracking, old.bytes, new.bytes);
+        self.memory.change(MemoryClass::Tracking, old.bytes, new.bytes);
     }
 
     /// Whether a tracker has registered a key.

@@ -54,7 +54,7 @@ fn keys_beyond_the_memory_limit_are_invalidated_for_their_readers_only() {
         (client(&tracking, 1, &[]), client(&tracking, 2, &[""]));
     for i in 0..5000 {
         reader.remember(Database::SPREAD, format!("{i:0>width$}", width = i % 900).as_bytes());
-        assert!(tracking.engine.client_memory().total() <= 100_000);
+        assert!(tracking.engine.charges().client_state_bytes() <= 100_000);
     }
     assert!(tracking.keys() > 100);
     assert_eq!((tracking.keys() + inbox.take(), bystander.take()), (5000, 0));
@@ -75,7 +75,7 @@ fn sweep_removes_the_registrations_of_ended_trackers_only() {
     assert_eq!(clients[0].1.take(), 1);
     drop(clients);
     tracking.sweep(&mut sweep);
-    assert_eq!((tracking.items(), tracking.engine.client_memory().total()), (0, 0));
+    assert_eq!((tracking.items(), tracking.engine.charges().client_state_bytes()), (0, 0));
 }
 
 #[test]

@@ -5,14 +5,15 @@ use super::reply::{Found, Reply, Rows};
 use super::{SearchCall, SearchState};
 use crate::catalog::Edit;
 use crate::dispatch::{
-    BufferCharge, Caller, Charged, MessageBuffer, NodeResults, Pace, QueryFailure, decode_parts,
-    query_part, results_freed,
+    Caller, Charged, MessageBuffer, NodeResults, Pace, QueryFailure, decode_parts, query_part,
+    results_freed,
 };
 use crate::limits::queries::{DELETE_DOCUMENTS_MS_MAX, QUERY_RETRY_MS};
 use crate::server::own_requests::{OwnRequests, forward};
 use crate::worker::Shared;
 use cluster::group_set::GroupSet;
 use crabcache_common::clock;
+use crabcache_engine::engine::Charge;
 use crabcache_protocol::command::reply::errors::NOT_SERVED;
 use crabcache_protocol::command::spec::{self, CommandId};
 use crabcache_protocol::resp::{Forwarding, outcomes};
@@ -37,7 +38,7 @@ pub(super) struct ClientQuery {
     /// The request for other nodes; `None` without a cluster.
     part: Option<Forwarding>,
     /// Counts the query's text, parsed and encoded, while it waits.
-    _charge: BufferCharge,
+    _charge: Charge,
 }
 
 impl ClientQuery {

@@ -133,7 +133,7 @@ impl Engine {
 
     /// The size of large collections, search indexes and the tables of clients.
     pub fn heap_data_bytes(&self) -> u64 {
-        self.pool.turnover.metered_size.load(Relaxed) + self.pool.clients.total()
+        self.pool.turnover.metered_size.load(Relaxed) + self.pool.charges.client_state_bytes()
     }
 
     /// Sets a callback for [`Engine::notify_after_turnover`]. It runs while a shard is locked, so

@@ -19,9 +19,15 @@ impl Engine {
 
     /// Creates the handles of the pinned databases.
     pub(super) fn pinned_handles(&self) -> Box<[Engine]> {
-        let handle = |database| Engine {
+        Database::pinned().map(|database| self.handle(database)).collect()
+    }
+
+    /// Creates a handle of a database.
+    pub(super) fn handle(&self, database: Database) -> Engine {
+        Engine {
             database,
             pinned: Box::default(),
+            for_shards: None,
             layout: self.layout,
             shards: self.shards.clone(),
             published: self.published.clone(),
@@ -33,8 +39,7 @@ impl Engine {
             log: self.log.clone(),
             watches: self.watches.clone(),
             listeners: self.listeners.clone(),
-        };
-        Database::pinned().map(handle).collect()
+        }
     }
 
     /// Hashes a key, once for all operations on it.

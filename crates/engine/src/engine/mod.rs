@@ -2,10 +2,9 @@
 //! time and randomness are arguments; knows no socket, file, clock or protocol.
 
 mod apply;
-mod budget;
 mod capacity;
 mod ceiling;
-mod client_memory;
+mod charges;
 mod compaction;
 mod databases;
 mod division;
@@ -17,6 +16,7 @@ mod glob;
 mod guards;
 mod headroom;
 mod huge_replicas;
+mod item_shares;
 mod journal;
 mod key;
 mod keys;
@@ -48,9 +48,10 @@ mod transaction;
 mod types;
 mod walks;
 mod watch;
+mod working;
 
 pub use apply::{ApplyError, Payload, Refused};
-pub use client_memory::{Charge, ClientMemory, ClientTable};
+pub use charges::{Charge, Charges, MemoryClass};
 pub use compaction::Compaction;
 pub use execute::Access;
 pub use extents::BigBuffer;
@@ -81,6 +82,7 @@ pub use transaction::{
 pub use types::{Rows, Waits};
 pub use walks::{WalkChunk, WalkId, WalkStep};
 pub use watch::Watch;
+pub use working::Working;
 
 use crate::{limits, nonblocking};
 use cluster::database::Database;
@@ -166,6 +168,9 @@ pub struct Engine {
     database: Database,
     /// The handles of the pinned databases; empty in those handles.
     pinned: Box<[Engine]>,
+    /// The handle through which a locked shard reaches the others. The shards refer to it weakly,
+    /// and only the engine that owns the other handles has it.
+    for_shards: Option<Arc<Engine>>,
     layout: Layout,
     shards: Arc<[ShardCell]>,
     /// What each shard has published for readers that cannot wait for its lock.
@@ -222,6 +227,7 @@ impl Engine {
         let mut engine = Engine {
             database: Database::SPREAD,
             pinned: Box::default(),
+            for_shards: None,
             layout,
             shards,
             published: published.into(),
@@ -240,6 +246,7 @@ impl Engine {
             listeners,
         };
         engine.pinned = engine.pinned_handles();
+        engine.connect_shards();
         Database::all().for_each(|db| engine.pool.share(db).set_policy(options.policy));
         engine.set_limits(options.max_memory, options.max_items);
         engine
@@ -337,9 +344,10 @@ impl Engine {
         self.lock(0).store().overdraft_max()
     }
 
-    /// The memory of the tables that the node keeps for its clients.
-    pub fn client_memory(&self) -> &Arc<ClientMemory> {
-        &self.pool.clients
+    /// The memory that the node holds beside its data.
+    #[inline]
+    pub fn charges(&self) -> &Arc<Charges> {
+        &self.pool.charges
     }
 
     #[inline]

@@ -3,13 +3,14 @@
 //! database. See `docs/internals/memory.md`.
 
 use super::BLOCKS_PER_SHARD_LEAST;
-use super::client_memory::ClientMemory;
+use super::charges::Charges;
 use super::compaction::Turnover;
 use super::extents::Extents;
 use super::headroom::headroom_bytes;
 use super::huge_replicas::Loan;
 use super::layout::Layout;
 use super::share::{Ledger, Share};
+use super::working::transient_allowance;
 use crate::limits::{
     DATA_PART_MIN, LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_BUSY_BYTES, OVERHEAD_PART,
     RETAINED_PART, SPREAD_MIN_PART, SPREAD_MIN_PART_MAX, STANDBY_EXTRA_PART,
@@ -40,7 +41,7 @@ pub(super) struct Pool {
     holds_only_caches: AtomicBool,
     /// Gaps in the general allocator that count against the limit.
     fragmented: AtomicU64,
-    pub(super) clients: Arc<ClientMemory>,
+    pub(super) charges: Arc<Charges>,
     pub(super) turnover: Arc<Turnover>,
     /// Size of the values of one command that is being received, if they exceed the share of the
     /// limit that all values outside of shards may use together.
@@ -106,7 +107,7 @@ impl Pool {
             overhead: AtomicU64::new(0),
             holds_only_caches: AtomicBool::new(false),
             fragmented: AtomicU64::new(0),
-            clients: Arc::new(ClientMemory::new(turnover.clone())),
+            charges: Arc::new(Charges::new(turnover.clone())),
             turnover,
             largest_request: AtomicU64::new(0),
             loading_extra: AtomicU64::new(0),
@@ -196,7 +197,7 @@ impl Pool {
         let busy = if self.holds_only_caches.load(Relaxed) { OVERHEAD_BUSY_BYTES } else { 0 };
         let most = limit.saturating_sub(busy).min(busy).max(limit / OVERHEAD_PART);
         let measured = self.overhead.load(Relaxed).min(most);
-        let all = measured + self.fragmented() + self.clients.total();
+        let all = measured + self.fragmented() + self.charges.client_state_bytes();
         all.min(limit - limit / DATA_PART_MIN)
     }
 
@@ -315,7 +316,13 @@ impl Pool {
             0 => 0,
             loose => loose.min(self.loose_max(0)),
         };
-        loose + self.overhead()
+        loose + self.overhead() + self.transient_excess()
+    }
+
+    /// The bytes of requests in flight beyond their allowance.
+    #[inline]
+    pub(super) fn transient_excess(&self) -> u64 {
+        self.charges.transient_bytes().saturating_sub(transient_allowance(self.limit()))
     }
 
     /// The part of the limit that shards may use.

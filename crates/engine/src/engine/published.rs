@@ -4,8 +4,8 @@
 //! A reader refreshes the statistics itself if it gets the lock, so they are exact unless a command
 //! holds the shard. Maintenance publishes them too, which keeps the fallback recent.
 
-use super::budget::Use;
 use super::capacity::Unevictable;
+use super::item_shares::Use;
 use super::quotas::Demands;
 use super::{Engine, ShardGuard, Store, StoreStats, Transaction};
 use crate::limits::SHARD_TRY_LOCK_MS_MAX;
@@ -148,7 +148,7 @@ impl Engine {
     pub fn accounted_bytes(&self) -> u64 {
         let retained = self.extents.retained_bytes();
         if self.max_memory().is_some() {
-            return self.data_bytes() + retained + self.pool.clients.total();
+            return self.data_bytes() + retained + self.pool.charges.client_state_bytes();
         }
         let shards = self.published.iter().map(|shard| shard.stats.lock().used_bytes);
         shards.sum::<u64>() + self.extents.loose_bytes() + retained
@@ -156,7 +156,7 @@ impl Engine {
 
     /// Memory outside the engine that counts against the limit, without the tables of clients.
     pub fn overhead_bytes(&self) -> u64 {
-        self.pool.overhead().saturating_sub(self.pool.clients.total())
+        self.pool.overhead().saturating_sub(self.pool.charges.client_state_bytes())
     }
 
     /// Memory that counts against the limit, without the overhead. Takes no lock.

@@ -1,8 +1,8 @@
 //! Applies the policies and quotas of databases, and divides the node's limit on items among them.
 //! Memory needs no division; see `share`.
 
-use super::budget;
 use super::division::{Demand, Division};
+use super::item_shares;
 use super::pool::NO_LIMIT;
 use super::{Engine, Policy, QUOTA_BYTES_MIN, Store};
 use crate::limits::{OVERHEAD_PART, SHARE_STEP_PART, SPREAD_MIN_PART};
@@ -186,7 +186,7 @@ impl Engine {
         let division = Division { limit, spread_min, demands: self.demands(|all| all.items) };
         let spread = &self.published[self.shards_of(Database::SPREAD)];
         let uses = spread.iter().map(|shard| *shard.item_use.lock());
-        let mut limits = budget::divide(division.share(Database::SPREAD), uses);
+        let mut limits = item_shares::divide(division.share(Database::SPREAD), uses);
         limits.extend(Database::pinned().map(|database| division.share(database)));
         Some(limits)
     }

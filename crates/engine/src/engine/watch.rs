@@ -5,7 +5,7 @@
 //! key is watched.
 
 use super::{
-    Change, Charge, ClientTable, Duty, Engine, HashSeed, Key, Listener, Reach, Transaction,
+    Change, Charge, Duty, Engine, HashSeed, Key, Listener, MemoryClass, Reach, Transaction,
     Unserved, When,
 };
 use crate::limits::WATCHED_KEY_BYTES;
@@ -130,7 +130,7 @@ impl Engine {
             *listener = Some(new);
         }
         drop(listener);
-        let charge = self.client_memory().charge(ClientTable::Watches);
+        let charge = self.charges().charge(MemoryClass::Watches);
         Watch { watches, database: self.database, keys: BTreeMap::new(), charge }
     }
 
@@ -364,16 +364,16 @@ mod tests {
         let engine = Engine::new(&EngineOptions::default());
         let names = || [&b"a"[..], b"b", b"a"].into_iter();
         let mut early = engine.watch(names(), START).expect("no role is required");
-        let bytes = engine.client_memory().total();
+        let bytes = engine.charges().client_state_bytes();
         engine.execute(&set(b"a"), START.now, &mut ReplyBuilder::default());
         engine.extend_watch(&mut early, names(), START).expect("no role is required");
-        assert_eq!((early.len(), engine.client_memory().total()), (2, bytes));
+        assert_eq!((early.len(), engine.charges().client_state_bytes()), (2, bytes));
         let late = engine.watch(names(), START).expect("no role is required");
         let has_changed = |watch| engine.transact(Reach::All, START, |t| t.has_changed(watch));
         assert_eq!([&early, &late].map(has_changed), [Ok(true), Ok(false)]);
         assert_eq!(engine.watched_keys(), 2);
         drop((early, late));
-        assert_eq!((engine.watched_keys(), engine.client_memory().total()), (0, 0));
+        assert_eq!((engine.watched_keys(), engine.charges().client_state_bytes()), (0, 0));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use cluster::group_set::GroupSet;
 use cluster::record::{Epoch, GroupTime, Seq};
 use cluster::slot::Group;
 use crabcache_engine::engine::{
-    Access, ClientTable, Duty, Engine, EngineOptions, Followed, Payload, Policy, Query, QueryStop,
+    Access, Duty, Engine, EngineOptions, Followed, MemoryClass, Payload, Policy, Query, QueryStop,
     Reach, When,
 };
 use crabcache_protocol::command::Time;
@@ -242,7 +242,7 @@ fn the_size_of_the_heap_data_is_known_without_maintenance() {
         engine.rebalance();
         let exact = engine.search_bytes()
             + engine.large_collection_bytes()
-            + engine.client_memory().total();
+            + engine.charges().client_state_bytes();
         assert!(known.abs_diff(exact) < MIB / 4, "{known} instead of {exact} bytes");
         known / MIB
     };
@@ -253,7 +253,7 @@ fn the_size_of_the_heap_data_is_known_without_maintenance() {
     let halved = size_after(&|| (0..2500).for_each(|i| _ = command(&engine, &format!("del {i}"))));
     assert!((1..indexed).contains(&halved), "{halved} of {indexed} MiB");
     assert_eq!(size_after(&|| define(&engine, &[])), 0);
-    let watch = |old, new| engine.client_memory().change(ClientTable::Watches, old, new);
+    let watch = |old, new| engine.charges().change(MemoryClass::Watches, old, new);
     assert_eq!(size_after(&|| (0..4096).for_each(|_| watch(0, 1024))), 4);
     let turnover = engine.turnover_bytes();
     assert_eq!(size_after(&|| watch(4 << 20, 0)), 0);

@@ -6,7 +6,7 @@ use crate::limits::WATCHED_KEYS_MAX;
 use crate::worker::Shared;
 use crate::worker::clients::Watching;
 use cluster::database::Database;
-use crabcache_engine::engine::{Charge, ClientMemory, ClientTable, Watch};
+use crabcache_engine::engine::{Charge, Charges, MemoryClass, Watch};
 use crabcache_protocol::command::Args;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,10 +65,10 @@ impl WatchedKeys {
         let own =
             self.watches.iter().map(Watch::bytes).chain(self.charge.iter().map(Charge::bytes));
         // The watches of other nodes' clients have a limit of their own.
-        let all = shared.engine.client_memory().bytes(ClientTable::Watches);
+        let all = shared.engine.charges().bytes(MemoryClass::Watches);
         let all = all.saturating_sub(shared.watch_tickets.bytes()) + added as u64;
         let bytes_max = Buffers::bytes_max(shared.engine.max_memory());
-        let fits = added == 0 || ClientMemory::admits(own.sum::<usize>() + added, all, bytes_max);
+        let fits = added == 0 || Charges::admits(own.sum::<usize>() + added, all, bytes_max);
         (!fits).then_some(NO_MEMORY)
     }
 
@@ -92,7 +92,7 @@ impl WatchedKeys {
         self.watching.get_or_insert_with(|| shared.clients.count_watching());
         self.tickets.push(ticket);
         self.elsewhere.entry(database).or_default().extend(new.iter().map(|name| Box::from(*name)));
-        let empty = || shared.engine.client_memory().charge(ClientTable::Watches);
+        let empty = || shared.engine.charges().charge(MemoryClass::Watches);
         self.charge.get_or_insert_with(empty).add(new.iter().map(|it| Watch::bytes_of(it)).sum());
     }
 }

@@ -168,6 +168,11 @@ impl Arena {
         }
     }
 
+    /// Returns the pages of all but a few free blocks to the system now.
+    pub(crate) fn release_surplus(&self) {
+        while self.release_one() {}
+    }
+
     /// Gives the pages of one free block back to the system; false when few enough are resident.
     fn release_one(&self) -> bool {
         let mut inner = self.inner.lock();

@@ -68,6 +68,7 @@ use super::listen::{Listeners, Names};
 use super::pool::{NO_LIMIT, Pool};
 use super::published::Published;
 use super::sampling::Operation;
+use super::working::EngineRef;
 use super::{Change, EngineOptions, HashSeed, Key, Policy, Rows};
 use admission::Admission;
 use big::Bigs;
@@ -181,6 +182,7 @@ pub struct Store {
     /// Names of the events of the change in progress; see [`Store::named`].
     pub(in crate::engine) naming: Names,
     pub(in crate::engine) published: Arc<Published>,
+    pub(in crate::engine) engine: EngineRef,
 }
 
 impl Store {
@@ -235,6 +237,7 @@ impl Store {
             listeners,
             naming: &[],
             published: Arc::default(),
+            engine: EngineRef::default(),
         }
     }
 

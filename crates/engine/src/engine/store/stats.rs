@@ -3,8 +3,8 @@
 use super::admission::Admission;
 use super::segments::Region;
 use super::{Policy, Store};
-use crate::engine::budget::Use;
 use crate::engine::division::Demand;
+use crate::engine::item_shares::Use;
 use crate::engine::quotas::Demands;
 use crate::limits::scale::LOAD_SAMPLE_ITEMS;
 use cluster::slot::Group;

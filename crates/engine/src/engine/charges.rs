@@ -1,0 +1,151 @@
+//! Counts the memory that a node holds beside its data, by class, from the moment it is taken.
+
+use super::compaction::Turnover;
+use crate::limits::{
+    CLIENT_TABLE_BYTES_MIN, CLIENT_TABLE_SMALL_BYTES, CLIENT_TABLE_TIMES, TURNOVER_STEP_BYTES,
+};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// What some memory beside the data is used for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemoryClass {
+    /// Subscriptions to channels and patterns.
+    Subscriptions,
+    /// Keys and prefixes of client-side caching.
+    Tracking,
+    /// Watched keys.
+    Watches,
+    /// The keys that blocked clients wait for.
+    Blocked,
+    /// Commands and replies of this node's clients.
+    Buffers,
+    /// Requests of other nodes, and the replies to them.
+    Peers,
+    /// What running commands have reserved.
+    Working,
+}
+
+impl MemoryClass {
+    /// Whether it belongs to requests in flight. The other classes are the state of clients.
+    fn is_transient(self) -> bool {
+        matches!(self, MemoryClass::Buffers | MemoryClass::Peers | MemoryClass::Working)
+    }
+}
+
+/// The bytes of each class.
+#[derive(Debug, Default)]
+pub struct Charges {
+    client_state: AtomicU64,
+    transient: AtomicU64,
+    by_class: [AtomicU64; MemoryClass::Working as usize + 1],
+    turnover: Arc<Turnover>,
+    /// The state of clients when its change was last added to `turnover`.
+    reported: AtomicU64,
+}
+
+impl Charges {
+    pub(super) fn new(turnover: Arc<Turnover>) -> Charges {
+        Charges { turnover, ..Charges::default() }
+    }
+
+    /// Counts `new` bytes of a class instead of `old` ones.
+    #[inline]
+    pub fn change(&self, class: MemoryClass, old: usize, new: usize) {
+        if old != new {
+            self.add(class, (new as u64).wrapping_sub(old as u64));
+        }
+    }
+
+    fn add(&self, class: MemoryClass, difference: u64) {
+        self.by_class[class as usize].fetch_add(difference, Relaxed);
+        if class.is_transient() {
+            self.transient.fetch_add(difference, Relaxed);
+            return;
+        }
+        let total = self.client_state.fetch_add(difference, Relaxed).wrapping_add(difference);
+        if total.abs_diff(self.reported.load(Relaxed)) >= TURNOVER_STEP_BYTES {
+            self.turnover.add(total.abs_diff(self.reported.swap(total, Relaxed)));
+        }
+    }
+
+    /// The bytes of a class.
+    #[inline]
+    pub fn bytes(&self, class: MemoryClass) -> u64 {
+        self.by_class[class as usize].load(Relaxed)
+    }
+
+    /// The bytes of the tables that the node keeps for its clients, which count like data.
+    #[inline]
+    pub fn client_state_bytes(&self) -> u64 {
+        self.client_state.load(Relaxed)
+    }
+
+    /// The bytes of requests in flight, which count beyond an allowance.
+    #[inline]
+    pub fn transient_bytes(&self) -> u64 {
+        self.transient.load(Relaxed)
+    }
+
+    /// Whether a client may have `own` bytes of a table that would then hold `all` of its
+    /// `bytes_max`. It may take only a part of what is left, so that others get some too.
+    pub fn admits(own: usize, all: u64, bytes_max: u64) -> bool {
+        own <= CLIENT_TABLE_BYTES_MIN
+            || own <= CLIENT_TABLE_SMALL_BYTES && all <= bytes_max
+            || own as u64 <= bytes_max.saturating_sub(all).saturating_mul(CLIENT_TABLE_TIMES)
+    }
+
+    /// An empty charge to a class.
+    pub fn charge(self: &Arc<Charges>, class: MemoryClass) -> Charge {
+        Charge { charges: self.clone(), class, bytes: 0 }
+    }
+}
+
+/// Bytes of a class that count until this is dropped. To make space for them first, use
+/// [`Engine::grow_charge`](super::Engine::grow_charge).
+#[derive(Debug)]
+pub struct Charge {
+    charges: Arc<Charges>,
+    class: MemoryClass,
+    bytes: usize,
+}
+
+impl Charge {
+    /// The bytes that it counts.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Changes them, and returns the previous number.
+    pub fn set(&mut self, bytes: usize) -> usize {
+        let old = std::mem::replace(&mut self.bytes, bytes);
+        self.charges.change(self.class, old, bytes);
+        old
+    }
+
+    /// Counts more bytes.
+    pub fn add(&mut self, bytes: usize) {
+        self.set(self.bytes + bytes);
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Charges;
+
+    #[test]
+    fn many_clients_fill_a_table_and_each_can_still_have_a_few_keys() {
+        let (bytes_max, mut all) = (16 << 20, 0);
+        for _ in 0..8000 {
+            all += if Charges::admits(30_000, all + 30_000, bytes_max) { 30_000 } else { 0 };
+        }
+        assert!((bytes_max - 30_000..=bytes_max).contains(&all), "{all}");
+        assert!(Charges::admits(3000, 2 * bytes_max, bytes_max));
+    }
+}
