@@ -2,6 +2,7 @@
 //! time and randomness are arguments; knows no socket, file, clock or protocol.
 
 mod apply;
+mod budget;
 mod capacity;
 mod ceiling;
 mod charges;

@@ -3,17 +3,15 @@
 //! database. See `docs/internals/memory.md`.
 
 use super::BLOCKS_PER_SHARD_LEAST;
+use super::budget::{self, Budget, Sample, budget, headroom_bytes};
 use super::charges::Charges;
 use super::compaction::Turnover;
 use super::extents::Extents;
-use super::headroom::headroom_bytes;
 use super::huge_replicas::Loan;
 use super::layout::Layout;
 use super::share::{Ledger, Share};
-use super::working::transient_allowance;
 use crate::limits::{
-    DATA_PART_MIN, LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_BUSY_BYTES, OVERHEAD_PART,
-    RETAINED_PART, SPREAD_MIN_PART, SPREAD_MIN_PART_MAX, STANDBY_EXTRA_PART,
+    LOADING_LARGE_VALUES, LOOSE_PART, RETAINED_PART, SPREAD_MIN_PART, SPREAD_MIN_PART_MAX,
 };
 use cluster::database::{DATABASES, Database};
 use cluster::mutant::Mutant;
@@ -193,12 +191,7 @@ impl Pool {
 
     /// The memory outside the engine that counts against the limit.
     pub(super) fn overhead(&self) -> u64 {
-        let limit = self.limit();
-        let busy = if self.holds_only_caches.load(Relaxed) { OVERHEAD_BUSY_BYTES } else { 0 };
-        let most = limit.saturating_sub(busy).min(busy).max(limit / OVERHEAD_PART);
-        let measured = self.overhead.load(Relaxed).min(most);
-        let all = measured + self.fragmented() + self.charges.client_state_bytes();
-        all.min(limit - limit / DATA_PART_MIN)
+        self.budget().overhead
     }
 
     pub(super) fn fragmented(&self) -> u64 {
@@ -219,12 +212,9 @@ impl Pool {
         self.overhead.store(bytes, Relaxed);
     }
 
-    /// Most bytes of values outside of shards, while one command receives `own` bytes. One command
-    /// may use the whole limit; all others share a part of the rest.
+    /// Most bytes of values outside of shards, while one command receives `own` bytes.
     pub(super) fn loose_max(&self, own: u64) -> u64 {
-        let (limit, own) = (self.limit(), own.max(self.largest_request.load(Relaxed)));
-        let own = if own > limit / LOOSE_PART { own.min(limit) } else { 0 };
-        own + (limit - own) / LOOSE_PART
+        budget::loose_max(self.limit(), own.max(self.largest_request.load(Relaxed)))
     }
 
     /// Notes that one command is receiving values of this size.
@@ -308,36 +298,27 @@ impl Pool {
         self.tolerated_debt.load(Relaxed)
     }
 
-    /// Memory outside of the shards that counts against the limit. Unsent replies can keep any
-    /// amount of deleted values alive, so they count only up to [`Pool::loose_max`].
-    #[inline]
-    pub(super) fn outside_bytes(&self) -> u64 {
-        let loose = match self.extents.staying_bytes() {
-            0 => 0,
-            loose => loose.min(self.loose_max(0)),
-        };
-        loose + self.overhead() + self.transient_excess()
-    }
-
-    /// The bytes of requests in flight beyond their allowance.
-    #[inline]
-    pub(super) fn transient_excess(&self) -> u64 {
-        self.charges.transient_bytes().saturating_sub(transient_allowance(self.limit()))
-    }
-
-    /// The part of the limit that shards may use.
-    #[inline]
-    fn for_shards(&self) -> i64 {
-        let limit = self.limit();
-        let has_extra = self.is_standby() && !Mutant::NoExtraMemoryForStandby.is_on();
-        let extra = if has_extra { limit / STANDBY_EXTRA_PART } else { 0 };
-        signed(limit.saturating_add(extra)) + signed(self.borrowed()) - signed(self.outside_bytes())
+    /// How many bytes the shards may use now, and why.
+    #[inline(always)]
+    pub(super) fn budget(&self) -> Budget {
+        budget(&Sample {
+            limit: self.limit(),
+            is_standby: self.is_standby() && !Mutant::NoExtraMemoryForStandby.is_on(),
+            borrowed: self.borrowed(),
+            loose: self.extents.staying_bytes(),
+            largest_request: self.largest_request.load(Relaxed),
+            overhead: self.overhead.load(Relaxed),
+            holds_only_caches: self.holds_only_caches.load(Relaxed),
+            fragmentation: self.fragmented(),
+            client_state: self.charges.client_state_bytes(),
+            transient: self.charges.transient_bytes(),
+        })
     }
 
     /// Free bytes; negative while the node is in debt.
     #[inline]
     pub(super) fn free(&self) -> i64 {
-        self.for_shards() - signed(self.charged())
+        self.budget().data() - signed(self.charged())
     }
 
     /// Releases the retained pages of large values unless they fit into the free memory. They give
@@ -369,7 +350,7 @@ impl Pool {
     /// Takes `bytes` if `is_enough` accepts the free memory. Shards use `Share::take`.
     #[inline]
     pub(super) fn take_if(&self, bytes: u64, is_enough: impl Fn(i64) -> bool) -> bool {
-        let most = self.for_shards();
+        let most = self.budget().data();
         let add = |sum: u64| sum.checked_add(bytes).filter(|_| is_enough(most - signed(sum)));
         let before = self.charged.fetch_update(Relaxed, Relaxed, add);
         before.inspect(|before| self.turnover.note_charged(before + bytes)).is_ok()

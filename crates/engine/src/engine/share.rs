@@ -189,7 +189,7 @@ impl<'a> Share<'a> {
             NO_LIMIT => signed(NO_LIMIT),
             _ if self.is_following() => signed(NO_LIMIT),
             quota if self.database.is_pinned() => signed(quota) - signed(self.charged()),
-            ceiling => signed(ceiling) - signed(self.charged() + self.pool.outside_bytes()),
+            ceiling => signed(ceiling) - signed(self.charged() + self.pool.budget().outside()),
         }
     }
 
