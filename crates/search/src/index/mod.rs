@@ -6,6 +6,7 @@
 mod column;
 mod content;
 mod directory;
+mod failure;
 mod field;
 pub(crate) mod heap;
 mod limits;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 
 pub(crate) use column::{Column, numbers};
 pub use content::{Content, HashFields};
+pub use failure::Failure;
 pub(crate) use field::{FieldIndex, Numbers};
 pub(crate) use limits::PAGE_LEN;
 pub(crate) use terms::Terms;
@@ -95,8 +97,15 @@ impl Index {
         &self.definition
     }
 
-    /// Adds or updates a document. One with an invalid value matches no query.
-    pub fn put(&mut self, key: &[u8], group: u16, deadline: Option<u64>, content: Content<'_>) {
+    /// Adds or updates a document. One with an invalid value matches no query, and the reason is
+    /// returned.
+    pub fn put(
+        &mut self,
+        key: &[u8],
+        group: u16,
+        deadline: Option<u64>,
+        content: Content<'_>,
+    ) -> Option<Failure> {
         if self.fields.is_empty() {
             self.fields = self.definition.fields.iter().map(FieldIndex::new).collect();
         }
@@ -105,7 +114,8 @@ impl Index {
             self.by_key.insert(Name::hashed(key), number, |it| self.documents[it].record.key());
             number
         });
-        let (mut record, is_valid) = self.index_fields(number, key, content);
+        let (mut record, failure) = self.index_fields(number, key, content);
+        let is_valid = failure.is_none();
         if !is_valid {
             self.remove_fields(number, &record);
             record = RecordBuilder::new(key, self.fields.len()).finish();
@@ -118,14 +128,20 @@ impl Index {
         self.valid_record_bytes -= self.documents[number].valid_bytes();
         self.documents[number] = document;
         self.measure_fields();
+        failure
     }
 
-    /// Indexes the fields that have changed. Returns the new record, and whether all were valid.
-    fn index_fields(&mut self, document: u32, key: &[u8], content: Content<'_>) -> (Record, bool) {
+    /// Indexes the fields that have changed. Returns the new record, and the first invalid field.
+    fn index_fields(
+        &mut self,
+        document: u32,
+        key: &[u8],
+        content: Content<'_>,
+    ) -> (Record, Option<Failure>) {
         let (definition, old) = (&*self.definition, &self.documents[document].record);
         let mut record = RecordBuilder::new(key, self.fields.len());
         let budget = json::Budget::default();
-        let (mut bytes, mut entries, mut is_valid) = (0, 0, true);
+        let (mut bytes, mut entries, mut is_valid, mut failure) = (0, 0, true, None);
         for (id, (field, index)) in definition.fields.iter().zip(&mut self.fields).enumerate() {
             let found =
                 if field.no_index { Ok(None) } else { content.indexed_values(field, &budget) };
@@ -133,7 +149,8 @@ impl Index {
                 bytes += value.len();
                 entries += index.entries(value);
             }
-            is_valid &= found.is_ok() && bytes <= INDEXED_BYTES_MAX && entries <= ENTRIES_MAX;
+            let is_too_large = bytes > INDEXED_BYTES_MAX || entries > ENTRIES_MAX;
+            is_valid &= found.is_ok() && !is_too_large;
             let values = found.ok().flatten().filter(|_| is_valid);
             let digest = (values.as_ref())
                 .map(|values| values.iter().fold(0, |seed, it| xxh3_64_with_seed(it, seed)));
@@ -146,8 +163,11 @@ impl Index {
                 index.remove(document, old_body);
                 is_valid = false;
             }
+            if !is_valid {
+                failure.get_or_insert(Failure { field: id, is_too_large });
+            }
         }
-        (record.finish(), is_valid)
+        (record.finish(), failure)
     }
 
     fn remove_fields(&mut self, number: u32, record: &Record) {

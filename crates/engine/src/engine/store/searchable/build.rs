@@ -45,6 +45,7 @@ impl Store {
 
     /// Performs a step of the first build that can continue, and returns whether there was one.
     pub(in crate::engine::store) fn build_indexes_step(&mut self, now: Time) -> bool {
+        self.search.date_failures(now);
         (0..self.search.entries.len()).any(|at| {
             self.search.entries[at].build.is_some() && self.build_step(at, 0, now).is_ok()
         })

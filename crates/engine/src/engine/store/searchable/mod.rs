@@ -3,6 +3,7 @@
 
 mod build;
 mod content;
+mod failures;
 mod query;
 
 use super::{Full, Key, Store};
@@ -12,6 +13,7 @@ use build::Build;
 use cluster::slot::Group;
 use content::{source_of, with_content};
 use crabcache_protocol::command::Time;
+use failures::IndexFailure;
 use search::{Definition, Index};
 use std::fmt;
 use std::sync::Arc;
@@ -36,6 +38,7 @@ struct Entry {
     serial: u64,
     /// `None` once all keys are indexed.
     build: Option<Build>,
+    failure: Option<IndexFailure>,
 }
 
 impl Entry {
@@ -102,7 +105,12 @@ impl Store {
                 None => {
                     indexes.created += 1;
                     let index = Index::new(definition.clone());
-                    Entry { index, serial: indexes.created, build: Some(Build::default()) }
+                    Entry {
+                        index,
+                        serial: indexes.created,
+                        build: Some(Build::default()),
+                        failure: None,
+                    }
                 }
             };
             indexes.entries.push(entry);
@@ -175,12 +183,17 @@ impl Store {
             && let Some(view) = item.value.elements()
         {
             let (group, deadline) = (key.group().number(), item.deadline.map(|time| time.0));
+            let mut failures = Vec::new();
             with_content(view, now, |content| {
                 indexes.change(
                     |entry| entry.applies_to(key.bytes, view.kind()) && selects(entry),
-                    |index| index.put(key.bytes, group, deadline, content),
+                    |index| {
+                        let failure = index.put(key.bytes, group, deadline, content);
+                        failures.extend(failure.map(|it| (index.definition().fingerprint(), it)));
+                    },
                 );
             });
+            failures.into_iter().for_each(|failure| indexes.note_failure(key.bytes, failure));
         }
         self.search = indexes;
         self.is_unsettled = true;
