@@ -1,6 +1,6 @@
-//! The thread that compacts large collections when their memory is fragmented. It sleeps until
-//! collections, search indexes or the tables of clients change, or until other data grows beside
-//! their gaps. See `docs/internals/memory.md`.
+//! The thread that compacts large collections and search indexes when their memory is fragmented.
+//! It sleeps until they or the tables of clients change, or until other data grows beside their
+//! gaps. See `docs/internals/memory.md`.
 
 use super::resident::Resident;
 use crate::limits::{COMPACTION_CHECK_MS, COMPACTION_CHECKS, COMPACTION_SLICE_NANOS};
@@ -90,7 +90,7 @@ impl Compactor {
             accounted: engine.accounted_bytes(),
             heap_data: engine.heap_data_bytes(),
             unavailable: other_overhead + engine.reserved_bytes(),
-            turnover: engine.collection_turnover_bytes(),
+            turnover: engine.compactable_turnover_bytes(),
         };
         // Loading must not evict for the sake of its own buffers.
         if !self.shared.status.flags().is_loading() {
@@ -124,7 +124,10 @@ impl Compactor {
             if let Some(census) = census {
                 meter.moved_bytes.add(census.moved);
                 let gaps = Gaps { all: census.fragmented, returnable: census.returnable };
-                let goes_on = self.fragmentation.end_pass(&sample, gaps, census.moved > 0);
+                // Spare capacity is worth another pass even if the allocator has little slack.
+                let accounted = sample.accounted.saturating_sub(census.spare);
+                let shrunk = HeapSample { accounted, ..sample };
+                let goes_on = self.fragmentation.end_pass(&shrunk, gaps, census.moved > 0);
                 self.report(&sample);
                 if !goes_on {
                     break;

@@ -23,7 +23,7 @@ mod vector;
 
 pub use error::Error;
 pub use execution::{Execution, Shard};
-pub use index::{Content, Failure, HashFields, Index};
+pub use index::{Content, Failure, HashFields, Index, IndexCursor};
 pub use limits::KEYS_PER_NODE_MAX;
 pub use partial::{Partial, PartialDecoder};
 pub use pipeline::Merge;

@@ -2,6 +2,7 @@
 //!
 //! `CRABCACHE_SEED` selects the phases, and `CRABCACHE_ROUNDS=10` runs ten times as many.
 
+mod indexes;
 mod phases;
 
 use phases::{Phase, Workload};

@@ -1,11 +1,12 @@
-//! Compacts the large collections of all shards, one bounded step at a time. The allocator's pages
-//! hold collections of any shard, so a pass covers the whole node.
+//! Compacts the large collections and search indexes of all shards, one bounded step at a time. The
+//! allocator's pages hold data of any shard, so a pass covers the whole node.
 
-use super::Engine;
 use super::store::CompactionCursor;
+use super::{Engine, Store};
 use crate::limits::{
     COMPACT_MOVED_BYTES_MIN, COMPACT_MOVED_PART, SHARD_TRY_LOCK_MS_MAX, TURNOVER_STEP_BYTES,
 };
+use search::IndexCursor;
 use std::collections::VecDeque;
 use std::fmt;
 use std::mem::{replace, take};
@@ -14,13 +15,29 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use values::{Census, Compactor};
 
-/// Consecutive passes over all large collections. The first one only finds the fragmented memory.
+/// Consecutive passes over all shards. The first one only finds the fragmented memory.
 #[derive(Debug, Default)]
 pub struct Compaction {
     compactor: Compactor,
     /// The shards that the current pass has not finished. They take turns, which is about the order
-    /// in which their collections were allocated.
-    shards: VecDeque<(usize, CompactionCursor)>,
+    /// in which their data was allocated.
+    shards: VecDeque<(usize, ShardCursor)>,
+}
+
+/// Where a pass continues in a shard.
+#[derive(Debug, Default)]
+struct ShardCursor {
+    collections: CompactionCursor,
+    /// The position of an index among those of the shard, and the place within it.
+    indexes: (usize, IndexCursor),
+}
+
+impl ShardCursor {
+    /// Performs a step, and returns whether the pass has finished the shard.
+    fn step(&mut self, store: &mut Store, compactor: &mut Compactor) -> bool {
+        store.compact_collections(&mut self.collections, compactor)
+            && store.compact_indexes(&mut self.indexes, compactor)
+    }
 }
 
 /// The bytes by which heap data has grown and shrunk: large collections, search indexes and the
@@ -28,9 +45,9 @@ pub struct Compaction {
 #[derive(Default)]
 pub(super) struct Turnover {
     bytes: AtomicU64,
-    /// The part of it that large collections have caused.
-    collection_bytes: AtomicU64,
-    /// The sum of the sizes that the [`TurnoverMeter`]s have reported.
+    /// The part of it that the [`TurnoverMeter`]s have reported.
+    metered_bytes: AtomicU64,
+    /// The sum of the sizes that they have reported.
     metered_size: AtomicU64,
     notify_at: AtomicU64,
     /// The sum taken from the pool at which `notify` runs too, or 0 for never.
@@ -65,7 +82,6 @@ impl Turnover {
 pub(super) struct TurnoverMeter {
     /// `None` in the placeholder that `mem::take` leaves, which must not allocate.
     turnover: Option<Arc<Turnover>>,
-    measures_collections: bool,
     /// Growth and shrinking that `turnover` does not include yet.
     unreported_bytes: u64,
     /// The size that it includes.
@@ -73,11 +89,7 @@ pub(super) struct TurnoverMeter {
 }
 
 impl TurnoverMeter {
-    pub(super) fn for_collections(turnover: Arc<Turnover>) -> TurnoverMeter {
-        TurnoverMeter { measures_collections: true, ..TurnoverMeter::for_indexes(turnover) }
-    }
-
-    pub(super) fn for_indexes(turnover: Arc<Turnover>) -> TurnoverMeter {
+    pub(super) fn new(turnover: Arc<Turnover>) -> TurnoverMeter {
         TurnoverMeter { turnover: Some(turnover), ..TurnoverMeter::default() }
     }
 
@@ -90,9 +102,7 @@ impl TurnoverMeter {
         {
             let growth = size.wrapping_sub(replace(&mut self.reported_size, size));
             turnover.metered_size.fetch_add(growth, Relaxed);
-            if self.measures_collections {
-                turnover.collection_bytes.fetch_add(self.unreported_bytes, Relaxed);
-            }
+            turnover.metered_bytes.fetch_add(self.unreported_bytes, Relaxed);
             turnover.add(take(&mut self.unreported_bytes));
         }
     }
@@ -110,14 +120,14 @@ impl Engine {
     pub fn compact_step(&self, compaction: &mut Compaction) -> Option<Census> {
         let Compaction { compactor, shards } = compaction;
         if shards.is_empty() {
-            shards.extend(self.all_shards().map(|shard| (shard, CompactionCursor::default())));
+            shards.extend(self.all_shards().map(|shard| (shard, ShardCursor::default())));
         }
         let (shard, mut cursor) = shards.pop_front()?;
         let locked = self.lock_soon(shard, Duration::from_millis(SHARD_TRY_LOCK_MS_MAX));
-        if !locked.is_some_and(|mut it| it.store().compact_collections(&mut cursor, compactor)) {
+        if !locked.is_some_and(|mut it| cursor.step(it.store(), compactor)) {
             shards.push_back((shard, cursor));
         }
-        let budget = || self.large_collection_bytes() / COMPACT_MOVED_PART;
+        let budget = || (self.large_collection_bytes() + self.search_bytes()) / COMPACT_MOVED_PART;
         shards.is_empty().then(|| compactor.end_pass(budget().max(COMPACT_MOVED_BYTES_MIN)))
     }
 
@@ -126,9 +136,9 @@ impl Engine {
         self.pool.turnover.bytes.load(Relaxed)
     }
 
-    /// The part of [`Engine::turnover_bytes`] that large collections have caused.
-    pub fn collection_turnover_bytes(&self) -> u64 {
-        self.pool.turnover.collection_bytes.load(Relaxed)
+    /// The part of [`Engine::turnover_bytes`] that large collections and indexes have caused.
+    pub fn compactable_turnover_bytes(&self) -> u64 {
+        self.pool.turnover.metered_bytes.load(Relaxed)
     }
 
     /// The size of large collections, search indexes and the tables of clients.

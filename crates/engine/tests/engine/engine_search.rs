@@ -255,13 +255,14 @@ fn the_size_of_the_heap_data_is_known_without_maintenance() {
     assert_eq!(size_after(&|| define(&engine, &[])), 0);
     let watch = |old, new| engine.charges().change(MemoryClass::Watches, old, new);
     assert_eq!(size_after(&|| (0..4096).for_each(|_| watch(0, 1024))), 4);
-    let turnover = engine.turnover_bytes();
+    let (turnover, compactable) = (engine.turnover_bytes(), engine.compactable_turnover_bytes());
+    assert!(compactable >= indexed * MIB);
     assert_eq!(size_after(&|| watch(4 << 20, 0)), 0);
     assert_eq!(engine.turnover_bytes() - turnover, 4 * MIB);
     let push = |i| _ = command(&engine, &format!("rpush list {i:01000}"));
-    assert_eq!(engine.collection_turnover_bytes(), 0);
+    assert_eq!(engine.compactable_turnover_bytes(), compactable);
     assert!(size_after(&|| (0..3000).for_each(push)) >= 2);
-    assert!(engine.collection_turnover_bytes() >= 2 * MIB);
+    assert!(engine.compactable_turnover_bytes() >= compactable + 2 * MIB);
 }
 
 #[test]

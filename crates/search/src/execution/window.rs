@@ -3,7 +3,7 @@
 use super::limits::{SPARSE_CANDIDATES_MAX, VISIT_WORK, WINDOW_PAGES};
 use super::plan::{Plan, TermSet, Word};
 use super::view::View;
-use crate::index::{Numbers, PAGE_LEN, numbers};
+use crate::index::{Numbers, PAGE_LEN, Page, numbers};
 
 /// A bitmap of the documents that may match.
 #[derive(Clone)]
@@ -18,7 +18,7 @@ impl Window {
     /// The candidates among the documents from `start` on.
     pub(super) fn select(view: &View<'_>, plan: &Plan<'_>, start: u32) -> Window {
         let first_page = start as usize / PAGE_LEN;
-        let mut bits = std::array::from_fn(|at| view.index.documents().page(first_page + at).0);
+        let mut bits = std::array::from_fn(|at| view.index.documents().used(first_page + at));
         bits[0] &= u64::MAX << (start as usize % PAGE_LEN);
         let mut window = Window { first_page, bits, is_exact: true };
         window.narrow(view, plan);
@@ -134,20 +134,9 @@ impl Window {
         found.is_exact = found.add(view, column.several.tail(self.start())) == 0;
         let overlaps = |at: &usize| column.overlaps(self.first_page + at, (min, max));
         for at in (0..WINDOW_PAGES).filter(|at| self.bits[*at] != 0).filter(overlaps) {
-            let (used, values) = column.first.page(self.first_page + at);
-            view.spend(size_of_val(values) / 2);
-            let within = |it: &f64| u64::from((min <= *it) & (*it <= max));
-            let candidates = self.bits[at] & used;
-            if candidates.count_ones() <= SPARSE_CANDIDATES_MAX {
-                for bit in numbers(0, candidates) {
-                    found.bits[at] |= within(&values[bit as usize]) << bit;
-                }
-                continue;
-            }
-            // The compiler vectorises this test, which rules out most pages for a narrow range.
-            if values.iter().map(within).sum::<u64>() > 0 {
-                found.bits[at] |= used & values.iter().rfold(0, |bits, it| bits << 1 | within(it));
-            }
+            let Some(page) = column.first.page(self.first_page + at) else { continue };
+            view.spend(size_of_val(&*page.entries) / 2);
+            found.bits[at] |= in_range(page, self.bits[at] & page.used, (min, max));
         }
         self.combine(&found, |a, b| a & b);
     }
@@ -158,4 +147,24 @@ impl Window {
             *bits &= vectors.map_or(0, |it| it.present(page));
         }
     }
+}
+
+/// The bits of a page's values that are within a range. Those of other documents than the
+/// candidates may be missing.
+#[inline]
+fn in_range(page: &Page<f64>, candidates: u64, (min, max): (f64, f64)) -> u64 {
+    let (values, within) = (&*page.entries, |it: &f64| u64::from((min <= *it) & (*it <= max)));
+    if candidates.count_ones() <= SPARSE_CANDIDATES_MAX {
+        let test = |bit: u32| within(&values[page.position(bit as usize)]) << bit;
+        return numbers(0, candidates).map(test).sum();
+    }
+    // The compiler vectorises this test, which rules out most pages for a narrow range.
+    if values.iter().map(within).sum::<u64>() == 0 {
+        return 0;
+    }
+    let bits = match page.is_direct() {
+        true => values.iter().rfold(0, |bits, it| bits << 1 | within(it)),
+        false => numbers(0, page.present).zip(values).map(|(bit, it)| within(it) << bit).sum(),
+    };
+    bits & page.used
 }

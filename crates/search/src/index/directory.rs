@@ -1,6 +1,7 @@
 //! Finds numbered things by a name that they store themselves.
 
 use super::sorted::Sorted;
+use super::walk::{Flow, Walk};
 
 /// A name with four bytes that decide most comparisons without reading it.
 #[derive(Clone, Copy)]
@@ -59,6 +60,10 @@ impl Directory {
 
     pub(super) fn remove<'t>(&mut self, name: Name<'_>, number: u32, text_of: impl TextOf<'t>) {
         self.0.remove(|it| name.follows(number, it, text_of));
+    }
+
+    pub(super) fn compact(&mut self, walk: &mut Walk<'_>) -> Flow {
+        self.0.compact(walk)
     }
 
     /// The numbers with this hashed name.

@@ -4,13 +4,14 @@ use std::borrow::Cow;
 
 use smallvec::SmallVec;
 
-use super::column::{Column, numbers};
+use super::column::Column;
 use super::content::InvalidValue;
 use super::heap;
 use super::limits::PAGE_LEN;
 use super::postings::Postings;
 use super::record::{GAP, TextBody, integers};
 use super::terms::Terms;
+use super::walk::{Flow, Walk};
 use crate::schema::{Definition, Field, FieldKind, VectorField};
 use crate::text;
 use crate::vector::{self, Vectors};
@@ -66,11 +67,18 @@ impl Numbers {
             return heap::trim(&mut self.extremes);
         };
         *extremes = if old.is_some_and(|old| old <= extremes.0 || old >= extremes.1) {
-            let (used, values) = self.first.page(page);
-            numbers(0, used).map(|at| values[at as usize]).fold(EMPTY, widen)
+            self.first.page(page).map_or(EMPTY, |page| page.values().copied().fold(EMPTY, widen))
         } else {
             new.into_iter().fold(*extremes, widen)
         };
+    }
+
+    fn compact(&mut self, walk: &mut Walk<'_>) -> Flow {
+        walk.vec(&mut self.extremes);
+        walk.parts(2, |walk, part| match part {
+            0 => self.first.compact(walk),
+            _ => self.several.compact(walk),
+        })
     }
 
     fn set(&mut self, document: u32, first: Option<f64>, has_several: bool) {
@@ -160,6 +168,15 @@ impl FieldIndex {
             FieldIndex::Text { terms, .. } | FieldIndex::Tag { terms, .. } => terms.bytes(),
             FieldIndex::Numeric(it) | FieldIndex::Geo(it) => it.bytes(),
             FieldIndex::Vector(vectors, _) => vectors.bytes(),
+        }
+    }
+
+    pub(super) fn compact(&mut self, walk: &mut Walk<'_>) -> Flow {
+        match self {
+            FieldIndex::Unindexed => Flow::Continue(()),
+            FieldIndex::Text { terms, .. } | FieldIndex::Tag { terms, .. } => terms.compact(walk),
+            FieldIndex::Numeric(it) | FieldIndex::Geo(it) => it.compact(walk),
+            FieldIndex::Vector(vectors, _) => vectors.compact(walk),
         }
     }
 

@@ -14,15 +14,20 @@ mod postings;
 pub(crate) mod record;
 mod sorted;
 mod terms;
+mod walk;
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
-pub(crate) use column::{Column, numbers};
+pub(crate) use column::{Column, Page, numbers};
 pub use content::{Content, HashFields};
 pub use failure::Failure;
 pub(crate) use field::{FieldIndex, Numbers};
 pub(crate) use limits::PAGE_LEN;
 pub(crate) use terms::Terms;
+use values::Compactor;
+pub use walk::IndexCursor;
+pub(crate) use walk::{Flow, Walk};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::column::Slab;
@@ -241,7 +246,7 @@ impl Index {
         }
         let bytes_before = self.record_bytes;
         for _ in 0..SWEEP_PAGES_MAX {
-            for number in numbers(self.sweep_page, self.documents().page(self.sweep_page).0) {
+            for number in numbers(self.sweep_page, self.documents().used(self.sweep_page)) {
                 if bytes_before - self.record_bytes >= SWEEP_BYTES_MAX {
                     return true;
                 }
@@ -255,6 +260,27 @@ impl Index {
             self.cleared = Vec::new();
         }
         !self.cleared.is_empty()
+    }
+
+    /// Continues a pass of compaction, which may reduce [`Index::bytes`]. It breaks when the
+    /// compactor's step is over, and otherwise leaves the cursor at the start for another index.
+    pub fn compact(
+        &mut self,
+        cursor: &mut IndexCursor,
+        compactor: &mut Compactor,
+    ) -> ControlFlow<()> {
+        let mut walk = Walk::new(cursor, compactor);
+        walk.vec(&mut self.cleared);
+        let flow = walk.parts(3, |walk, part| match part {
+            0 => self.by_key.compact(walk),
+            1 => self.documents.compact(walk, |walk, document| {
+                document.record.compact(walk);
+                Flow::Continue(())
+            }),
+            _ => walk.table(&mut self.fields, |walk, field| field.compact(walk)),
+        });
+        self.measure_fields();
+        flow
     }
 
     /// The memory that the index has allocated.

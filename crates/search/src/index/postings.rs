@@ -3,6 +3,7 @@
 use super::heap;
 use super::limits::CHUNK_ITEMS_MAX;
 use super::sorted::{Sorted, Tail};
+use super::walk::{Flow, Walk};
 
 #[derive(Default)]
 pub(crate) enum Postings {
@@ -65,6 +66,18 @@ impl Postings {
             }
             Postings::Many(set) => set.insert(number, |it| *it < number),
         }
+    }
+
+    pub(super) fn compact(&mut self, walk: &mut Walk<'_>) -> Flow {
+        match self {
+            Postings::Empty | Postings::One(_) => {}
+            Postings::Few(list) => walk.vec(list),
+            Postings::Many(set) => {
+                walk.boxed(set);
+                return set.compact(walk);
+            }
+        }
+        Flow::Continue(())
     }
 
     /// Removes a number that is in the set.

@@ -11,6 +11,7 @@
 //! | GEO | the longitude and latitude of each point |
 //! | VECTOR | nothing |
 
+use super::walk::Walk;
 use crate::schema::FieldId;
 
 const OFFSET_BYTES: usize = size_of::<u32>();
@@ -25,6 +26,10 @@ pub(crate) struct Record(Box<[u8]>);
 impl Record {
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.0
+    }
+
+    pub(super) fn compact(&mut self, walk: &mut Walk<'_>) {
+        walk.bytes(&mut self.0);
     }
 
     #[inline]

@@ -5,6 +5,7 @@
 
 use super::heap;
 use super::limits::{CHUNK_ITEMS_MAX, GUESS_ITEMS};
+use super::walk::{Flow, Walk};
 
 struct Chunk<T> {
     /// A copy of the last item, so that a search reads only one chunk.
@@ -102,6 +103,15 @@ impl<T: Copy> Sorted<T> {
             let moved = self.edit(chunk + 1, std::mem::take);
             self.edit(chunk, |items| *items = [&items[..], &moved].concat());
         }
+    }
+
+    pub(super) fn compact(&mut self, walk: &mut Walk<'_>) -> Flow {
+        walk.table(&mut self.chunks, |walk, chunk| {
+            self.item_bytes -= heap::buffer(&chunk.items);
+            walk.vec(&mut chunk.items);
+            self.item_bytes += heap::buffer(&chunk.items);
+            Flow::Continue(())
+        })
     }
 
     fn add_chunk(&mut self, at: usize, items: Vec<T>) {

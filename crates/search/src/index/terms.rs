@@ -4,6 +4,7 @@ use super::column::Slab;
 use super::directory::{Directory, Name};
 use super::heap;
 use super::postings::Postings;
+use super::walk::{Flow, Walk};
 use crate::text::{self, Language};
 
 #[derive(Default)]
@@ -99,6 +100,21 @@ impl Terms {
         for term in old.iter().filter(|it| new.binary_search(it).is_err()) {
             self.edit(*term, |postings| postings.remove(document));
         }
+    }
+
+    pub(super) fn compact(&mut self, walk: &mut Walk<'_>) -> Flow {
+        walk.parts(4, |walk, part| match part {
+            0 => self.by_hash.compact(walk),
+            1 => self.by_text.compact(walk),
+            2 => self.by_stem.compact(walk),
+            _ => self.terms.compact(walk, |walk, term| {
+                walk.bytes(&mut term.spelling);
+                self.term_bytes -= term.postings.bytes();
+                let flow = term.postings.compact(walk);
+                self.term_bytes += term.postings.bytes();
+                flow
+            }),
+        })
     }
 
     fn edit(&mut self, number: u32, change: impl FnOnce(&mut Postings)) {

@@ -3,7 +3,7 @@
 use super::code::{HEADER_BYTES, encode};
 use super::kernel::prefetch;
 use super::limits::{CHUNK_BYTES_MAX, PREFETCH_BYTES_MAX};
-use crate::index::{Column, heap};
+use crate::index::{Column, Flow, Walk, heap};
 
 /// A row is the number of its document, followed by the code.
 const OWNER_BYTES: usize = size_of::<u32>();
@@ -42,7 +42,7 @@ impl Vectors {
 
     /// The bits of the documents in a page that have a vector.
     pub(crate) fn present(&self, page: usize) -> u64 {
-        self.places.page(page).0
+        self.places.used(page)
     }
 
     #[inline]
@@ -84,6 +84,16 @@ impl Vectors {
         }
         rows.resize(offset + self.row_bytes, 0);
         Place { chunk: chunk as u32, offset: offset as u32 }
+    }
+
+    pub(crate) fn compact(&mut self, walk: &mut Walk<'_>) -> Flow {
+        walk.parts(2, |walk, part| match part {
+            0 => self.places.compact(walk),
+            _ => walk.table(&mut self.chunks, |walk, rows| {
+                walk.vec(rows);
+                Flow::Continue(())
+            }),
+        })
     }
 
     pub(crate) fn remove(&mut self, document: u32) {

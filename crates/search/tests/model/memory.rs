@@ -4,13 +4,15 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 use fastrand::Rng;
-use search::{Content, Index};
+use search::{Content, Index, IndexCursor};
+use values::Compactor;
 
 use crate::documents::Schema;
 use crate::node::{GROUPS, define};
 
 thread_local! {
     static ALLOCATED: Cell<usize> = const { Cell::new(0) };
+    static FREED: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Counts the memory of each thread, in the units of 16 bytes that allocators hand out.
@@ -26,6 +28,7 @@ unsafe impl GlobalAlloc for Counting {
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         ALLOCATED.set(ALLOCATED.get().wrapping_sub(layout.size().next_multiple_of(16)));
+        FREED.set(FREED.get() + layout.size().next_multiple_of(16));
         // SAFETY: the caller's guarantees are the same.
         unsafe { System.dealloc(pointer, layout) }
     }
@@ -62,6 +65,39 @@ fn bytes_equal_the_allocations_and_fall_with_removals() {
         }
         check(&index);
         assert_eq!(index.bytes(), 0);
+    }
+}
+
+#[test]
+fn compaction_moves_every_allocation_and_leaves_about_the_size_of_a_new_index() {
+    for (seed, kept_percent) in [(4, 5), (7, 50)] {
+        let (mut rng, schema) = (Rng::with_seed(seed as u64), Schema::new(seed));
+        let [mut index, mut fresh] = [(); 2].map(|()| Index::new(define(&schema.options())));
+        let mut removed = Vec::new();
+        for key in 0..8000_u16 {
+            let value = schema.encode(&schema.document(&mut rng, 0));
+            index.put(&key.to_be_bytes(), 0, None, value.content());
+            match rng.u8(..100) < kept_percent {
+                true => _ = fresh.put(&key.to_be_bytes(), 0, None, value.content()),
+                false => removed.push(key),
+            }
+        }
+        removed.iter().for_each(|key| index.remove(&key.to_be_bytes()));
+        let (before, other) = (index.bytes(), ALLOCATED.get().wrapping_sub(index.bytes()));
+        let (mut cursor, mut freed, mut steps) = (IndexCursor::default(), 0, 0);
+        loop {
+            let (mut compactor, freed_before) = (Compactor::moving_everything(), FREED.get());
+            let flow = index.compact(&mut cursor, &mut compactor);
+            (freed, steps) = (freed + FREED.get() - freed_before, steps + 1);
+            drop(compactor);
+            assert_eq!(index.bytes(), ALLOCATED.get().wrapping_sub(other));
+            if flow.is_continue() {
+                break;
+            }
+        }
+        assert!(freed == before && steps > 1, "{freed} of {before} bytes in {steps} steps");
+        let (after, fresh) = (index.bytes(), fresh.bytes());
+        assert!(after < fresh * 115 / 100, "{before}, then {after} instead of {fresh} bytes");
     }
 }
 

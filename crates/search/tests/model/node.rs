@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use search::{
-    Content, Definition, Error, Execution, HashFields, Index, Merge, Operation, Request, Shard,
-    Writer,
+    Content, Definition, Error, Execution, HashFields, Index, IndexCursor, Merge, Operation,
+    Request, Shard, Writer,
 };
+use values::Compactor;
 
 pub(crate) const SHARDS: usize = 3;
 pub(crate) const GROUPS: u16 = 8;
@@ -71,6 +72,7 @@ pub(crate) fn define(options: &str) -> Arc<Definition> {
 
 pub(crate) struct Node {
     pub indexes: Vec<Index>,
+    cursors: [IndexCursor; SHARDS],
     values: BTreeMap<Vec<u8>, Stored>,
     pub now_ms: u64,
     pub reads: Cell<usize>,
@@ -96,7 +98,8 @@ impl Shard for Node {
 impl Node {
     pub(crate) fn new(options: &str) -> Node {
         let indexes = (0..SHARDS).map(|_| Index::new(define(options))).collect();
-        Node { indexes, values: BTreeMap::new(), now_ms: 0, reads: 0.into(), bytes_max: usize::MAX }
+        let (cursors, values) = Default::default();
+        Node { indexes, cursors, values, now_ms: 0, reads: 0.into(), bytes_max: usize::MAX }
     }
 
     pub(crate) fn index(&mut self, group: u16) -> &mut Index {
@@ -106,6 +109,13 @@ impl Node {
     pub(crate) fn put(&mut self, key: &str, group: u16, deadline: Option<u64>, value: Stored) {
         self.index(group).put(key.as_bytes(), group, deadline, value.content());
         self.values.insert(key.into(), value);
+    }
+
+    /// Moves the next allocations of every shard's index.
+    pub(crate) fn compact_step(&mut self) {
+        for (index, cursor) in self.indexes.iter_mut().zip(&mut self.cursors) {
+            _ = index.compact(cursor, &mut Compactor::moving_everything());
+        }
     }
 
     /// Runs FT.SEARCH with `vector` as the parameter `$v`, and calls `between` after each step.

@@ -13,6 +13,8 @@ struct Model {
     rng: Rng,
     schema: Schema,
     keys: u16,
+    /// Whether a step of compaction follows each step of a query.
+    compacts: bool,
     /// Every document that was ever written, by version.
     versions: Vec<Document>,
     /// The version and deadline of each key.
@@ -143,6 +145,9 @@ impl Model {
         winners.truncate(search.count + 1);
 
         let reply = node.search(&query, &options, &self.schema.blob(&search.vector), |node| {
+            if self.compacts {
+                node.compact_step();
+            }
             // Each write costs a scan, so there are fewer per step in a large index.
             if !has_writes || self.rng.u16(..self.keys) > 1000 {
                 return;
@@ -178,18 +183,28 @@ impl Model {
     }
 }
 
-fn run(seed: usize, keys: u16, queries: usize) {
+fn filled(seed: usize, keys: u16) -> (Model, Node) {
     let (rng, schema) = (Rng::with_seed(seed as u64), Schema::new(seed));
-    let mut model = Model { rng, schema, keys, versions: Vec::new(), current: BTreeMap::new() };
+    let (versions, current) = Default::default();
+    let mut model = Model { rng, schema, keys, compacts: false, versions, current };
     let mut node = Node::new(&schema.options());
     (0..keys).for_each(|key| model.put(&mut node, key, None));
+    (model, node)
+}
+
+fn check_queries(model: &mut Model, node: &mut Node, seed: usize, queries: usize) {
     for query in 0..queries {
-        model.check(&mut node, query % 2 == 1, &format!("seed {seed}, query {query}"));
+        model.check(node, query % 2 == 1, &format!("seed {seed}, query {query}"));
         for _ in 0..20 {
-            let key = model.rng.u16(..keys);
-            model.write(&mut node, key);
+            let key = model.rng.u16(..model.keys);
+            model.write(node, key);
         }
     }
+}
+
+fn run(seed: usize, keys: u16, queries: usize) {
+    let (mut model, mut node) = filled(seed, keys);
+    check_queries(&mut model, &mut node, seed, queries);
 }
 
 /// The share of the cases that this run covers.
@@ -206,4 +221,21 @@ fn small_indexes_agree_with_a_scan() {
 #[test]
 fn indexes_that_take_many_steps_agree_with_a_scan() {
     (0..2).for_each(|seed| run(seed, 12_000, scaled(20)));
+}
+
+#[test]
+fn compaction_between_the_steps_of_queries_and_writes_preserves_all_answers() {
+    let sizes = [(300, 50), (300, 10), (900, 70), (900, 30), (4000, 60), (4000, 8)];
+    for (seed, (keys, kept_percent)) in sizes.into_iter().enumerate() {
+        let (mut model, mut node) = filled(seed, keys);
+        model.compacts = true;
+        model.current.retain(|key, _| {
+            let is_kept = model.rng.u8(..100) < kept_percent;
+            if !is_kept {
+                node.index(key % GROUPS).remove(format!("{key:05}").as_bytes());
+            }
+            is_kept
+        });
+        check_queries(&mut model, &mut node, seed, scaled(200));
+    }
 }

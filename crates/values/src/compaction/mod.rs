@@ -1,16 +1,15 @@
-//! Moves the parts of large collections out of nearly empty pages of the allocator, which can
-//! return only whole pages to the system.
+//! Moves the parts of large collections and search indexes out of nearly empty pages of the
+//! allocator, which can return only whole pages to the system.
 //!
-//! A pass visits every allocation of every collection and counts it for its page. The next pass
-//! copies the allocations of the emptiest pages. The allocator puts the copies into the gaps of
-//! other pages, so compaction needs little memory of its own. A page that receives a copy is no
-//! longer emptied. Parts that clones share are skipped.
+//! A pass visits each of their allocations and counts it for its page. The next pass copies the
+//! allocations of the emptiest pages. The allocator puts the copies into the gaps of other pages,
+//! so compaction needs little memory of its own. A page that receives a copy is no longer emptied.
+//! Parts that clones share are skipped. Capacity that a copy would leave out counts like a gap.
 
 mod pages;
 
 use crate::limits::{COMPACT_STEP_BYTES, COMPACT_STEP_PARTS};
-use crate::sequence::block_bytes;
-use pages::{Block, Pages};
+use pages::{Block, Pages, block_bytes};
 use std::mem;
 use std::sync::Arc;
 
@@ -34,23 +33,30 @@ pub struct Census {
     pub fragmented: u64,
     /// The part of them that further passes can return to the system.
     pub returnable: u64,
+    /// The capacity that copies would leave out. Unlike a gap, it counts as memory in use.
+    pub spare: u64,
     /// The allocations that it has moved.
     pub moved: u64,
 }
 
-/// The state of a pass over all collections.
+/// The state of a pass over all collections and indexes.
 #[derive(Debug, Default)]
 pub struct Compactor {
     counted: Pages,
     to_empty: Pages,
+    spare_bytes: u64,
     moved_bytes: u64,
     step_parts: usize,
     step_bytes: usize,
-    #[cfg(test)]
     moves_everything: bool,
 }
 
 impl Compactor {
+    /// A compactor that copies every allocation, whatever the allocator. It is meant for tests.
+    pub fn moving_everything() -> Compactor {
+        Compactor { moves_everything: true, ..Compactor::default() }
+    }
+
     /// Begins a bounded amount of work.
     pub fn begin_step(&mut self) {
         (self.step_parts, self.step_bytes) = (0, 0);
@@ -67,14 +73,16 @@ impl Compactor {
         let fragmented = self.to_empty.sparse_free_bytes();
         let returnable = self.to_empty.keep_sparse();
         self.to_empty.keep_emptiest(budget);
-        Census { fragmented, returnable, moved: mem::take(&mut self.moved_bytes) }
+        let (spare, moved) = (mem::take(&mut self.spare_bytes), mem::take(&mut self.moved_bytes));
+        Census { fragmented, returnable, spare, moved }
     }
 
-    /// Counts the allocation that `owner` has, after replacing it if its page is to be emptied.
-    /// `copy` returns whether it has done that.
-    fn visit<T>(
+    /// Counts the allocation of `request` bytes that `owner` has, after replacing it if its page is
+    /// to be emptied. `copy` returns whether it has done that, with one of `needed` bytes.
+    pub fn visit<T>(
         &mut self,
-        (owner, request): (&mut T, usize),
+        owner: &mut T,
+        (request, needed): (usize, usize),
         address: impl Fn(&T) -> usize,
         copy: impl FnOnce(&mut T) -> bool,
     ) {
@@ -83,16 +91,15 @@ impl Compactor {
             return;
         }
         let mut block = Block { address: address(owner), bytes: block_bytes(request) };
-        let is_due = self.to_empty.contains(block);
-        #[cfg(test)]
-        let is_due = is_due || self.moves_everything;
-        if is_due && copy(owner) {
-            block.address = address(owner);
+        let needed = block_bytes(needed);
+        if (self.moves_everything || self.to_empty.contains(block)) && copy(owner) {
+            block = Block { address: address(owner), bytes: needed };
             self.to_empty.remove(block);
             self.step_bytes += block.bytes;
             self.moved_bytes += block.bytes as u64;
         }
-        self.counted.add(block);
+        self.spare_bytes += (block.bytes - needed) as u64;
+        self.counted.add(block, needed);
     }
 
     /// Visits a box, but not what its value owns.
@@ -100,7 +107,7 @@ impl Compactor {
         let request = if boxed.is_some() { size_of::<T>() } else { 0 };
         let address =
             |it: &Option<Box<T>>| it.as_deref().map_or(0, |it| std::ptr::from_ref(it).addr());
-        self.visit((boxed, request), address, |boxed| {
+        self.visit(boxed, (request, request), address, |boxed| {
             *boxed = boxed.take().map(|old| Box::new(*old));
             true
         });
@@ -108,14 +115,19 @@ impl Compactor {
 
     /// Visits the buffer of a vector. Its capacity stays, since collections count with it.
     pub(crate) fn visit_vec<T>(&mut self, vec: &mut Vec<T>) {
-        let request = vec.capacity() * size_of::<T>();
+        self.visit_shrinking_vec(vec, vec.capacity());
+    }
+
+    /// Visits the buffer of a vector. A copy gets this capacity, which must hold all elements.
+    pub fn visit_shrinking_vec<T>(&mut self, vec: &mut Vec<T>, capacity: usize) {
+        let bytes = (vec.capacity() * size_of::<T>(), capacity * size_of::<T>());
         let copy = |vec: &mut Vec<T>| {
-            let mut new = Vec::with_capacity(vec.capacity());
+            let mut new = Vec::with_capacity(capacity);
             new.append(vec);
             *vec = new;
             true
         };
-        self.visit((vec, request), |vec| vec.as_ptr().addr(), copy);
+        self.visit(vec, bytes, |vec| vec.as_ptr().addr(), copy);
     }
 
     /// Visits an `Arc`, but not what its value owns.
@@ -123,7 +135,8 @@ impl Compactor {
         let copy = |arc: &mut Arc<T>| {
             Arc::get_mut(arc).map(mem::take).map(|value| *arc = Arc::new(value)).is_some()
         };
-        self.visit((arc, COUNTS_BYTES + size_of::<T>()), |arc| Arc::as_ptr(arc).addr(), copy);
+        let request = COUNTS_BYTES + size_of::<T>();
+        self.visit(arc, (request, request), |arc| Arc::as_ptr(arc).addr(), copy);
     }
 
     /// Visits shared bytes. They are read only if they move.
@@ -132,7 +145,7 @@ impl Compactor {
         let copy = |bytes: &mut Arc<[u8]>| {
             Arc::get_mut(bytes).map(|old| Arc::from(&*old)).map(|new| *bytes = new).is_some()
         };
-        self.visit((bytes, request), |bytes| Arc::as_ptr(bytes).addr(), copy);
+        self.visit(bytes, (request, request), |bytes| Arc::as_ptr(bytes).addr(), copy);
     }
 }
 
@@ -142,7 +155,7 @@ impl Compactor {
     pub(crate) fn move_all(
         mut step: impl FnMut(Cursor, &mut Compactor) -> std::ops::ControlFlow<Cursor>,
     ) -> usize {
-        let mut compactor = Compactor { moves_everything: true, ..Compactor::default() };
+        let mut compactor = Compactor::moving_everything();
         let mut cursor = Some(Cursor::default());
         while let Some(from) = cursor {
             compactor.begin_step();

@@ -1,5 +1,6 @@
-//! A census of the allocator's pages: how much of each one large collections use.
+//! A census of the allocator's pages: how much of each one the visited allocations need.
 
+use crate::sequence::allocated;
 use std::collections::BTreeMap;
 
 /// The kinds of mimalloc's pages: the largest block, and the binary logarithm of the page's size,
@@ -13,6 +14,11 @@ const RUN_PAGES: usize = 256;
 const LEVELS: usize = 32;
 /// The allocator fills only pages that are at most seven eighths full, so fuller ones stay.
 const SPARSE_LEVELS: usize = LEVELS / 8 * 7;
+
+/// The size of the block that a request gets. Only the smallest blocks are not multiples of 16.
+pub(super) fn block_bytes(request: usize) -> usize {
+    if request <= size_of::<usize>() { size_of::<usize>() } else { allocated(request) }
+}
 
 /// A block of the allocator.
 #[derive(Clone, Copy, Debug)]
@@ -54,8 +60,8 @@ fn locate(block: Block) -> Option<((usize, usize), usize)> {
 }
 
 impl Pages {
-    /// Counts a block that is in use.
-    pub(super) fn add(&mut self, block: Block) {
+    /// Counts a block that is in use, and whose copy would take `needed_bytes`.
+    pub(super) fn add(&mut self, block: Block, needed_bytes: usize) {
         let Some((run, index)) = locate(block) else { return };
         let pages = self.0.entry(run).or_insert_with(|| Box::new([Page::default(); RUN_PAGES]));
         let (page, bytes) = (&mut pages[index], block.bytes as u32);
@@ -63,7 +69,7 @@ impl Pages {
             page.usable_bytes = ((1 << KINDS[run.0].1) - HEADER_BYTES) / bytes * bytes;
             page.block_bytes = bytes;
         }
-        page.used_bytes = page.used_bytes.saturating_add(bytes);
+        page.used_bytes = page.used_bytes.saturating_add(needed_bytes as u32);
     }
 
     /// Whether the page of a block is among these.
@@ -150,7 +156,7 @@ mod tests {
     fn emptiest_pages_are_kept_within_the_budget() {
         let mut pages = Pages::default();
         for (page, blocks) in [(1, 63), (2, 40), (3, 4), (900, 10), (901, 60)] {
-            (0..blocks).for_each(|_| pages.add(block(page)));
+            (0..blocks).for_each(|_| pages.add(block(page), 1024));
         }
         assert_eq!(pages.sparse_free_bytes(), (23 + 59 + 53) * 1024);
         assert_eq!(pages.keep_sparse(), 2 * 63 * 1024);
@@ -162,12 +168,22 @@ mod tests {
     }
 
     #[test]
+    fn capacity_that_is_not_needed_counts_like_a_gap() {
+        let mut pages = Pages::default();
+        for (page, needed_bytes) in [(1, 1024), (2, 256), (3, 256)] {
+            (0..63).for_each(|_| pages.add(block(page), needed_bytes));
+        }
+        assert_eq!(pages.keep_sparse(), 63 * 1024);
+        assert_eq!([1, 2, 3].map(|page| pages.contains(block(page))), [false, true, true]);
+    }
+
+    #[test]
     fn larger_blocks_have_larger_pages() {
         let mut pages = Pages::default();
-        pages.add(Block { address: 1 << 19, bytes: 64 * 1024 });
-        pages.add(Block { address: (1 << 19) + (1 << 16), bytes: 64 * 1024 });
-        pages.add(Block { address: 2 << 19, bytes: 64 * 1024 });
-        pages.add(Block { address: 1 << 30, bytes: 1 << 20 });
+        pages.add(Block { address: 1 << 19, bytes: 64 * 1024 }, 64 * 1024);
+        pages.add(Block { address: (1 << 19) + (1 << 16), bytes: 64 * 1024 }, 64 * 1024);
+        pages.add(Block { address: 2 << 19, bytes: 64 * 1024 }, 64 * 1024);
+        pages.add(Block { address: 1 << 30, bytes: 1 << 20 }, 1 << 20);
         assert_eq!(pages.keep_sparse(), 7 * 64 * 1024);
     }
 
@@ -176,7 +192,7 @@ mod tests {
         let mut pages = Pages::default();
         let blocks =
             [1, 16, 96, 128, 512].map(|kib| Block { address: kib << 22, bytes: kib << 10 });
-        blocks.iter().for_each(|block| pages.add(*block));
+        blocks.iter().for_each(|block| pages.add(*block, block.bytes));
         assert_eq!(pages.keep_sparse(), 0);
         assert!(!blocks.iter().any(|block| pages.contains(*block)));
     }

@@ -190,8 +190,8 @@ impl Store {
     pub(super) fn new(options: &EngineOptions, shard: usize, shared: SharedParts) -> Store {
         let SharedParts { arena, extents, listeners, pool } = shared;
         let groups = Layout::new(options.shards).groups(shard);
-        let collections_meter = TurnoverMeter::for_collections(pool.turnover.clone());
-        let indexes_meter = TurnoverMeter::for_indexes(pool.turnover.clone());
+        let collections_meter = TurnoverMeter::new(pool.turnover.clone());
+        let indexes_meter = TurnoverMeter::new(pool.turnover.clone());
         Store {
             index: Index::new(arena.clone(), groups.len()),
             segments: Segments::new(arena.clone()),

@@ -14,10 +14,10 @@ use cluster::slot::Group;
 use content::{source_of, with_content};
 use crabcache_protocol::command::Time;
 use failures::IndexFailure;
-use search::{Definition, Index};
+use search::{Definition, Index, IndexCursor};
 use std::fmt;
 use std::sync::Arc;
-use values::Kind;
+use values::{Compactor, Kind};
 
 /// The search indexes of a shard.
 #[derive(Default)]
@@ -214,6 +214,30 @@ impl Store {
         if let Some(kind) = item.kind().filter(|kind| Some(*kind) != successor) {
             self.search.change(|it| it.applies_to(item.key, kind), |index| index.remove(item.key));
         }
+    }
+
+    /// Continues a step of compaction, and returns whether the pass has visited all indexes.
+    pub(in crate::engine) fn compact_indexes(
+        &mut self,
+        (at, within): &mut (usize, IndexCursor),
+        compactor: &mut Compactor,
+    ) -> bool {
+        let mut bytes = self.search.bytes;
+        while let Some(Entry { index, .. }) = self.search.entries.get_mut(*at) {
+            bytes -= index.bytes() as u64;
+            let flow = index.compact(within, compactor);
+            bytes += index.bytes() as u64;
+            if flow.is_break() {
+                break;
+            }
+            *at += 1;
+        }
+        if bytes != self.search.bytes {
+            self.search.set_bytes(bytes);
+            self.is_unsettled = true;
+            self.publish_stats();
+        }
+        *at >= self.search.entries.len()
     }
 
     /// Frees some documents of emptied groups, and returns whether more are left.
