@@ -270,6 +270,7 @@ impl Dispatch<'_> {
         };
         if adds && self.rules.flags.is_full() {
             // The node's limit is the cause, not the settings of the database.
+            self.engine.count_refusal();
             return Some(errors::OUT_OF_MEMORY);
         }
         let has_room = run.transaction.has_room(growth) || !adds && run.only_removes();
@@ -302,11 +303,21 @@ impl Dispatch<'_> {
             _ if is_paused_reader() => (spec::by_id(EVAL_RO), ExecutedAt::Here),
             _ => (spec, ExecutedAt::Here),
         };
-        match admission(&self.node_state(), row, &self.caller, place) {
+        match self.admission_in(&self.node_state(), row, place) {
             Admission::Run => {}
             Admission::Wait => *plan = Plan::Elsewhere { spec, args, elsewhere: Elsewhere::Paused },
             Admission::Refuse(text) => *plan = refused(Some(spec), text),
         }
+    }
+
+    /// Decides whether a command may run, and counts a refusal for lack of memory.
+    #[inline]
+    fn admission_in(&self, state: &NodeState, spec: &Spec, place: ExecutedAt) -> Admission {
+        let result = admission(state, spec, &self.caller, place);
+        if matches!(&result, Admission::Refuse(text) if text == errors::OUT_OF_MEMORY) {
+            self.engine.count_refusal();
+        }
+        result
     }
 
     /// Whether the cluster was a standby when the batch began. No write of the batch runs then.
@@ -334,7 +345,7 @@ impl Dispatch<'_> {
         let rows = queue.commands().filter_map(row).chain([spec::by_id(EXEC)]);
         let mut result = Admission::Run;
         for spec in rows {
-            match admission(&state, spec, &self.caller, place) {
+            match self.admission_in(&state, spec, place) {
                 Admission::Run => {}
                 Admission::Wait => result = Admission::Wait,
                 refusal @ Admission::Refuse(_) => return refusal,

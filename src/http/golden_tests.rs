@@ -9,7 +9,7 @@ use crabcache_common::metrics::{
     LogHealth, Metrics, NodeFacts, Process, Rates, Reading, RecoveryFacts, SaveFacts, SeenCluster,
     StandbyFacts, StandbyGroups, SyncFacts, WriteAges,
 };
-use crabcache_engine::engine::StoreStats;
+use crabcache_engine::engine::{Budget, ByCause, StoreStats};
 use prometheus::TextEncoder;
 use std::collections::BTreeSet;
 
@@ -31,6 +31,7 @@ const FULL: StoreStats = StoreStats {
     hits: 225,
     misses: 75,
     evictions: 4,
+    evicted_for: ByCause::NONE,
     admissions: 6,
     rejections: 2,
     expiries: 3,
@@ -219,6 +220,8 @@ fn reading() -> Reading {
         memory_peak_bytes: 5001,
         loose_bytes: 5002,
         incoming_bytes: 5003,
+        budget: Budget { limit: 1000, buffers: 10, working: 20, ..Budget::default() },
+        refusals: ByCause::NONE,
         expired_fields: 7,
         process: Process {
             resident_bytes: 4_194_304,

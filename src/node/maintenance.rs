@@ -92,7 +92,7 @@ struct OverheadMeter {
 
 impl OverheadMeter {
     /// Takes a sample, and returns whether resident memory has changed much since the last one.
-    /// `simulation_bytes` is known exactly, so it counts in full, like data.
+    /// `simulation_bytes` is known exactly, so no allowance applies to it.
     fn measure(&mut self, shared: &Shared, simulation_bytes: u64) -> bool {
         let engine = &shared.engine;
         // Loading must not evict for the sake of its own buffers.
@@ -105,12 +105,11 @@ impl OverheadMeter {
             limit,
             resident: self.resident.bytes(),
             data: engine.accounted_bytes() + engine.fragmented_bytes() + simulation_bytes,
-            reserved: engine.reserved_bytes(),
+            requests: engine.budget().requests(),
             large_collections: engine.large_collection_bytes() + engine.search_bytes(),
             known: shared.scripting.runtime_bytes()
                 + shared.buffers.used()
                 + shared.mailboxes.bytes(),
-            evicts: engine.can_evict_for_overhead(),
         };
         engine.set_overhead_bytes(self.overhead.update(&sample) + simulation_bytes);
         let before = std::mem::replace(&mut self.last_resident, sample.resident);

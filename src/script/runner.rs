@@ -314,6 +314,7 @@ impl Started<'_> {
             && !transaction.is_admitted()
             && (commands.is_full() || !transaction.has_room(Growth::Adds(arg_bytes)))
         {
+            transaction.count_refusal();
             return (Reply::error(NO_MEMORY), false, false);
         }
         let function = match self.program {

@@ -238,7 +238,8 @@ fn memory(text: &mut Text, reading: &Reading) {
          mem_clients_slaves:0 mem_clients_normal mem_cluster_links:0 mem_aof_buffer:0 \
          mem_allocator:mimalloc active_defrag_running lazyfree_pending_objects:0 \
          lazyfreed_objects:0 mem_subscriptions mem_tracking mem_watches mem_blocked mem_messages \
-         mem_counted_overhead mem_fragmented mem_search search_number_of_indexes mem_compacted",
+         mem_counted_overhead mem_counted_requests mem_data_budget mem_fragmented mem_search \
+         search_number_of_indexes mem_compacted",
     );
 }
 

@@ -4,7 +4,7 @@
 mod document;
 
 use crabcache_common::metrics::{Detail, Metrics, NodeFacts, Reading, Snapshot};
-use crabcache_engine::engine::{StatsReader, StoreStats};
+use crabcache_engine::engine::{ByCause, StatsReader, StoreStats};
 use document::Document;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -22,6 +22,7 @@ struct Baseline {
     counted: Snapshot,
     shards: Vec<StoreStats>,
     expired_fields: u64,
+    refusals: ByCause,
 }
 
 impl Statistics {
@@ -41,6 +42,7 @@ impl Statistics {
         if let Some(baseline) = &*self.baseline.lock() {
             reading.counted = reading.counted.since(&baseline.counted);
             reading.expired_fields = reading.expired_fields.saturating_sub(baseline.expired_fields);
+            reading.refusals = reading.refusals.since(&baseline.refusals);
             let shards = reading.shards.iter_mut().chain(&mut reading.pinned);
             for (now, then) in shards.zip(&baseline.shards) {
                 subtract(now, then);
@@ -52,9 +54,9 @@ impl Statistics {
     /// CONFIG RESETSTAT: restarts counting at zero.
     pub fn reset(&self) {
         let (counted, shards) = (self.metrics.snapshot(), self.engine.all_shards());
-        let expired_fields = self.engine.expired_fields();
+        let (expired_fields, refusals) = (self.engine.expired_fields(), self.engine.refusals());
         *self.metrics.script_calls.lock() = crabcache_common::metrics::ScriptCalls::default();
-        *self.baseline.lock() = Some(Baseline { counted, shards, expired_fields });
+        *self.baseline.lock() = Some(Baseline { counted, shards, expired_fields, refusals });
     }
 
     /// Counters of the workers only, for LATENCY HISTOGRAM and INFO commandstats. Locks no shard.
@@ -72,6 +74,7 @@ fn subtract(now: &mut StoreStats, then: &StoreStats) {
     now.hits = now.hits.saturating_sub(then.hits);
     now.misses = now.misses.saturating_sub(then.misses);
     now.evictions = now.evictions.saturating_sub(then.evictions);
+    now.evicted_for = now.evicted_for.since(&then.evicted_for);
     now.admissions = now.admissions.saturating_sub(then.admissions);
     now.rejections = now.rejections.saturating_sub(then.rejections);
     now.expiries = now.expiries.saturating_sub(then.expiries);
@@ -95,7 +98,9 @@ pub(super) mod tests {
     use crabcache_common::metrics::{
         CommandIndex, Commands, Metrics, NodeFacts, Process, Rates, Reading,
     };
-    use crabcache_engine::engine::{Engine, EngineOptions, StatsReader, StoreStats};
+    use crabcache_engine::engine::{
+        Budget, ByCause, Engine, EngineOptions, StatsReader, StoreStats,
+    };
     use serde_json::Value;
     use std::sync::Arc;
 
@@ -115,6 +120,7 @@ pub(super) mod tests {
         hits: 225,
         misses: 75,
         evictions: 4,
+        evicted_for: ByCause::NONE,
         admissions: 6,
         rejections: 2,
         expiries: 3,
@@ -176,6 +182,8 @@ pub(super) mod tests {
             memory_peak_bytes: 2_097_152,
             loose_bytes: 24_576,
             incoming_bytes: 4_096,
+            budget: Budget::default(),
+            refusals: ByCause::NONE,
             expired_fields: 7,
             process: Process {
                 resident_bytes: 4_194_304,

@@ -37,7 +37,7 @@ pub const LARGE_PARTS_PER_STEP: usize = 256;
 pub(crate) const LOOKUP_TABLE_ELEMENTS: std::ops::RangeInclusive<usize> = 32..=64 * 1024;
 /// Adding this many elements to such a table costs about as much as one search in a collection.
 pub(crate) const LOOKUP_ELEMENTS_PER_SEARCH: usize = 4;
-/// A pass of compaction moves at most this part of the large collections, …
+/// A pass of compaction moves at most this part of the large collections and search indexes, …
 pub const COMPACT_MOVED_PART: u64 = 4;
 /// … or this many bytes if that is more.
 pub const COMPACT_MOVED_BYTES_MIN: u64 = 8 * 1024 * 1024;
@@ -210,11 +210,23 @@ pub const SPREAD_MIN_PART_MAX: u64 = 4;
 pub const SHARE_TOLERANCE_PART: u64 = 64;
 /// The measured memory outside the engine displaces at most this part of the limit.
 pub const OVERHEAD_PART: u64 = 4;
+/// It may displace this part on any node, even a full one that cannot evict.
+pub const OVERHEAD_EARLY_PART: u64 = 16;
+/// From this memory limit on, it counts even if the node does not know what it is used for, …
+pub const OVERHEAD_UNKNOWN_LIMIT_MIN: u64 = 128 * 1024 * 1024;
+/// … and at most this part of the limit stays uncounted because the node is not full yet.
+pub const OVERHEAD_TOLERATED_PART: u64 = 32;
+/// For that purpose, a node is full when less than this part of its limit is free.
+pub const FULL_FREE_PART: u64 = 32;
 /// The buffers of a busy node do not shrink with its limit. If a small node holds only caches, they
 /// may displace up to this much instead, provided that the same amount remains for data.
 pub const OVERHEAD_BUSY_BYTES: u64 = 64 * 1024 * 1024;
-/// Together with fragmented memory and the tables of clients, it leaves this part to data.
+/// Overhead, fragmented memory, and the tables and buffers of clients leave this part to data.
 pub const DATA_PART_MIN: u64 = 4;
+/// Requests in flight are the cause of a refusal if they keep this part of the limit from data.
+pub const CAUSE_REQUESTS_PART: u64 = 64;
+/// The limit on items is its cause if a shard could not add this part of its items.
+pub const CAUSE_ITEMS_PART: u64 = 16;
 /// Most bytes of a shard's keys and small values, since its index has offsets of 36 bits.
 pub const SHARD_SEGMENT_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
 /// A shard evicts once less than this part of them is free.
@@ -241,8 +253,10 @@ pub const SECOND_CHANCES_MAX: u32 = 128;
 
 // Bounds of what a transaction or script may take in order to finish.
 
-/// This part of the machine's memory is left to the system and the idle process.
+/// This part of the machine's memory is left to the system and the idle process, …
 pub const MACHINE_SPARE_PART: u64 = 8;
+/// … but at least this much.
+pub const MACHINE_SPARE_BYTES_MIN: u64 = 68 * 1024 * 1024;
 /// The headroom leaves this part of the limit to the overdraft and to overhead.
 pub const HEADROOM_KEPT_PART: u64 = 4;
 /// The working memory is at least this part of the limit, …

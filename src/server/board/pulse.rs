@@ -223,7 +223,7 @@ impl Server {
         let lowered_bytes = self.board.data_limit.lock().lowered_bytes();
         let bytes = lowered_bytes.map_or(max_bytes, |bytes| bytes.min(max_bytes));
         let (engine, items) = (&self.shared.engine, self.config.lock().memory.items_bound());
-        engine.set_limits(Some(bytes.max(engine.max_memory_min())), items);
+        engine.set_lowered_limits(bytes.max(engine.max_memory_min()), max_bytes, items);
     }
 
     fn configured_memory_limit(&self) -> Option<u64> {

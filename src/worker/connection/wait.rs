@@ -81,6 +81,7 @@ impl Connection {
             }
             Pause::NoMemory => {
                 self.outcomes().fail(Failure::OutOfMemory, 1);
+                self.worker.shared.engine.count_refusal();
                 self.refuse("not enough memory for a large value", errors::OUT_OF_MEMORY).await;
                 return false;
             }

@@ -2,7 +2,7 @@
 
 use super::{KeyspaceFacts, Metrics, NodeFacts, Process, Rates, Snapshot};
 use cluster::database::{Database, PINNED_DATABASES};
-use crabcache_engine::engine::{StatsReader, StoreStats};
+use crabcache_engine::engine::{Budget, ByCause, StatsReader, StoreStats};
 
 /// All numbers of a node at one moment.
 #[derive(Clone, Debug)]
@@ -27,6 +27,10 @@ pub struct Reading {
     pub loose_bytes: u64,
     /// Bytes of values that are still being received, which are part of `loose_bytes`.
     pub incoming_bytes: u64,
+    /// The terms of the memory limit; all 0 without a limit.
+    pub budget: Budget,
+    /// Commands that were refused for lack of memory.
+    pub refusals: ByCause,
     /// Fields of hashes that were removed after their deadline.
     pub expired_fields: u64,
     /// Numbers from the kernel.
@@ -67,6 +71,8 @@ impl Reading {
             memory_peak_bytes: metrics.memory_peak(used_bytes),
             loose_bytes: engine.loose_bytes(),
             incoming_bytes: engine.incoming_bytes(),
+            budget: engine.budget().unwrap_or_default(),
+            refusals: engine.refusals(),
             expired_fields: engine.expired_fields(),
             process: if detail == Detail::Full { Process::now() } else { Process::usage() },
             workers: metrics.worker_count() as u64,

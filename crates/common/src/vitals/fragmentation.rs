@@ -1,5 +1,5 @@
-//! Decides when large collections are compacted, how fast, and how much of their fragmented memory
-//! counts against the limit meanwhile. Pure.
+//! Decides when large collections and search indexes are compacted, how fast, and how much of their
+//! fragmented memory counts against the limit meanwhile. Pure.
 
 use super::overhead::{ResidentPeak, allowance, counts_measured_memory};
 use crate::limits::{COMPACTION_PAUSE_TIMES, FRAGMENTED_STEP_BYTES_MIN, FRAGMENTED_STEP_PART};
@@ -18,9 +18,9 @@ pub struct HeapSample {
     pub accounted: u64,
     /// The part of it in the general allocator: large collections, indexes and tables of clients.
     pub heap_data: u64,
-    /// The part of the limit that is reserved, or taken by overhead other than gaps.
+    /// The part of the limit that is reserved, or taken by requests or by overhead other than gaps.
     pub unavailable: u64,
-    /// By how much the large collections have grown and shrunk so far.
+    /// By how much the large collections and search indexes have grown and shrunk so far.
     pub turnover: u64,
 }
 
@@ -71,7 +71,8 @@ pub struct Fragmentation {
 }
 
 /// Gaps that need no pass to be found: the heap data has shrunk, and the process still grows. A
-/// fast writer would far exceed the limit before a pass ends, and a pass visits only collections.
+/// fast writer would far exceed the limit before a pass ends, and a pass does not visit the tables
+/// of clients.
 #[derive(Debug, Default)]
 struct PresumedGaps {
     /// Its size in the last sample.

@@ -1,17 +1,11 @@
-//! Estimates the lasting memory beside the data that must count against the memory limit, such as
-//! allocator slack, script runtimes, connections and their buffers. Pure.
+//! Measures the lasting memory beside the data, such as allocator slack, script runtimes,
+//! connections and their buffers. Pure. The engine's budget decides how much of it counts.
 
-use crate::limits::{
-    OVERHEAD_ALLOWANCE_BYTES_MIN, OVERHEAD_ALLOWANCE_PART, OVERHEAD_EARLY_PART, OVERHEAD_SAMPLES,
-    OVERHEAD_UNKNOWN_LIMIT_MIN,
-};
+use crate::limits::{OVERHEAD_ALLOWANCE_BYTES_MIN, OVERHEAD_ALLOWANCE_PART, OVERHEAD_SAMPLES};
+use crabcache_engine::limits::OVERHEAD_UNKNOWN_LIMIT_MIN;
 
 /// Slack counts up to this part of the large collections. Other data has almost none.
 const SLACK_PART: u64 = 2;
-/// A node is full when less than this part of its limit is free.
-const FULL_FREE_PART: u64 = 32;
-/// Before a node is full, this part of its limit may go uncounted beyond the allowance.
-const TOLERATED_PART: u64 = 32;
 /// Resident memory has fallen when it is this part of the limit below its peak.
 const FALLEN_PART: u64 = 64;
 
@@ -24,14 +18,12 @@ pub struct MemorySample {
     pub resident: u64,
     /// What the engine counts, including gaps between heap data.
     pub data: u64,
-    /// Free memory that the databases with data may not use.
-    pub reserved: u64,
+    /// What the engine counts for requests in flight. They may not have allocated all of it.
+    pub requests: u64,
     /// The part of the data in large collections, which live in the general allocator.
     pub large_collections: u64,
     /// Script runtimes, connection buffers and unread messages.
     pub known: u64,
-    /// Whether the policy may evict any key.
-    pub evicts: bool,
 }
 
 /// The estimate and the samples that it needs.
@@ -40,37 +32,25 @@ pub struct Overhead {
     /// The latest measurements. The smallest one counts, so that a short peak evicts nothing.
     recent: [u64; OVERHEAD_SAMPLES],
     peak: ResidentPeak,
-    bytes: u64,
 }
 
 impl Overhead {
     /// Adds a sample and returns the overhead.
     pub fn update(&mut self, sample: &MemorySample) -> u64 {
-        let MemorySample { limit, resident, data, large_collections, known, evicts, .. } = *sample;
-        let excess = resident.saturating_sub(data).saturating_sub(allowance(limit));
-        let is_growing = self.peak.growth(resident, limit) > 0;
+        let MemorySample { limit, resident, data, requests, large_collections, known } = *sample;
         let previous = self.recent[OVERHEAD_SAMPLES - 1];
+        // Requests explain anything from none of this memory to all that they count for.
+        let most = resident.saturating_sub(data).saturating_sub(allowance(limit));
+        let excess = previous.clamp(most.saturating_sub(requests), most);
+        let is_growing = self.peak.growth(resident, limit) > 0;
         self.recent.rotate_left(1);
         self.recent[OVERHEAD_SAMPLES - 1] = if is_growing { excess } else { excess.min(previous) };
 
         let sustained = self.recent.iter().copied().min().unwrap_or(0);
-        // A node that has evicted nothing yet, or cannot, keeps most of its limit for data.
-        let unused = limit.saturating_sub(data + sample.reserved);
-        let is_full = evicts && unused <= self.bytes + limit / FULL_FREE_PART;
-        let counts_all = counts_measured_memory(limit);
-        let mut early = self.bytes.max(limit / OVERHEAD_EARLY_PART);
-        if counts_all {
-            // Otherwise the process would far exceed the limit before the node is full.
-            early = early.max(sustained.saturating_sub(limit / TOLERATED_PART));
+        match counts_measured_memory(limit) {
+            true => sustained,
+            false => sustained.min(known.saturating_sub(requests) + large_collections / SLACK_PART),
         }
-        if !evicts {
-            // A larger debt would use up the overdraft that the consumers of a queue need.
-            early = early.min(unused.max(limit / OVERHEAD_EARLY_PART));
-        }
-        let most = if is_full { limit } else { early };
-        let explained = if counts_all { limit } else { known + large_collections / SLACK_PART };
-        self.bytes = sustained.min(explained).min(most);
-        self.bytes
     }
 }
 
@@ -108,14 +88,7 @@ mod tests {
     /// A node of 1,200 MiB, of which 75 are not counted, with only large collections.
     fn sample(resident_mib: u64, data_mib: u64) -> MemorySample {
         let (limit, resident, data) = (1200 * MIB, resident_mib * MIB, data_mib * MIB);
-        MemorySample {
-            limit,
-            resident,
-            data,
-            large_collections: data,
-            evicts: true,
-            ..Default::default()
-        }
+        MemorySample { limit, resident, data, large_collections: data, ..Default::default() }
     }
 
     /// A node of 96 MiB, which is too small to count all resident memory.
@@ -148,33 +121,12 @@ mod tests {
     }
 
     #[test]
-    fn a_small_node_that_is_not_full_or_a_node_that_cannot_evict_keeps_nine_tenths() {
-        assert_eq!(settle(&mut Overhead::default(), small(26, 80)), 6);
-        let refusing = MemorySample { evicts: false, ..sample(1500, 1200) };
-        assert_eq!(settle(&mut Overhead::default(), refusing), 75);
-    }
-
-    #[test]
-    fn much_overhead_counts_before_a_node_is_full() {
-        for evicts in [true, false] {
-            let own = |mib| MemorySample { evicts, ..sample(mib, 800) };
-            let counted = [970, 1200].map(|mib| settle(&mut Overhead::default(), own(mib)));
-            assert_eq!(counted, [75, 287]);
-        }
-    }
-
-    #[test]
-    fn on_a_node_that_cannot_evict_much_overhead_takes_only_unused_memory() {
+    fn requests_that_the_engine_counts_neither_add_to_the_overhead_nor_hide_it() {
         let mut overhead = Overhead::default();
-        let queue = |mib| MemorySample { evicts: false, ..sample(mib + 400, mib) };
-        let counted = [1200, 1050, 800, 1100].map(|mib| settle(&mut overhead, queue(mib)));
-        assert_eq!(counted, [75, 150, 287, 100]);
-    }
-
-    #[test]
-    fn a_node_is_full_if_only_reserved_memory_is_free() {
-        let reserving = MemorySample { reserved: 12 * MIB, ..small(26, 80) };
-        assert_eq!(settle(&mut Overhead::default(), reserving), 26);
+        assert_eq!(settle(&mut overhead, sample(1325, 1200)), 50);
+        let beside = |resident| MemorySample { requests: 300 * MIB, ..sample(resident, 1200) };
+        assert_eq!(settle(&mut overhead, beside(1325)), 50, "they are only reserved");
+        assert_eq!(settle(&mut overhead, beside(1625)), 50, "they are resident");
     }
 
     #[test]

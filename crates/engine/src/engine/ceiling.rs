@@ -52,9 +52,7 @@ impl Engine {
         let most = all.bytes + all.bytes / CEILING_LOOSE_PART;
         let led_used = u64::try_from(part).unwrap_or(most).min(most);
         let led_most = bytes_each.saturating_mul(all.groups).max(self.max_memory_min());
-        // The pool subtracts these from its limit, but they are not replicated.
-        let outside = self.extents.staying_bytes() + self.pool.overhead();
         let taken = used.max(self.pool.share(Database::SPREAD).charged());
-        taken.saturating_sub(led_used).saturating_add(led_most).saturating_add(outside)
+        taken.saturating_sub(led_used).saturating_add(led_most)
     }
 }

@@ -50,16 +50,19 @@ fn describe(database: Database) -> String {
 }
 
 impl Engine {
-    /// The error for a write to this handle's database that finds no memory.
+    /// The error for a write to this handle's database that finds no memory. Each call counts a
+    /// refusal.
     pub fn out_of_memory(&self) -> &'static str {
+        self.count_refusal();
         text(self.pool.share(self.database))
     }
 }
 
 impl Store {
-    /// The error for a write to this shard that finds no memory.
+    /// The error for a write to this shard that finds no memory. Each call counts a refusal.
     #[cold]
     pub(super) fn out_of_memory(&self) -> &'static str {
+        self.count_refusal();
         text(self.share())
     }
 }

@@ -3,12 +3,13 @@
 
 use super::Engine;
 use super::budget::working_bytes;
-use crate::limits::MACHINE_SPARE_PART;
+use crate::limits::{MACHINE_SPARE_BYTES_MIN, MACHINE_SPARE_PART};
 
 impl Engine {
     /// Reports the memory of the machine or container. By default it counts as unlimited.
     pub fn set_machine_bytes(&self, bytes: u64) {
-        self.pool.set_usable(bytes - bytes / MACHINE_SPARE_PART);
+        let spare = (bytes / MACHINE_SPARE_PART).max(MACHINE_SPARE_BYTES_MIN);
+        self.pool.set_usable(bytes.saturating_sub(spare));
     }
 
     /// The data that transactions and scripts which have written may add beyond the overdraft.

@@ -21,7 +21,8 @@ pub(super) struct Loan {
 }
 
 impl Pool {
-    fn replica_bytes(&self) -> u64 {
+    /// The size of the replicas of database 0 that their primaries may evict.
+    pub(super) fn replica_bytes(&self) -> u64 {
         self.offers(Database::SPREAD).map(|(_, offer)| offer.replica_bytes).sum()
     }
 

@@ -4,6 +4,7 @@
 mod apply;
 mod budget;
 mod capacity;
+mod cause;
 mod ceiling;
 mod charges;
 mod compaction;
@@ -52,6 +53,8 @@ mod watch;
 mod working;
 
 pub use apply::{ApplyError, Payload, Refused};
+pub use budget::Budget;
+pub use cause::{ByCause, Cause};
 pub use charges::{Charge, Charges, MemoryClass};
 pub use compaction::Compaction;
 pub use execute::Access;

@@ -3,8 +3,9 @@
 //! database. See `docs/internals/memory.md`.
 
 use super::BLOCKS_PER_SHARD_LEAST;
-use super::budget::{self, Budget, Sample, budget, headroom_bytes};
-use super::charges::Charges;
+use super::budget::{self, Budget, Sample, budget, headroom_bytes, overhead_max};
+use super::cause::ByCause;
+use super::charges::{Charges, MemoryClass};
 use super::compaction::Turnover;
 use super::extents::Extents;
 use super::huge_replicas::Loan;
@@ -12,6 +13,7 @@ use super::layout::Layout;
 use super::share::{Ledger, Share};
 use crate::limits::{
     LOADING_LARGE_VALUES, LOOSE_PART, RETAINED_PART, SPREAD_MIN_PART, SPREAD_MIN_PART_MAX,
+    TRANSIENT_BYTES_MIN,
 };
 use cluster::database::{DATABASES, Database};
 use cluster::mutant::Mutant;
@@ -27,6 +29,8 @@ pub(super) const NO_LIMIT: u64 = u64::MAX;
 #[derive(Debug)]
 pub(super) struct Pool {
     limit: AtomicU64,
+    /// How far the limit is below the configured one.
+    lowered: AtomicU64,
     /// The sum of what shards have taken.
     charged: AtomicU64,
     /// The part of it that pinned databases have taken, …
@@ -35,8 +39,6 @@ pub(super) struct Pool {
     pinned_in_use: AtomicU32,
     /// Memory outside the engine that counts against the limit, other than gaps.
     overhead: AtomicU64,
-    /// Whether all databases with data had an `allkeys` policy at the last report of overhead.
-    holds_only_caches: AtomicBool,
     /// Gaps in the general allocator that count against the limit.
     fragmented: AtomicU64,
     pub(super) charges: Arc<Charges>,
@@ -58,6 +60,7 @@ pub(super) struct Pool {
     /// Whether the node's cluster is a standby.
     is_standby: AtomicBool,
     pub(super) loan: Mutex<Loan>,
+    pub(super) refusals: Mutex<ByCause>,
     extents: Arc<Extents>,
     layout: Layout,
     block_bytes: u64,
@@ -99,11 +102,11 @@ impl Pool {
         let turnover = Arc::<Turnover>::default();
         Pool {
             limit: AtomicU64::new(NO_LIMIT),
+            lowered: AtomicU64::new(0),
             charged: AtomicU64::new(0),
             pinned_charged: AtomicU64::new(0),
             pinned_in_use: AtomicU32::new(0),
             overhead: AtomicU64::new(0),
-            holds_only_caches: AtomicBool::new(false),
             fragmented: AtomicU64::new(0),
             charges: Arc::new(Charges::new(turnover.clone())),
             turnover,
@@ -116,6 +119,7 @@ impl Pool {
             borrowed: AtomicU64::new(0),
             is_standby: AtomicBool::new(false),
             loan: Mutex::default(),
+            refusals: Mutex::default(),
             extents,
             layout: Layout::new(shards),
             block_bytes: block_bytes as u64,
@@ -132,7 +136,19 @@ impl Pool {
 
     /// Changes the limit and returns the previous one.
     pub(super) fn set_limit(&self, bytes: u64) -> u64 {
+        self.overhead.fetch_min(overhead_max(bytes, self.holds_only_caches()), Relaxed);
+        self.set_lowered(0);
         self.limit.swap(bytes, Relaxed)
+    }
+
+    pub(super) fn set_lowered(&self, bytes: u64) {
+        self.lowered.store(bytes, Relaxed);
+    }
+
+    /// Whether certainly neither the control group nor requests in flight reduce the limit.
+    #[inline]
+    pub(super) fn has_plain_limit(&self) -> bool {
+        self.lowered.load(Relaxed) == 0 && self.charges.transient_bytes() <= TRANSIENT_BYTES_MIN
     }
 
     /// Number of shards of database 0.
@@ -189,9 +205,9 @@ impl Pool {
         signed(self.spread_min()) - signed(self.share(Database::SPREAD).charged())
     }
 
-    /// The memory outside the engine that counts against the limit.
-    pub(super) fn overhead(&self) -> u64 {
-        self.budget().overhead
+    /// Whether all databases with data are caches.
+    pub(super) fn holds_only_caches(&self) -> bool {
+        self.lenders(None).all(Share::is_cache)
     }
 
     pub(super) fn fragmented(&self) -> u64 {
@@ -206,10 +222,14 @@ impl Pool {
         self.fragmented.store(bytes, Relaxed);
     }
 
-    /// Reports the memory outside the engine.
+    /// Sets the measured memory that counts against the limit.
     pub(super) fn set_overhead(&self, bytes: u64) {
-        self.holds_only_caches.store(self.lenders(None).all(Share::is_cache), Relaxed);
         self.overhead.store(bytes, Relaxed);
+    }
+
+    /// Size of the large values that are being received.
+    pub(super) fn incoming_bytes(&self) -> u64 {
+        self.extents.incoming_bytes()
     }
 
     /// Most bytes of values outside of shards, while one command receives `own` bytes.
@@ -303,15 +323,17 @@ impl Pool {
     pub(super) fn budget(&self) -> Budget {
         budget(&Sample {
             limit: self.limit(),
+            lowered: self.lowered.load(Relaxed),
             is_standby: self.is_standby() && !Mutant::NoExtraMemoryForStandby.is_on(),
             borrowed: self.borrowed(),
+            tolerated_debt: self.tolerated_debt(),
             loose: self.extents.staying_bytes(),
             largest_request: self.largest_request.load(Relaxed),
             overhead: self.overhead.load(Relaxed),
-            holds_only_caches: self.holds_only_caches.load(Relaxed),
             fragmentation: self.fragmented(),
             client_state: self.charges.client_state_bytes(),
             transient: self.charges.transient_bytes(),
+            buffers: self.charges.bytes(MemoryClass::Buffers),
         })
     }
 

@@ -7,7 +7,7 @@
 use super::capacity::Unevictable;
 use super::item_shares::Use;
 use super::quotas::Demands;
-use super::{Engine, ShardGuard, Store, StoreStats, Transaction};
+use super::{Budget, ByCause, Engine, ShardGuard, Store, StoreStats, Transaction};
 use crate::limits::SHARD_TRY_LOCK_MS_MAX;
 use cluster::database::Database;
 use cluster::record::{Epoch, Seq};
@@ -154,9 +154,10 @@ impl Engine {
         shards.sum::<u64>() + self.extents.loose_bytes() + retained
     }
 
-    /// Memory outside the engine that counts against the limit, without the tables of clients.
+    /// The measured memory outside the engine that counts against the limit, including gaps.
     pub fn overhead_bytes(&self) -> u64 {
-        self.pool.overhead().saturating_sub(self.pool.charges.client_state_bytes())
+        let Budget { overhead, fragmentation, .. } = self.budget();
+        overhead + fragmentation
     }
 
     /// Memory that counts against the limit, without the overhead. Takes no lock.
@@ -286,6 +287,16 @@ impl StatsReader {
     /// See [`Engine::incoming_bytes`].
     pub fn incoming_bytes(&self) -> u64 {
         self.0.incoming_bytes()
+    }
+
+    /// See [`Engine::budget`]; `None` without a memory limit.
+    pub fn budget(&self) -> Option<Budget> {
+        self.0.max_memory().map(|_| self.0.budget())
+    }
+
+    /// See [`Engine::refusals`].
+    pub fn refusals(&self) -> ByCause {
+        self.0.refusals()
     }
 }
 

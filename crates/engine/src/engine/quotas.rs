@@ -1,10 +1,11 @@
 //! Applies the policies and quotas of databases, and divides the node's limit on items among them.
 //! Memory needs no division; see `share`.
 
+use super::budget::{Occupancy, counted_overhead};
 use super::division::{Demand, Division};
 use super::item_shares;
 use super::pool::NO_LIMIT;
-use super::{Engine, Policy, QUOTA_BYTES_MIN, Store};
+use super::{Budget, Engine, Policy, QUOTA_BYTES_MIN, Store};
 use crate::limits::{OVERHEAD_PART, SHARE_STEP_PART, SPREAD_MIN_PART};
 use cluster::database::{DATABASES, Database};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -78,7 +79,8 @@ impl Engine {
 
     fn apply_cap(&self, database: Database, store: &mut Store) {
         let bytes = self.wanted_cap(database);
-        if self.pool.share(database).set_quota(bytes) != bytes {
+        let is_quota = bytes == self.limits.caps[database.index()].quota.load(Ordering::Relaxed);
+        if self.pool.share(database).set_cap(bytes, is_quota) != bytes {
             store.follow_quota();
         }
     }
@@ -114,15 +116,36 @@ impl Engine {
         self.pool.share(self.database).is_cache()
     }
 
-    /// Reports memory outside the engine that counts against the limit, up to a quarter of it. On a
-    /// small node that holds only caches, up to 64 MiB count, provided that as much remains.
-    pub fn set_overhead_bytes(&self, bytes: u64) {
-        self.pool.set_overhead(bytes);
+    /// How many bytes the data may use now, and why. Takes no lock.
+    pub fn budget(&self) -> Budget {
+        self.pool.budget()
+    }
+
+    /// Like [`Engine::set_limits`], with a memory limit of `bytes` in place of the `configured`
+    /// one, because the control group is nearly full.
+    pub fn set_lowered_limits(&self, bytes: u64, configured: u64, max_items: Option<u64>) {
+        self.set_limits(Some(bytes), max_items);
+        self.pool.set_lowered(configured.saturating_sub(bytes));
+    }
+
+    /// Reports the memory outside the engine that was measured. How much of it counts against the
+    /// limit depends on how full the node is, so call this regularly.
+    pub fn set_overhead_bytes(&self, measured: u64) {
+        let Budget { limit, overhead: counted, .. } = self.budget();
+        let taken = self.accounted_bytes() + self.pool.fragmented() + self.reserved_bytes();
+        let node = Occupancy {
+            limit,
+            unused: limit.saturating_sub(taken),
+            counted,
+            evicts: self.can_evict_for_overhead(),
+            holds_only_caches: self.pool.holds_only_caches(),
+        };
+        self.pool.set_overhead(counted_overhead(measured, node));
     }
 
     /// Whether eviction could make up for the largest overhead that counts against the limit, so
     /// that counting it refuses no write.
-    pub fn can_evict_for_overhead(&self) -> bool {
+    fn can_evict_for_overhead(&self) -> bool {
         if !self.pool.is_shared() {
             return self.pool.share(Database::SPREAD).is_cache();
         }
@@ -158,7 +181,7 @@ impl Engine {
         // Beside other databases, its replicas must also leave space for the overhead. On its own,
         // database 0 evicts the keys that this node leads for that.
         let has_rivals = !database.is_pinned() && self.pool.is_shared();
-        let limit = if has_rivals { limit.saturating_sub(self.pool.overhead()) } else { limit };
+        let limit = if has_rivals { limit.saturating_sub(self.budget().lasting()) } else { limit };
         Some(Division { limit, spread_min: self.pool.spread_min(), demands }.share(database))
     }
 

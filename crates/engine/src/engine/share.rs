@@ -21,6 +21,8 @@ pub(super) struct Ledger {
     /// The quota of a pinned database. For database 0, a limit that is lower for now because nodes
     /// with replicas of this node's groups have less memory.
     cap: AtomicU64,
+    /// Whether the cap is a quota, and not the ceiling that other nodes require.
+    is_quota: AtomicBool,
     /// What the shard of a pinned database has taken. Database 0 has the rest of the pool's sum.
     charged: AtomicU64,
     /// The part of the debt that its scripts and transactions have caused.
@@ -39,6 +41,7 @@ impl Default for Ledger {
     fn default() -> Ledger {
         Ledger {
             cap: AtomicU64::new(NO_LIMIT),
+            is_quota: AtomicBool::new(false),
             charged: AtomicU64::new(0),
             unit_debt: AtomicU64::new(0),
             evicts_all: AtomicBool::new(false),
@@ -52,7 +55,7 @@ impl Default for Ledger {
 /// The pool as one database sees it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Share<'a> {
-    pool: &'a Pool,
+    pub(super) pool: &'a Pool,
     pub(super) database: Database,
 }
 
@@ -146,8 +149,13 @@ impl<'a> Share<'a> {
         self.ledger().cap.load(Relaxed)
     }
 
-    /// Changes the quota and returns the previous one.
-    pub(super) fn set_quota(self, bytes: u64) -> u64 {
+    pub(super) fn is_cap_a_quota(self) -> bool {
+        self.ledger().is_quota.load(Relaxed)
+    }
+
+    /// Changes the cap of a pinned database and returns the previous one.
+    pub(super) fn set_cap(self, bytes: u64, is_quota: bool) -> u64 {
+        self.ledger().is_quota.store(is_quota, Relaxed);
         self.ledger().cap.swap(bytes, Relaxed)
     }
 
@@ -188,8 +196,7 @@ impl<'a> Share<'a> {
         match self.cap() {
             NO_LIMIT => signed(NO_LIMIT),
             _ if self.is_following() => signed(NO_LIMIT),
-            quota if self.database.is_pinned() => signed(quota) - signed(self.charged()),
-            ceiling => signed(ceiling) - signed(self.charged() + self.pool.budget().outside()),
+            cap => signed(cap) - signed(self.charged()),
         }
     }
 
@@ -244,17 +251,33 @@ impl<'a> Share<'a> {
         self.ledger().unit_debt.fetch_add(bytes, Relaxed);
     }
 
-    /// Debt that does not count against the overdraft of scripts and transactions, because
-    /// replicas, overhead or other databases have caused it.
-    pub(super) fn excused_debt(self) -> u64 {
-        self.forget_repaid_unit_debt().min(self.bound() / EXCUSED_DEBT_PART)
+    /// The part of its debt that ends with the requests in flight.
+    pub(super) fn request_debt(self) -> u64 {
+        self.debts().1
     }
 
-    /// Forgets the overdrafts of scripts and transactions that have been repaid, and returns the
-    /// debt that has other causes. Call this regularly.
-    pub(super) fn forget_repaid_unit_debt(self) -> u64 {
-        let debt = self.debt();
-        debt.saturating_sub(self.ledger().unit_debt.fetch_min(debt, Relaxed))
+    /// Its debt if no request were in flight, and the rest of its debt.
+    fn debts(self) -> (u64, u64) {
+        let (budget, below_cap) = (self.pool.budget(), self.free_below_cap());
+        let free = budget.data() - signed(self.pool.charged());
+        let debt = |free: i64| self.usable(free).min(below_cap).min(0).unsigned_abs();
+        let lasting = debt(free + signed(budget.requests()));
+        (lasting, debt(free).saturating_sub(lasting))
+    }
+
+    /// Debt that does not count against the overdraft of scripts and transactions: some of what
+    /// replicas, overhead or other databases have caused, and all that requests have. Otherwise
+    /// clients that read nothing could stop the consumers of a full queue.
+    pub(super) fn excused_debt(self) -> u64 {
+        let (lasting, of_requests) = self.debts();
+        let of_others = lasting.saturating_sub(self.ledger().unit_debt.fetch_min(lasting, Relaxed));
+        of_others.min(self.bound() / EXCUSED_DEBT_PART) + of_requests
+    }
+
+    /// Forgets the overdrafts of scripts and transactions that have been repaid. Call this
+    /// regularly.
+    pub(super) fn forget_repaid_unit_debt(self) {
+        self.ledger().unit_debt.fetch_min(self.debts().0, Relaxed);
     }
 
     /// Takes `bytes` if they are free.
@@ -327,9 +350,14 @@ impl<'a> Share<'a> {
 
     /// Bytes that it could take after all shards had returned what they offer, plus tolerated debt.
     pub(super) fn obtainable(self) -> i64 {
-        let of_others = self.rivals().map(Share::lendable_bytes).sum::<u64>();
-        let free = self.usable(self.pool.free() + signed(of_others)).min(self.free_below_cap());
+        let free = self.obtainable_in_node().min(self.free_below_cap());
         free + signed(self.offered_bytes()) + signed(self.pool.tolerated_debt())
+    }
+
+    /// Like [`Share::free_in_node`], after the other databases had returned what they offer.
+    pub(super) fn obtainable_in_node(self) -> i64 {
+        let of_others = self.rivals().map(Share::lendable_bytes).sum::<u64>();
+        self.usable(self.pool.free() + signed(of_others))
     }
 
     /// The size by which databases are compared when one must evict: all memory of a cache except
@@ -434,11 +462,10 @@ mod tests {
     }
 
     #[test]
-    fn overhead_counts_up_to_a_part_of_the_limit() {
-        let pool = pool(1200);
-        pool.set_overhead(100);
-        assert_eq!(pool.free(), 1100);
-        pool.set_overhead(5000);
+    fn a_lower_limit_reduces_the_overhead_at_once() {
+        let pool = pool(4800);
+        pool.set_overhead(1000);
+        pool.set_limit(1200);
         assert_eq!(pool.free(), 900);
     }
 
@@ -491,7 +518,7 @@ mod tests {
         fill(queue, 500, 0);
         assert_eq!([spread, cache, queue].map(Share::is_below_share), [false, true, true]);
         assert_eq!(queue.obtainable(), 450);
-        cache.set_quota(200);
+        cache.set_cap(200, true);
         assert!(!cache.is_below_share() && cache.obtainable() == 200);
     }
 }

@@ -2,6 +2,7 @@
 
 mod command_costs;
 mod data_commands;
+mod engine_budget;
 mod engine_capacity;
 mod engine_clocks;
 mod engine_databases;

@@ -472,19 +472,6 @@ fn loading_evicts_nothing_for_a_large_value_that_arrives_before_the_deletion_of_
 }
 
 #[test]
-fn overhead_displaces_a_quarter_of_the_limit_or_more_of_a_small_cache() {
-    for (limit, most) in [(32, 8), (96, 32), (128, 64), (256, 64), (1024, 256)] {
-        let counted = [Policy::AllKeysLru, Policy::NoEviction].map(|policy| {
-            let engine = engine(policy, limit, 4);
-            flood(&engine, "a", 1);
-            engine.set_overhead_bytes(limit * MIB);
-            engine.overhead_bytes() / MIB
-        });
-        assert_eq!(counted, [most, limit / 4], "{limit} MiB");
-    }
-}
-
-#[test]
 fn overhead_displaces_data_until_it_is_gone() {
     let engine = engine(Policy::AllKeysLru, 64, 4);
     flood(&engine, "a", 70);

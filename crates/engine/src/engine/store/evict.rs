@@ -9,6 +9,7 @@ use super::index::SlotRef;
 use super::room::SPARE_BLOCKS;
 use super::segments::{Region, SegmentRef};
 use super::{Change, Key, Operation, Policy, Store};
+use crate::engine::Cause;
 use crate::limits::{PINNED_PASSES_MAX, SECOND_CHANCES_MAX};
 use crabcache_protocol::command::Time;
 
@@ -42,6 +43,8 @@ pub(super) struct Hands {
     /// Hand in the segment that will be completely expired first.
     pub(super) first: Hand,
     pub(super) debt: i64,
+    /// Why the current step evicts.
+    cause: Cause,
     pinned: Vec<Pinned>,
 }
 
@@ -89,7 +92,8 @@ impl Store {
         }
     }
 
-    /// Evicts a certain key, if the node serves it and it is a cache entry.
+    /// Evicts a certain key for a node with its replica, if this one serves it and it is a cache
+    /// entry.
     pub(in crate::engine) fn evict_key(&mut self, key: &Key<'_>, now: Time) {
         let may_evict = self.policy.is_for_cache() && self.serves(key.group());
         let Some(at) = self.find(key).filter(|_| may_evict && !self.keeps_key(key)) else { return };
@@ -98,6 +102,7 @@ impl Store {
         }
         self.segments.begin_step();
         let (offset, group) = (self.index.get(&at).offset(), self.local(key.group()));
+        self.evicting.cause = Cause::Replicas;
         self.evict(&Found { offset, group, hash: key.hash, at, bytes: 0 }, now);
         self.note_freed(now);
     }
@@ -128,10 +133,11 @@ impl Store {
     }
 
     /// Evicts an item, or moves one that may stay. Returns whether there was one.
-    pub(super) fn evict_one(&mut self, now: Time) -> bool {
+    pub(super) fn evict_one(&mut self, cause: Cause, now: Time) -> bool {
         if self.has_flushed() {
             return self.free_flushed_step();
         }
+        self.evicting.cause = cause;
         let moved_before = self.segments.work().bytes;
         let has_found = match self.policy {
             Policy::NoEviction => false,
@@ -388,6 +394,7 @@ impl Store {
         self.log_delete(found.group, found.offset);
         self.drop_item(found.group, &found.at);
         self.counters.evictions += 1;
+        self.counters.evicted_for[self.evicting.cause] += 1;
         true
     }
 

@@ -248,12 +248,14 @@ impl Store {
                 && self.account.pool.borrow(missing.unsigned_abs())
     }
 
-    /// What the current command may add beyond the overdraft.
+    /// What the current command may add beyond the overdraft. Requests for which the node could not
+    /// evict have taken from the same spare memory.
     fn headroom(&self) -> u64 {
+        let spare = || self.account.pool.headroom().saturating_sub(self.share().request_debt());
         match self.unit {
             Unit::None | Unit::Measuring | Unit::Open => 0,
-            Unit::Admitted if self.database().is_pinned() => self.account.pool.headroom(),
-            Unit::Admitted => self.account.pool.headroom().min(self.share().bound()),
+            Unit::Admitted if self.database().is_pinned() => spare(),
+            Unit::Admitted => spare().min(self.share().bound()),
             Unit::Removing => NO_LIMIT,
         }
     }

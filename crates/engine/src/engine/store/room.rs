@@ -6,6 +6,7 @@ use super::grant::Unit;
 use super::item::Draft;
 use super::segments::Region;
 use super::{Full, Store};
+use crate::engine::Cause;
 use crate::engine::pool::signed;
 use crate::limits::{COMPACT_LEAVES_MAX, LARGE_PARTS_PER_STEP, RESERVE_PART, STEP_ITEMS_MAX};
 use crabcache_protocol::command::Time;
@@ -51,8 +52,8 @@ pub(super) enum Eviction {
     InTurn,
     /// Its database was chosen to evict, so it waits only for the other shards of that one.
     Chosen,
-    /// It evicts regardless of other shards.
-    Forced,
+    /// It evicts for this cause, regardless of other shards.
+    Forced(Cause),
 }
 
 impl Store {
@@ -139,7 +140,7 @@ impl Store {
                 return Ok(true);
             }
             let expiries = self.counters.expiries;
-            let gone = !enough && self.expire_step(now) || self.evict_led(now);
+            let gone = !enough && self.expire_step(now) || self.evict_led(Cause::ItemLimit, now);
             if !gone && self.counters.expiries == expiries {
                 if self.roles.is_promoting() && self.evictable_bytes() > 0 {
                     // Later writes evict the promoted items that this step moves.
@@ -245,7 +246,7 @@ impl Store {
         // Callers normally unlock the shard long before this.
         if eviction == Eviction::InTurn && self.is_overextended() && !self.share().is_below_share()
         {
-            self.free_at_length(bytes, Eviction::Forced, now);
+            self.free_at_length(bytes, Eviction::Forced(self.share().eviction_cause()), now);
         } else if self.overdraw(bytes).is_err() {
             self.free_at_length(bytes, eviction, now);
         }
@@ -291,8 +292,8 @@ impl Store {
     }
 
     /// Like [`Store::evict_one`], except for the reserve beside replicas.
-    fn evict_led(&mut self, now: Time) -> bool {
-        !self.is_reserve_only(1) && self.evict_one(now)
+    fn evict_led(&mut self, cause: Cause, now: Time) -> bool {
+        !self.is_reserve_only(1) && self.evict_one(cause, now)
     }
 
     /// Performs a step towards freeing a block of the index, and returns whether it did anything.
@@ -328,11 +329,15 @@ impl Store {
             Eviction::InTurn | Eviction::Chosen => {
                 self.may_advance_hand() && !self.share().is_tolerating_debt()
             }
-            Eviction::Forced => true,
+            Eviction::Forced(_) => true,
         };
         if is_due {
+            let cause = match eviction {
+                Eviction::Forced(cause) => cause,
+                _ => self.share().eviction_cause(),
+            };
             let expiries = self.counters.expiries;
-            if self.evict_led(now) || self.counters.expiries > expiries {
+            if self.evict_led(cause, now) || self.counters.expiries > expiries {
                 return true;
             }
         } else if self.is_cache() {
@@ -375,7 +380,9 @@ impl Store {
     /// do.
     pub(super) fn shrink_step(&mut self, now: Time) -> bool {
         for _ in 0..SHRINK_STEPS {
-            if self.len() <= self.limit_items || !self.relieve(Eviction::Forced, now) {
+            if self.len() <= self.limit_items
+                || !self.relieve(Eviction::Forced(Cause::ItemLimit), now)
+            {
                 return false;
             }
             if self.segments.work().is_enough() {
@@ -383,6 +390,11 @@ impl Store {
             }
         }
         true
+    }
+
+    /// Whether the segments are about to outgrow the offsets of the index.
+    pub(in crate::engine) fn is_short_of_addresses(&self) -> bool {
+        self.segments.is_short_of_addresses()
     }
 
     /// Performs some steps of eviction while the segments are about to outgrow the offsets of the
@@ -395,7 +407,7 @@ impl Store {
             && !self.segments.work().is_enough()
             && self.has_memory_limit()
             && self.evictable_bytes() > 0
-            && self.relieve(Eviction::Forced, now)
+            && self.relieve(Eviction::Forced(Cause::ShardSize), now)
         {
             steps += 1;
         }

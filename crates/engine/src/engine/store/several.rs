@@ -5,6 +5,7 @@ use super::item::Draft;
 use super::room::Eviction;
 use super::segments::Region;
 use super::{Full, Key, Store};
+use crate::engine::Cause;
 use crate::engine::pool::signed;
 use crate::limits::ROOM_STEPS_MAX;
 use crabcache_protocol::command::{Time, Value};
@@ -149,7 +150,8 @@ impl Store {
         while !self.has_room_for_all(needs, now) {
             self.segments.begin_step();
             let lacks_items = !self.has_room_for_items(needs);
-            let eviction = if lacks_items { Eviction::Forced } else { Eviction::Never };
+            let eviction =
+                if lacks_items { Eviction::Forced(Cause::ItemLimit) } else { Eviction::Never };
             if *steps >= ROOM_STEPS_MAX || !self.relieve(eviction, now) {
                 return if changed { Ok(SeveralRoom::Changed) } else { Err(Full) };
             }

@@ -3,6 +3,7 @@
 use super::admission::Admission;
 use super::segments::Region;
 use super::{Policy, Store};
+use crate::engine::ByCause;
 use crate::engine::division::Demand;
 use crate::engine::item_shares::Use;
 use crate::engine::quotas::Demands;
@@ -23,16 +24,18 @@ pub struct StoreStats {
     pub hits: u64,
     /// Reads that found none.
     pub misses: u64,
-    /// Items evicted.
+    /// Items evicted, …
     pub evictions: u64,
+    /// … and their causes.
+    pub evicted_for: ByCause,
     /// Candidates accepted into the main region.
     pub admissions: u64,
     /// Candidates rejected.
     pub rejections: u64,
     /// Items removed after their deadline.
     pub expiries: u64,
-    /// Current memory use: items, index, sketch, large values, and an even share of the node's
-    /// overhead.
+    /// Current memory use: items, index, sketch, large values, and an even share of what else
+    /// counts against the node's limit, other than loose values.
     pub used_bytes: u64,
     /// Current size of live items: keys, values and headers, with large values in whole pages.
     pub live_bytes: u64,
@@ -65,6 +68,7 @@ pub(super) struct Counters {
     pub(super) hits: u64,
     pub(super) misses: u64,
     pub(super) evictions: u64,
+    pub(super) evicted_for: ByCause,
     pub(super) expiries: u64,
     pub(super) long_writes: u64,
 }
@@ -170,8 +174,8 @@ impl Store {
             }
             false => self.segments.deadline_sum_ms,
         };
-        // The overhead belongs to no database, and is shown with database 0.
-        let overhead = if self.database().is_pinned() { 0 } else { pool.overhead() };
+        // This belongs to no database, and is shown with database 0.
+        let beside = if self.database().is_pinned() { 0 } else { pool.budget().used_beside_data() };
         StoreStats {
             items: self.len(),
             items_with_deadline,
@@ -179,10 +183,11 @@ impl Store {
             hits: self.counters.hits,
             misses: self.counters.misses,
             evictions: self.counters.evictions,
+            evicted_for: self.counters.evicted_for,
             admissions: admission.0,
             rejections: admission.1,
             expiries: self.counters.expiries,
-            used_bytes: self.used_bytes() + overhead / pool.shard_count() as u64,
+            used_bytes: self.used_bytes() + beside / pool.shard_count() as u64,
             live_bytes: self.segments.live_bytes() + self.bigs.bytes() + self.larges.bytes(),
             index_bytes: index_bytes as u64,
             big_bytes: self.bigs.bytes(),

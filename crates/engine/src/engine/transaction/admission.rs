@@ -55,6 +55,11 @@ impl Transaction<'_> {
         self.engine.out_of_memory()
     }
 
+    /// Counts such a unit if it gets another error than [`Transaction::out_of_memory`].
+    pub fn count_refusal(&self) {
+        self.engine.count_refusal();
+    }
+
     #[inline]
     fn has_room_for_items(&mut self, growth: Growth) -> bool {
         if !self.engine.has_item_limit() || self.engine.evicts_all() {
