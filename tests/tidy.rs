@@ -39,7 +39,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("guard", &["config", "clock", "limits"]),
     ("security", &["config", "clock", "folder", "logging"]),
     ("trace", &["security", "config", "clock", "limits"]),
-    ("peer", &["security", "clock", "free_memory", "logging", "limits"]),
+    ("peer", &["engine", "security", "clock", "free_memory", "logging", "limits"]),
     ("control", &["peer", "security", "clock", "folder", "nonblocking", "logging", "limits"]),
     ("replication", &[
         "peer", "wal", "security", "config", "engine", "command", "clock", "nonblocking", "logging",
@@ -74,7 +74,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ]),
     ("api", &[
         "trace", "acl", "messages", "http", "worker", "guard", "security", "config", "resp",
-        "command", "clock", "spare", "limits",
+        "command", "clock", "spare", "limits", "engine",
     ]),
     ("node", &[
         "standby", "insight", "trace", "acl", "api", "control", "guard", "http", "server", "worker",

@@ -7,6 +7,7 @@ use crate::limits::api::{
 };
 use bytes::Bytes;
 use crabcache_common::clock;
+use crabcache_engine::engine::Charge;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,12 +22,13 @@ pub(super) struct BufferPool {
     holders: Mutex<Holders>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Holders {
     /// The oldest first.
     by_id: BTreeMap<u64, Holder>,
     last_id: u64,
-    bytes: usize,
+    /// The bytes of all holders.
+    charge: Charge,
 }
 
 #[derive(Debug)]
@@ -50,9 +52,11 @@ impl BufferPool {
     pub(super) fn new(
         bytes_max: impl Fn() -> usize + Send + Sync + 'static,
         bytes_free: usize,
+        charge: Charge,
     ) -> Arc<BufferPool> {
         let bytes_max = Box::new(bytes_max);
-        Arc::new(BufferPool { bytes_max, bytes_free, holders: Mutex::default() })
+        let holders = Mutex::new(Holders { by_id: BTreeMap::new(), last_id: 0, charge });
+        Arc::new(BufferPool { bytes_max, bytes_free, holders })
     }
 }
 
@@ -63,7 +67,7 @@ impl Holders {
     fn make_room(&mut self, own: Option<u64>, bytes: usize, bytes_max: usize) -> bool {
         // The oldest counts with at most half of the limit, which leaves room for others.
         while let Some((&id, oldest)) = self.by_id.first_key_value()
-            && self.bytes - oldest.bytes.saturating_sub(bytes_max / 2) + bytes > bytes_max
+            && self.charge.bytes() - oldest.bytes.saturating_sub(bytes_max / 2) + bytes > bytes_max
             && Some(id) != own
         {
             if clock::monotonic_nanos() < oldest.protected_nanos {
@@ -76,7 +80,8 @@ impl Holders {
     }
 
     fn remove(&mut self, id: u64) {
-        self.bytes -= self.by_id.remove(&id).map_or(0, |holder| holder.bytes);
+        let freed = self.by_id.remove(&id).map_or(0, |holder| holder.bytes);
+        self.charge.set(self.charge.bytes() - freed);
     }
 }
 
@@ -139,7 +144,7 @@ impl Reservation {
                 }
             });
         let counted = bytes - self.pool.bytes_free;
-        holders.bytes += counted - std::mem::replace(&mut holder.bytes, counted);
+        holders.charge.add(counted - std::mem::replace(&mut holder.bytes, counted));
     }
 
     /// Moves the reservation into a response's body, which keeps its size reserved until the client
@@ -194,11 +199,17 @@ impl AsRef<[u8]> for Reserved {
 mod tests {
     use super::{Arc, BufferPool, Reservation};
     use crate::http::OpenConnections;
+    use crabcache_engine::engine::{Charges, MemoryClass};
     use futures_util::FutureExt;
+
+    fn pool(bytes_free: usize) -> Arc<BufferPool> {
+        let charge = Arc::<Charges>::default().charge(MemoryClass::Transfers);
+        BufferPool::new(|| 1000, bytes_free, charge)
+    }
 
     #[test]
     fn holders_do_not_wait_for_each_other() {
-        let (pool, open) = (BufferPool::new(|| 1000, 0), Arc::new(OpenConnections::default()));
+        let (pool, open) = (pool(0), Arc::new(OpenConnections::default()));
         let [mut old, mut young] =
             [(); 2].map(|()| Reservation::new(pool.clone(), open.take().0.clone()));
         assert!(old.try_grow(500) && young.try_grow(400));
@@ -211,7 +222,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_oldest_holder_makes_way() {
-        let (pool, open) = (BufferPool::new(|| 1000, 10), Arc::new(OpenConnections::default()));
+        let (pool, open) = (pool(10), Arc::new(OpenConnections::default()));
         let [mut old, mut young, mut new] =
             [(); 3].map(|()| Reservation::new(pool.clone(), open.take().0.clone()));
         let is_closed = |it: &Reservation| it.connection.left().now_or_never().is_some();
@@ -220,6 +231,6 @@ mod tests {
         assert!(new.grow(10).await && !is_closed(&old));
         assert!(new.grow(500).await && is_closed(&old) && !is_closed(&young));
         drop((bodies, new));
-        assert_eq!(pool.holders.lock().bytes, 0);
+        assert_eq!(pool.holders.lock().charge.bytes(), 0);
     }
 }

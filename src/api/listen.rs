@@ -15,6 +15,7 @@ use crate::limits::connections::HANDSHAKE_MS_MAX;
 use crate::limits::{ACCEPT_RETRY_MS, HTTP_STOP_MS_MAX, SWEEP_MS};
 use crate::spare::Spare;
 use crate::worker::RemoteClient;
+use crabcache_engine::engine::MemoryClass;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -44,8 +45,10 @@ pub fn serve(listener: TcpListener, options: ApiOptions) -> io::Result<HttpServe
     }
     let connections = settings.max_connections;
     let pool = |bytes_max: usize, bytes_free| {
-        let shared = shared.clone();
-        BufferPool::new(move || memory_share(shared.engine.max_memory()).min(bytes_max), bytes_free)
+        let engine = shared.engine.clone();
+        let charge = engine.charges().charge(MemoryClass::Transfers);
+        let bytes_max = move || memory_share(engine.max_memory()).min(bytes_max);
+        BufferPool::new(bytes_max, bytes_free, charge)
     };
     let api = Arc::new(Api {
         shared: shared.clone(),

@@ -3,12 +3,12 @@
 //! left, so that the memory never runs out and the last connection still gets some. Knows no
 //! connection.
 
-use super::{HeldBytes, NodeContext};
+use super::NodeContext;
 use crate::limits::queries::RESULTS_BYTES_MIN;
 use crate::limits::{
-    BUFFERS_ANSWER_BYTES_MIN, BUFFERS_ANSWER_PART, BUFFERS_BYTES_MIN, BUFFERS_BYTES_UNBOUNDED,
-    BUFFERS_COMMAND_BYTES_MIN, BUFFERS_COMMAND_PART, BUFFERS_COMMAND_TIMES, BUFFERS_PART,
-    BUFFERS_QUEUE_PART, BUFFERS_READ_BYTES_MIN, READ_BYTES, TRACKING_PART,
+    BUFFERS_ANSWER_BYTES_MIN, BUFFERS_ANSWER_PART, BUFFERS_BYTES_UNBOUNDED,
+    BUFFERS_COMMAND_BYTES_MIN, BUFFERS_COMMAND_PART, BUFFERS_COMMAND_TIMES, BUFFERS_QUEUE_PART,
+    BUFFERS_READ_BYTES_MIN, READ_BYTES, TRACKING_PART,
 };
 use crate::messages::TrackingLimits;
 use crabcache_common::config::Config;
@@ -20,8 +20,6 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub struct Buffers {
     charges: Arc<Charges>,
-    /// What the node holds for the clients of other nodes, which has a limit of its own.
-    pub(crate) for_peers: HeldBytes,
 }
 
 /// Memory that commands and replies do not use yet.
@@ -36,13 +34,12 @@ pub struct Left {
 impl Buffers {
     /// Buffers that count in this engine's budget.
     pub(crate) fn of(engine: &Engine) -> Buffers {
-        Buffers { charges: engine.charges().clone(), for_peers: HeldBytes::default() }
+        Buffers { charges: engine.charges().clone() }
     }
 
     /// Most bytes of all connections together, on a node with this limit on memory.
     pub fn bytes_max(max_memory: Option<u64>) -> u64 {
-        max_memory
-            .map_or(BUFFERS_BYTES_UNBOUNDED, |max| (max / BUFFERS_PART).max(BUFFERS_BYTES_MIN))
+        max_memory.map_or(BUFFERS_BYTES_UNBOUNDED, Engine::allowance_beside)
     }
 
     /// The limits of the table for client-side caching under these settings.

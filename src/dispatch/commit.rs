@@ -2,7 +2,7 @@
 //! replicas have what they depend on, and only if the node has kept its lease.
 
 use super::search::IndexRemoval;
-use super::{ClientSession, ClusterView, Dispatch, Held, NodeContext, ReplyState};
+use super::{ClientSession, ClusterView, Dispatch, NodeContext, ReplyState};
 use crate::limits::{COMMIT_WAIT_MS_MAX, FORWARD_CALL_MS_MAX};
 use cluster::control::Position;
 use cluster::group_set::GroupSet;
@@ -10,6 +10,7 @@ use cluster::record::Seq;
 use cluster::slot::Group;
 use cluster::time::Millis;
 use crabcache_common::clock;
+use crabcache_engine::engine::Charge;
 use crabcache_wal::wal::log::Log;
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ pub struct ReplyCondition {
     /// When the first batch began, in monotonic nanoseconds.
     began_nanos: u64,
     /// Counts the reply of another node's script, until this condition is merged or dropped.
-    pub(super) held: Option<Box<Held>>,
+    pub(super) held: Option<Box<[Charge; 2]>>,
 }
 
 #[derive(Debug, Default)]

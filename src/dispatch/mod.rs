@@ -65,7 +65,6 @@ pub use context::NodeContext;
 pub use databases::{DATABASE_IS_FIXED, NOT_UPGRADED};
 pub use direct::{DirectReplies, RequestTag};
 pub(crate) use execute::{Retry, is_slow};
-pub(crate) use held::{Held, HeldBytes};
 pub use load::GroupLoads;
 pub use node_status::{NodeFlags, NodeStatus, PausedCommands, Settings, Shedding};
 pub use pressure::WriteDelay;

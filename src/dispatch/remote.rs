@@ -12,10 +12,13 @@
 use super::caller::NOT_FORWARDED;
 use super::{
     Admission, Answer, Caller, ClientSession, Dispatch, Elsewhere, ExecFailure, ExecutedAt,
-    HeldBytes, NodeContext, Origin, Plan, Queue, ReplyCondition, Retry, Rules, Tally, Wakeup,
-    WorkerParts, exec_aborted, has_woken_clients, spare_buffers,
+    NodeContext, Origin, Plan, Queue, ReplyCondition, Retry, Rules, Tally, Wakeup, WorkerParts,
+    exec_aborted, has_woken_clients, spare_buffers,
 };
-use crate::limits::{FORWARD_REPLY_BYTES_MAX, FORWARD_SCAN_COUNT_MAX, FORWARD_SPARE_BYTES_MAX};
+use crate::limits::{
+    FORWARD_FRAME_BYTES_MAX, FORWARD_REPLY_BYTES_MAX, FORWARD_SCAN_COUNT_MAX,
+    FORWARD_SPARE_BYTES_MAX,
+};
 use bytes::Bytes;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
@@ -24,6 +27,7 @@ use crabcache_common::clock;
 use crabcache_engine::engine::{Engine, Prefetcher};
 use crabcache_protocol::command::parse::parse;
 use crabcache_protocol::command::reply::ReplyWriter;
+use crabcache_protocol::command::spec::Flag;
 use crabcache_protocol::command::{Arg, Args, Command, KeysOp, SpaceOp, Time};
 use crabcache_protocol::limits::{
     BATCH_COMMANDS_MAX, SHARED_VALUE_BYTES_MIN, VALUE_BYTES_MAX_RELAXED,
@@ -111,13 +115,16 @@ impl RemoteRequest<'_> {
         // Many scripts may have been admitted before the first one has a reply, which then waits
         // for another thread. So their replies are limited and counted here, on the worker.
         let is_script_of_peer = worker.is_some() && self.caller.origin == Origin::Peer;
-        let held = is_script_of_peer.then_some(&node.buffers.for_peers);
-        if held.is_some_and(HeldBytes::is_full) {
+        let lacks_memory = || node.engine.reserve_transfer(0, clock::now()).is_err();
+        if is_script_of_peer
+            && (node.is_full_for_peers() || node.peer_bytes() > 0 && lacks_memory())
+        {
             return Err(Undone::Paused);
         }
         let mut scratch = SCRATCH.take().unwrap_or_default();
         let mut executed = self.execute_with(&mut scratch, node, worker, client)?;
-        executed.condition.held = held.map(|held| Box::new(held.add(executed.replies.capacity())));
+        executed.condition.held =
+            is_script_of_peer.then(|| Box::new(node.hold_replies(executed.replies.len())));
         if self.commands.len().max(executed.replies.len()) <= FORWARD_SPARE_BYTES_MAX {
             scratch.args.clear();
             scratch.ends.clear();
@@ -171,10 +178,36 @@ impl RemoteRequest<'_> {
         let lacks_replicas = dispatch.lacks_replicas.get();
         executed.map_err(|retry| if lacks_replicas { Undone::NoReplicas } else { retry.into() })?;
         let mut replies = spare_buffers::take();
+        if output.len() > FORWARD_FRAME_BYTES_MAX {
+            self.make_room_for_replies(node, &words, output.len(), dispatch.now)?;
+            replies.reserve_exact(output.len() + FORWARD_SPARE_BYTES_MAX);
+        }
         output.move_to(&mut replies);
         let ended = clock::monotonic_nanos();
         let (condition, nanos) = (dispatch.commit(ended), ended.saturating_sub(began));
         Ok(RemoteReplies { replies, condition, wakeup: Wakeup::take(), nanos, is_slow: false })
+    }
+
+    /// Makes space for a copy of long replies. If there is none while earlier replies are on their
+    /// way, the sender of a request that only reads must repeat it.
+    #[cold]
+    fn make_room_for_replies(
+        &self,
+        node: &NodeContext,
+        words: &Words<'_>,
+        bytes: usize,
+        now: Time,
+    ) -> Result<(), Undone> {
+        let reads =
+            |args| parse(args, now, 0).is_ok_and(|it| it.spec.flags.contains(Flag::ReadOnly));
+        if node.engine.reserve_transfer(bytes, now).is_ok() {
+            return Ok(());
+        }
+        if node.peer_bytes() > 0 && !self.is_transaction && words.commands().all(reads) {
+            return Err(Undone::Paused);
+        }
+        node.engine.make_room_for_transfer(bytes, now);
+        Ok(())
     }
 }
 
@@ -335,6 +368,9 @@ impl<'a> Words<'a> {
             };
             at += used;
             ends.push(args.len());
+        }
+        if request.len() > FORWARD_FRAME_BYTES_MAX {
+            engine.make_room_for_transfer(0, now);
         }
         let mut before = 0;
         for arg in &mut *args {

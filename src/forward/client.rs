@@ -230,8 +230,8 @@ impl Exchange {
     fn queue(&self, node: NodeId, class: CallClass) -> Arc<NodeQueue> {
         let mut queues = self.queues.lock();
         let new = || {
-            let feeds = self.server.feeds.get().cloned();
-            Arc::new(NodeQueue::new(node, self.endpoint.clone(), self.runtime.clone(), feeds))
+            let server = self.server.clone();
+            Arc::new(NodeQueue::new(node, self.endpoint.clone(), self.runtime.clone(), server))
         };
         queues.entry((node, class)).or_insert_with(new).clone()
     }

@@ -51,7 +51,7 @@ impl Exchange {
 
     /// Makes the request with this tag the first round of a course.
     pub fn resume_direct(&self, tag: RequestTag, course: &mut Course) {
-        course.first = self.channels.as_ref().map(|channels| channels.resume(tag));
+        course.first = self.channels.as_ref().map(|channels| channels.resume_awaited(tag));
     }
 
     /// Discards the replies to a request.

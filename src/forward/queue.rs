@@ -4,9 +4,10 @@
 use super::channels::SentRequest;
 use super::reports::receive_reports;
 use super::server::take;
-use super::{Feeds, NotDone, Outcome};
+use super::{ForwardServer, NotDone, Outcome};
 use crate::limits::{
-    FORWARD_CALL_BYTES_MAX, FORWARD_CALL_MS_MAX, FORWARD_CALLS_MAX, FORWARD_QUEUE_BYTES_MAX,
+    FORWARD_CALL_BYTES_MAX, FORWARD_CALL_MS_MAX, FORWARD_CALL_REQUESTS_MAX, FORWARD_CALLS_MAX,
+    FORWARD_FRAME_BYTES_MAX, FORWARD_QUEUE_BYTES_MAX, ROOM_POLL_MS, WINDOW_STALL_MS,
 };
 use bytes::{Buf, Bytes};
 use cluster::call::CallKind;
@@ -28,7 +29,7 @@ pub(super) struct NodeQueue {
     node: NodeId,
     endpoint: Endpoint,
     runtime: Handle,
-    feeds: Option<Arc<dyn Feeds>>,
+    server: Arc<ForwardServer>,
     queue: Mutex<Queue>,
 }
 
@@ -39,6 +40,8 @@ struct Queue {
     bytes: usize,
     /// Number of tasks that send messages, each with one call at a time.
     callers: usize,
+    /// The average reply in the last call, which predicts those of the next one.
+    reply_bytes: usize,
 }
 
 struct Item {
@@ -86,9 +89,9 @@ impl NodeQueue {
         node: NodeId,
         endpoint: Endpoint,
         runtime: Handle,
-        feeds: Option<Arc<dyn Feeds>>,
+        server: Arc<ForwardServer>,
     ) -> NodeQueue {
-        NodeQueue { node, endpoint, runtime, feeds, queue: Mutex::default() }
+        NodeQueue { node, endpoint, runtime, server, queue: Mutex::default() }
     }
 
     /// Queues a message with its length; `None` if the queue is full.
@@ -117,7 +120,19 @@ impl NodeQueue {
     /// Sends queued messages, one call after another, until the queue is empty.
     async fn send_all(self: Arc<NodeQueue>) {
         while let Some(items) = self.next_call() {
-            self.send(items).await;
+            if self.send(items).await > FORWARD_FRAME_BYTES_MAX {
+                self.wait_for_memory().await;
+            }
+        }
+    }
+
+    /// Gives the workers time to pass on the replies that have arrived, if these displace data.
+    async fn wait_for_memory(&self) {
+        for _ in 0..WINDOW_STALL_MS / ROOM_POLL_MS {
+            if self.server.node().engine.excess_in_flight() == 0 {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(ROOM_POLL_MS)).await;
         }
     }
 
@@ -126,10 +141,11 @@ impl NodeQueue {
         let mut queue = self.queue.lock();
         let (mut items, mut bytes) = (Vec::new(), 0);
         while bytes < FORWARD_CALL_BYTES_MAX
+            && items.len() < FORWARD_CALL_REQUESTS_MAX
             && let Some(item) = queue.items.pop_front()
         {
             if turn(&item.state, SENT) {
-                bytes += item.message.len();
+                bytes += item.message.len() + queue.reply_bytes;
                 items.push(item);
             } else {
                 queue.bytes -= item.message.len();
@@ -139,7 +155,8 @@ impl NodeQueue {
         (!items.is_empty()).then_some(items)
     }
 
-    async fn send(&self, mut items: Vec<Item>) {
+    /// Returns the length of the replies.
+    async fn send(&self, mut items: Vec<Item>) -> usize {
         let bytes: usize = items.iter().map(|item| item.message.len()).sum();
         let body: Bytes = match &mut items[..] {
             [alone] => std::mem::take(&mut alone.message).into(),
@@ -156,7 +173,10 @@ impl NodeQueue {
             }
             Err(error) => Err(error),
         };
-        self.queue.lock().bytes -= bytes;
+        let reply_bytes = answer.as_ref().map_or(0, Bytes::len);
+        let mut queue = self.queue.lock();
+        (queue.bytes, queue.reply_bytes) = (queue.bytes - bytes, reply_bytes / items.len());
+        drop(queue);
         match answer {
             Ok(mut answer) => {
                 self.receive_reports(&items, answer.clone());
@@ -173,11 +193,12 @@ impl NodeQueue {
                 }
             }
         }
+        reply_bytes
     }
 
     /// Applies the reports behind the replies, before any client receives these.
     fn receive_reports(&self, items: &[Item], mut answer: Bytes) {
-        let Some(feeds) = &self.feeds else { return };
+        let Some(feeds) = self.server.feeds.get() else { return };
         for _ in items {
             let len = answer.try_get_u32_le().map_or(0, |len| len as usize);
             answer.advance(len.min(answer.len()));

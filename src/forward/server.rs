@@ -11,13 +11,13 @@ use super::reports::{Feeds, put_slow, take_header, take_reply_limit, take_trace}
 use super::waiters::WaitServer;
 use super::{ClusterAccess, channels};
 use crate::dispatch::{
-    Caller, HeldBytes, NoSession, NodeContext, Origin, Pace, RemoteReplies, RemoteRequest,
-    ReplyCondition, WakeupBudget, is_query_part, needs_worker, spare_buffers,
+    Caller, NoSession, NodeContext, Origin, Pace, RemoteReplies, RemoteRequest, ReplyCondition,
+    WakeupBudget, is_query_part, needs_worker, spare_buffers,
 };
 use crate::limits::{
-    FEED_ATTACHED_BYTES_MAX, FEED_ATTACHED_READS_BYTES_MAX, FORWARD_REPLY_BYTES_MAX,
-    FORWARD_SHORT_SCRIPT_NANOS, FORWARD_SPACES_MAX, FORWARD_TURN_NANOS_MAX,
-    LOG_FULL_FORWARD_MS_MAX, STOPPED_FORWARD_MS_MAX,
+    FEED_ATTACHED_BYTES_MAX, FEED_ATTACHED_READS_BYTES_MAX, FORWARD_FRAME_BYTES_MAX,
+    FORWARD_REPLY_BYTES_MAX, FORWARD_SHORT_SCRIPT_NANOS, FORWARD_SPACES_MAX,
+    FORWARD_TURN_NANOS_MAX, LOG_FULL_FORWARD_MS_MAX, STOPPED_FORWARD_MS_MAX,
 };
 use crate::trace::SpanKind;
 use bytes::{Buf, Bytes};
@@ -50,7 +50,6 @@ pub struct ForwardServer {
     pub(super) waiters: Arc<WaitServer>,
     /// A moving average of the time that forwarded scripts take.
     script_nanos: AtomicU64,
-    pub(super) held: HeldBytes,
     pub(super) feeds: OnceLock<Arc<dyn Feeds>>,
 }
 
@@ -59,9 +58,8 @@ impl ForwardServer {
     pub fn new(access: Arc<dyn ClusterAccess>) -> ForwardServer {
         let waiters = Arc::new(WaitServer::new(access.clone()));
         let all_keys = Semaphore::new(FORWARD_SPACES_MAX);
-        let held = access.node().buffers.for_peers.clone();
         let (script_nanos, feeds) = Default::default();
-        ForwardServer { access, all_keys, waiters, script_nanos, held, feeds }
+        ForwardServer { access, all_keys, waiters, script_nanos, feeds }
     }
 
     /// Lets requests and replies carry reports. Call it before commands are forwarded.
@@ -94,13 +92,15 @@ impl ForwardServer {
 
     /// Whether no request from a lane waits, and all long replies have been delivered.
     pub fn is_idle(&self) -> bool {
-        self.held.is_empty()
+        self.node().peer_bytes() == 0
     }
 
     fn answer_call(self: Arc<ForwardServer>, from: Option<NodeId>, body: Bytes) -> peer::Answer {
         Box::pin(async move {
             self.prefetch(std::iter::once(body.clone()));
-            self.serve(from, body, Vec::new()).await.map(Bytes::from)
+            let reply = self.serve(from, body, Vec::new()).await?;
+            let is_long = reply.len() > FORWARD_FRAME_BYTES_MAX;
+            Some(if is_long { self.node().hold_until_sent(reply) } else { reply.into() })
         })
     }
 
@@ -170,7 +170,7 @@ impl ForwardServer {
             }
         }
         let is_delayed = condition.must_wait() || condition.is_throttled(self.node());
-        let _held = is_delayed.then(|| self.held.add(out.capacity()));
+        let _held = is_delayed.then(|| self.node().hold_replies(out.capacity()));
         if !condition.wait(self.node()).await {
             return None;
         }
@@ -365,6 +365,14 @@ fn put_replies(mut replies: Vec<u8>, slow_nanos: Option<u64>, out: &mut Vec<u8>)
     if let Some(nanos) = slow_nanos {
         put_slow(nanos, &mut replies);
     }
+    if replies.len() > FORWARD_FRAME_BYTES_MAX.max(out.len()) {
+        // Long replies become the buffer, so that they do not exist twice.
+        let at = out.len();
+        put(&Message::Forwarded(Forwarded::Reply(&[])), out);
+        replies.splice(..0, out.iter().copied());
+        set_length(&mut replies[at..]);
+        return spare_buffers::keep(std::mem::replace(out, replies));
+    }
     out.reserve(replies.len() + 16);
     put(&Message::Forwarded(Forwarded::Reply(&replies)), out);
     spare_buffers::keep(replies);
@@ -399,7 +407,17 @@ fn replace_last_reply(replies: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use super::{REPLY_TOO_LONG, replace_last_reply};
+    use super::{Forwarded, Message, REPLY_TOO_LONG, put, put_replies, replace_last_reply};
+
+    #[test]
+    fn long_replies_are_framed_in_their_own_buffer() {
+        let (mut long, mut out, mut expected) = (Vec::with_capacity(2 << 20), vec![1], vec![1]);
+        long.resize(1 << 20, 7);
+        put(&Message::Forwarded(Forwarded::Reply(&long)), &mut expected);
+        let address = long.as_ptr();
+        put_replies(long, None, &mut out);
+        assert!(out == expected && out.as_ptr() == address);
+    }
 
     #[test]
     fn replies_before_a_long_one_are_kept() {

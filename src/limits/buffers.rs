@@ -2,11 +2,7 @@
 
 use crabcache_protocol::limits::BULK_BYTES_MAX_UNAUTHENTICATED;
 
-/// They may take this part of `memory.max_memory`, beside it, …
-pub const BUFFERS_PART: u64 = 8;
-/// … or this much, where that is more; …
-pub const BUFFERS_BYTES_MIN: u64 = 16 * 1024 * 1024;
-/// … and this much where there is no bound on memory.
+/// The bound is the engine's allowance beside `memory.max_memory`, or this much without a limit.
 pub const BUFFERS_BYTES_UNBOUNDED: u64 = 1024 * 1024 * 1024;
 /// Answers of one connection wait until it has taken some, once they are as long as this part of
 /// what is left of the bound, …

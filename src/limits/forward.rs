@@ -42,6 +42,8 @@ pub const FORWARD_CALLS_MAX: usize = 8;
 
 /// Most long replies that wait for space on one channel. Further requests stay unread meanwhile.
 pub(crate) const FORWARD_LONG_REPLIES_MAX: usize = 8;
+/// A lane reads no further replies while this many bytes of them wait for their connections.
+pub(crate) const FORWARD_UNTAKEN_BYTES_MAX: u64 = 2 * 1024 * 1024;
 /// Longest request, or reply, that shares a channel with those of other clients.
 pub const FORWARD_FRAME_BYTES_MAX: usize = 64 * 1024;
 /// Unsent bytes at which a channel takes no further requests.
@@ -50,8 +52,13 @@ pub const FORWARD_CHANNEL_QUEUE_BYTES_MAX: usize = 1024 * 1024;
 pub const FORWARD_CHANNEL_REQUESTS_MAX: usize = 16 * 1024;
 /// Bytes of replies after which the rest of a pipeline waits until the client has received them.
 pub const FORWARD_BATCH_REPLY_BYTES_MAX: usize = 256 * 1024;
-/// Memory of waiting requests and undelivered replies at which a node refuses those on its lanes.
+/// A node refuses the requests on its lanes while waiting ones and undelivered replies take as much
+/// as its client buffers may, or this much.
 pub const FORWARD_HELD_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// One reply counts with at most this part of that budget.
+pub(crate) const FORWARD_HELD_REPLY_PART: usize = 16;
+/// A request that waits for another node exists twice: as commands to repeat, and as a message.
+pub(crate) const FORWARD_REQUEST_COPIES: usize = 2;
 /// The windows of all workers for unanswered forwarded commands have this part of the client
 /// buffers. Copies, futures and the primary's buffers take several times as much.
 pub(crate) const WINDOW_PART: u64 = 8;
@@ -67,8 +74,10 @@ pub(crate) const WINDOW_STALL_MS: u64 = 250;
 pub const FORWARD_SPARES_MAX: usize = 128;
 /// Largest buffer that is kept for reuse.
 pub const FORWARD_SPARE_BYTES_MAX: usize = 8 * 1024;
-/// Most bytes of commands in a call.
+/// Most bytes of commands in a call, together with their likely replies.
 pub const FORWARD_CALL_BYTES_MAX: usize = 256 * 1024;
+/// Most requests in a call, whose replies arrive as one message.
+pub(crate) const FORWARD_CALL_REQUESTS_MAX: usize = 16;
 /// Most bytes of commands for one node that are waiting or unanswered.
 pub const FORWARD_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of answers at which the rest of a call is sent back undone.

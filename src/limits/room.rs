@@ -11,6 +11,11 @@ pub(crate) const OVERHEAD_SETTLED_MS: u64 = 1000;
 
 const _: () = assert!(INCOMING_STEP_BYTES > crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN);
 
+/// A block of the heap returns to the system as it is freed if it has this part of the limit, …
+pub(crate) const DISCARDED_BLOCK_PART: u64 = 64;
+/// … and at least this size.
+pub(crate) const DISCARDED_BLOCK_BYTES_MIN: usize = 1024 * 1024;
+
 /// How long a worker must be nearly idle before it returns memory to the system.
 pub const UPKEEP_REST_MS: u64 = 1000;
 /// Batches per maintenance round up to which a worker counts as idle.

@@ -38,6 +38,9 @@ use crabcache_common::clock;
 use crabcache_common::config::{self, Config, WalPolicy};
 use crabcache_common::security::{Certificates, Identity, JoinToken};
 use crabcache_control::control::{Control, ControlOptions, Store, quic};
+use crabcache_control::limits::lanes::{
+    CHANNEL_WINDOW_BYTES, CHANNEL_WINDOW_BYTES_MIN, CHANNEL_WINDOW_PART,
+};
 use crabcache_control::peer::{self, Plane};
 use crabcache_engine::engine::Role;
 use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
@@ -153,7 +156,7 @@ impl Cluster {
         let forwarded = (here.clone(), call_thread.clone());
         let standby = standby(config, shared, followers.clone(), &server);
         let replicator = Replicator::start(ReplicatorOptions {
-            endpoint: data_endpoint(config, shared.load.workers()),
+            endpoint: data_endpoint(config, shared),
             identity: membership.identity,
             engine: shared.engine.clone(),
             log: shared.log.clone(),
@@ -391,11 +394,15 @@ fn restored(shared: &Shared) -> Vec<(Group, Position)> {
     Group::with_pinned().filter_map(position).collect()
 }
 
-fn data_endpoint(config: &Config, workers: usize) -> peer::EndpointOptions {
+fn data_endpoint(config: &Config, shared: &Shared) -> peer::EndpointOptions {
     let at = SocketAddr::new(config.cluster.bind, config.cluster.data_port);
     let mut endpoint = peer::EndpointOptions::new(at, Plane::Data);
     endpoint.gso = config.cluster.gso;
-    endpoint.lanes = workers;
+    endpoint.lanes = shared.load.workers();
+    endpoint.charges = shared.engine.charges().clone();
+    let part = config.memory.max_bytes().map_or(u64::MAX, |bytes| bytes / CHANNEL_WINDOW_PART);
+    endpoint.window_bytes =
+        part.clamp(CHANNEL_WINDOW_BYTES_MIN.into(), CHANNEL_WINDOW_BYTES.into()) as u32;
     endpoint
 }
 

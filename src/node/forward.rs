@@ -44,9 +44,10 @@ pub fn open_lanes(
 
 /// The replies of a course.
 fn replies(exchange: &Arc<Exchange>, course: Course) -> Later {
-    Box::pin(stream::unfold((exchange.clone(), course), |(exchange, mut course)| async move {
+    let state = (exchange.clone(), exchange.charge_for(&course), course);
+    Box::pin(stream::unfold(state, |(exchange, charge, mut course)| async move {
         let part = exchange.go_on(&mut course).await?;
-        Some((part.unwrap_or_default(), (exchange, course)))
+        Some((part.unwrap_or_default(), (exchange, charge, course)))
     }))
 }
 

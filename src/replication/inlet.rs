@@ -6,6 +6,7 @@ use super::shared::Shared;
 use crate::limits::flows::INLINE_BYTES_MAX;
 use bytes::Bytes;
 use cluster::message::{HEAD_BYTES, Message};
+use crabcache_common::clock;
 use crabcache_control::peer::{Channel, ChannelHandler, Driver};
 use crabcache_replication::replication::{
     Applier, Host, Invalid, Origin, Progress, acknowledge, acknowledge_when_due, apply,
@@ -75,6 +76,8 @@ impl ChannelHandler for Inlet {
                 let (shared, events, channel) =
                     (self.shared.clone(), self.events.clone(), channel.clone());
                 self.shared.run_in_pool(move || {
+                    // Applying copies the values.
+                    Host::shared(&*shared).engine.make_room_for_transfer(frame.len(), clock::now());
                     if apply(&*shared, origin, &frame, Applier::Background).is_err() {
                         return channel.close();
                     }

@@ -1,10 +1,11 @@
 //! Makes the general allocator, mimalloc, return unused memory to the system.
 
+use crate::limits::{DISCARDED_BLOCK_BYTES_MIN, DISCARDED_BLOCK_PART};
 use libmimalloc_sys::{mi_malloc, mi_option_set_default, mi_option_t};
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 // The numbers of mimalloc's options.
 const PURGE_DELAY: mi_option_t = 15;
@@ -15,6 +16,9 @@ const PAGE_MAX_RECLAIM: mi_option_t = 41;
 const LARGE_BLOCK_BYTES: RangeInclusive<usize> = 80 * 1024 + 1..=512 * 1024;
 
 static DISCARDS_LARGE_BLOCKS: AtomicBool = AtomicBool::new(false);
+/// Blocks of this size are always discarded. mimalloc purges only when it frees a later page, so a
+/// few of them could fill what a small container has beside the limit.
+static HUGE_BLOCK_BYTES: AtomicUsize = AtomicUsize::new(usize::MAX);
 
 /// The server's global allocator. It extends mimalloc so that freed large blocks need not stay
 /// resident.
@@ -47,13 +51,20 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        if LARGE_BLOCK_BYTES.contains(&layout.size()) && DISCARDS_LARGE_BLOCKS.load(Relaxed) {
+        if layout.size() >= *LARGE_BLOCK_BYTES.start() && is_discarded(layout.size()) {
             // SAFETY: the caller has the same obligations.
             return unsafe { discard_and_free(block, layout) };
         }
         // SAFETY: the caller has the same obligations.
         unsafe { MiMalloc.dealloc(block, layout) }
     }
+}
+
+#[cold]
+#[inline(never)]
+fn is_discarded(bytes: usize) -> bool {
+    LARGE_BLOCK_BYTES.contains(&bytes) && DISCARDS_LARGE_BLOCKS.load(Relaxed)
+        || bytes >= HUGE_BLOCK_BYTES.load(Relaxed)
 }
 
 /// Returns the system's pages that lie within a block, and frees the block.
@@ -77,6 +88,12 @@ unsafe fn discard_and_free(block: *mut u8, layout: Layout) {
 /// pays for page faults.
 pub(crate) fn discard_large_blocks(discards: bool) {
     DISCARDS_LARGE_BLOCKS.store(discards, Relaxed);
+}
+
+/// Sets the size from which blocks are returned as they are freed, for this memory limit.
+pub(super) fn follow_limit(max_memory: Option<u64>) {
+    let part = max_memory.map_or(usize::MAX, |bytes| (bytes / DISCARDED_BLOCK_PART) as usize);
+    HUGE_BLOCK_BYTES.store(part.max(DISCARDED_BLOCK_BYTES_MIN), Relaxed);
 }
 
 /// Sets the allocator's options, except those that its environment variables have set.

@@ -4,7 +4,7 @@ use crate::cluster_world::World;
 use crate::links::{HIGH, LOW, linked};
 use bytes::Bytes;
 use cluster::message::{Forward, Forwarded, ForwardedCaller, Message, Undone};
-use crabcache::limits::FORWARD_HELD_BYTES_MAX;
+use crabcache::dispatch::Buffers;
 use futures_util::FutureExt;
 use testkit::resp;
 
@@ -123,7 +123,7 @@ fn no_script_runs_while_unsent_replies_fill_the_budget() {
     const COUNT: usize = 64;
     let world = World::start(1, &[]);
     let (shared, mut client) = (&world.nodes[0].shared, world.connect(0));
-    let value = "v".repeat(FORWARD_HELD_BYTES_MAX / COUNT);
+    let value = "v".repeat(Buffers::bytes_max(shared.engine.max_memory()) as usize / COUNT);
     client.check(&["SET", "{a}value", &value], "+OK\r\n");
     let source = "redis.call('INCR', KEYS[1]) return redis.call('GET', KEYS[2])";
     let call = call_of(&["EVAL", source, "2", "{a}runs", "{a}value"]);

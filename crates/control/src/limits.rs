@@ -168,11 +168,11 @@ pub const PEER_CLOSE_MS_MAX: u64 = 1000;
 /// Largest packet that the data plane probes for. Ten of them must fit into one offloaded send of
 /// 64 KiB.
 pub const PEER_PACKET_BYTES_MAX: u16 = 6000;
-/// Most unread data of a stream.
-pub const PEER_STREAM_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
-/// Most unread data of all streams of a connection, so that seven stalled readers leave space for
-/// others.
-pub const PEER_CONNECTION_WINDOW_BYTES: u32 = 8 * PEER_STREAM_WINDOW_BYTES;
+/// The most unread data of a stream, in windows of a channel.
+pub const PEER_STREAM_WINDOWS: u32 = 4;
+/// The most unread data of all streams of a connection, in windows of a stream. Seven stalled
+/// readers thus leave space for others.
+pub const PEER_CONNECTION_WINDOWS: u32 = 8;
 /// Most data in flight on a connection.
 pub const PEER_SEND_WINDOW_BYTES: u64 = 64 * 1024 * 1024;
 /// Most concurrent calls to a node, including those that wait for the connection.

@@ -8,13 +8,15 @@ use crate::forward::server::take;
 use crate::forward::{Feeds, NotDone, Outcome};
 use crate::limits::{
     FORWARD_CALL_MS_MAX, FORWARD_CHANNEL_QUEUE_BYTES_MAX, FORWARD_CHANNEL_REQUESTS_MAX,
-    FORWARD_FRAME_BYTES_MAX, FORWARD_STEP_MS_MAX,
+    FORWARD_FRAME_BYTES_MAX, FORWARD_STEP_MS_MAX, FORWARD_STEP_MS_MIN, FORWARD_UNTAKEN_BYTES_MAX,
+    WINDOW_EXEMPT_BYTES,
 };
 use bytes::{Buf, BufMut, Bytes};
 use cluster::node::NodeId;
 use crabcache_common::clock;
 use crabcache_control::limits::scale::UNUSED_LINK_MS;
 use crabcache_control::peer::{Channel, ChannelHandler, Driver, Lanes, PeerError};
+use crabcache_engine::engine::{Charge, Charges, MemoryClass};
 use crabcache_protocol::resp::outcomes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -33,6 +35,8 @@ pub(in crate::forward) struct ChannelClient {
 struct Table {
     feeds: Option<Arc<dyn Feeds>>,
     state: Mutex<State>,
+    /// The replies that wait for their worker, as a total of its own.
+    untaken: Arc<Charges>,
 }
 
 #[derive(Default)]
@@ -63,6 +67,10 @@ struct Request {
     is_late: bool,
     waker: Waker,
     outcome: Option<Outcome>,
+    /// Whether its reply will be taken without waiting for another one. Only such replies may keep
+    /// the channels from being read.
+    is_awaited: bool,
+    untaken: Option<Charge>,
 }
 
 /// What an empty reply means.
@@ -106,7 +114,10 @@ impl State {
 
 impl ChannelClient {
     pub(in crate::forward) fn new(lanes: Lanes, feeds: Option<&Arc<dyn Feeds>>) -> ChannelClient {
-        let table = |_| Arc::new(Table { feeds: feeds.cloned(), state: Mutex::default() });
+        let table = |_| {
+            let (state, untaken) = Default::default();
+            Arc::new(Table { feeds: feeds.cloned(), state, untaken })
+        };
         let tables: Arc<[_]> = (0..lanes.count()).map(table).collect();
         let by_lane = tables.clone();
         lanes.listen(LONG_REPLIES, Box::new(move |channel| by_lane[channel.lane()].clone()));
@@ -149,8 +160,17 @@ impl ChannelClient {
         if free.pop().is_none() {
             requests.push(None);
         }
-        let (sent_ms, is_late, outcome) = (now_ms, false, None);
-        requests[index] = Some(Request { tag, node, reader, sent_ms, is_late, waker, outcome });
+        requests[index] = Some(Request {
+            tag,
+            node,
+            reader,
+            sent_ms: now_ms,
+            is_late: false,
+            waker,
+            outcome: None,
+            is_awaited: true,
+            untaken: None,
+        });
         Some(RequestTag { lane, index })
     }
 
@@ -169,10 +189,24 @@ impl ChannelClient {
         replies
     }
 
-    /// Turns a tag into a future. Dropping that cancels the request.
+    /// Turns a tag into a future, which may be polled only after others. Dropping it cancels the
+    /// request.
     pub(in crate::forward) fn resume(&self, tag: RequestTag) -> SentRequest {
+        self.future(tag, false)
+    }
+
+    /// The same for a future that is polled as soon as possible.
+    pub(in crate::forward) fn resume_awaited(&self, tag: RequestTag) -> SentRequest {
+        self.future(tag, true)
+    }
+
+    fn future(&self, tag: RequestTag, is_awaited: bool) -> SentRequest {
         let table = self.tables[tag.lane].clone();
-        let sent = table.state.lock().requests[tag.index].as_ref().map(|it| (it.node, it.sent_ms));
+        let sent = table.state.lock().requests[tag.index].as_mut().map(|request| {
+            request.is_awaited = is_awaited;
+            request.untaken.take_if(|_| !is_awaited);
+            (request.node, request.sent_ms)
+        });
         let (node, sent_ms) = sent.expect("a request stays in the table while its tag is valid");
         SentRequest { table, index: tag.index, node, sent_ms }
     }
@@ -180,20 +214,23 @@ impl ChannelClient {
 
 impl ChannelHandler for Table {
     fn on_event(&self, channel: &Channel, _: Driver) {
-        loop {
+        while self.untaken.bytes(MemoryClass::Transfers) < FORWARD_UNTAKEN_BYTES_MAX {
             match channel.next() {
                 Ok(Some(reply)) => drop(self.deliver(channel.node(), reply)),
                 Ok(None) => return self.check_ages(channel),
                 Err(error) => return self.fail(channel, &error),
             }
         }
+        // Replies arrive faster than the worker passes them on, so flow control must stop them.
+        channel.wake_after(Duration::from_millis(FORWARD_STEP_MS_MIN));
+        self.check_ages(channel);
     }
 }
 
 impl Table {
     /// Passes a reply to its request; `None` if the request was abandoned.
     fn deliver(&self, node: NodeId, mut frame: Bytes) -> Option<()> {
-        let tag = frame.try_get_u64_le().ok()?;
+        let (tag, bytes) = (frame.try_get_u64_le().ok()?, frame.len());
         let outcome = match frame.is_empty() {
             true => Err(NotDone::unknown(UNCONFIRMED)),
             false => outcome(take(&mut frame).as_ref()),
@@ -205,7 +242,12 @@ impl Table {
             receive_reports(&**feeds, node, frame, reader);
             state = self.state.lock();
         }
-        state.find(node, tag).map(|request| request.finish(outcome))
+        let request = state.find(node, tag)?;
+        if bytes > WINDOW_EXEMPT_BYTES && request.is_awaited {
+            request.untaken = Some(self.untaken.counted(MemoryClass::Transfers, bytes));
+        }
+        request.finish(outcome);
+        Some(())
     }
 
     /// Marks late requests, fails those that have timed out, and closes an unused channel.
@@ -267,6 +309,7 @@ impl Future for SentRequest {
         let mut state = self.table.state.lock();
         let outcome = state.requests[self.index].as_mut().and_then(|request| {
             request.waker.clone_from(cx.waker());
+            (request.is_awaited, request.untaken) = (true, None);
             request.outcome.take()
         });
         outcome.map_or(Poll::Pending, Poll::Ready)

@@ -3,7 +3,7 @@
 //! continues with them if the worker blocks.
 
 use super::{LONG_REPLIES, PRIORITY, REQUESTS};
-use crate::dispatch::{Held, spare_buffers};
+use crate::dispatch::spare_buffers;
 use crate::forward::ForwardServer;
 use crate::forward::server::put;
 use crate::limits::{
@@ -14,6 +14,7 @@ use bytes::Bytes;
 use cluster::message::{Forwarded, Message, Undone};
 use crabcache_common::clock;
 use crabcache_control::peer::{Channel, ChannelHandler, Driver, Lanes};
+use crabcache_engine::engine::Charge;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use std::any::Any;
@@ -55,7 +56,7 @@ struct Requester {
 struct Task {
     requester: Arc<Requester>,
     /// `None` once it has finished.
-    request: Mutex<Option<(BoxFuture<'static, ()>, Held)>>,
+    request: Mutex<Option<(BoxFuture<'static, ()>, Charge)>>,
     /// The number of polls that were asked for and are not done.
     polls: AtomicUsize,
 }
@@ -129,7 +130,8 @@ impl Requester {
         if self.is_delegated.swap(true, Ordering::SeqCst) {
             return;
         }
-        let (requester, held) = (self.clone(), self.server.held.add(size_of::<Requester>()));
+        let (requester, held) =
+            (self.clone(), self.server.node().hold_for_peer(size_of::<Requester>()));
         self.background.spawn(async move {
             requester.is_delegated.store(false, Ordering::SeqCst);
             let _counted_until_flushed = (requester.lanes.batch(), held);
@@ -152,7 +154,7 @@ impl Requester {
             }
             let Some(frame) = prefetched.pop_front() else { return };
             drop(prefetched);
-            if self.server.held.is_full() {
+            if self.server.node().is_full_for_peers() {
                 self.refuse(&frame);
             } else {
                 self.run(frame.len(), self.clone().serve(frame));
@@ -178,7 +180,7 @@ impl Requester {
         if request.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready() {
             *spare = Some(request);
         } else {
-            let held = self.server.held.add(bytes + size_of::<F>());
+            let held = self.server.node().hold_for_peer(bytes + size_of::<F>());
             let request = Mutex::new(Some((request as BoxFuture<_>, held)));
             Arc::new(Task { requester: self.clone(), request, polls: 0.into() }).poll();
         }
@@ -225,7 +227,7 @@ impl Requester {
             let _ = self.channel.send(&[&tag, &reply]);
             spare_buffers::keep(reply);
         } else {
-            self.send_long(&[tag, self.server.held.until_dropped(reply)]);
+            self.send_long(&[tag, self.server.node().hold_until_sent(reply)]);
         }
     }
 

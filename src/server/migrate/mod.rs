@@ -16,11 +16,11 @@ use crate::limits::migrate::{
 use crate::worker::{Call, Pause, Session, Shared};
 use crabcache_common::clock;
 use crabcache_common::config::host_and_port;
+use crabcache_engine::engine::{Charge, MemoryClass};
 use crabcache_protocol::command::Args;
 use crabcache_protocol::command::migrate::Migrate;
 use crabcache_protocol::command::reply::ReplyWriter;
 use source::{Source, Ticket};
-use std::sync::Arc;
 use std::time::Duration;
 use target::{Destination, Target};
 
@@ -83,7 +83,7 @@ impl Server {
     fn start_migration(&self, args: Args<'_>, session: &mut Session) -> Result<(), &'static str> {
         let options = Migrate::parse(args)?;
         let bytes = args.iter().map(|arg| arg.len() + size_of::<Vec<u8>>()).sum();
-        let reserved = Reserved::new(&self.shared, bytes).ok_or(NO_BUFFERS)?;
+        let reserved = reserve(&self.shared, bytes).ok_or(NO_BUFFERS)?;
         let keys: Vec<Vec<u8>> = options.keys.clone().map(|at| args.get(at).to_vec()).collect();
         if self.shared.views.is_on() && !options.copy {
             let database = session.database;
@@ -193,7 +193,7 @@ impl Migration {
         };
         // Connecting can take long, and the key may have grown meanwhile.
         let Some(bytes) = self.source.size(key).await? else { return Ok(Outcome::Missing) };
-        let reserved = Reserved::new(self.source.shared(), bytes);
+        let reserved = reserve(self.source.shared(), bytes);
         let Some(_reserved) = reserved.filter(|_| bytes <= MIGRATE_KEY_BYTES_MAX) else {
             return Err(Failure::Key(format!(
                 "ERR key '{}' is too large for MIGRATE: it must fit into {} MiB and the free \
@@ -236,21 +236,8 @@ fn shown(key: &[u8]) -> impl std::fmt::Display {
     key[..key.len().min(SHOWN_NAME_BYTES_MAX)].escape_ascii()
 }
 
-/// A part of the memory for the buffers of all clients, until it is dropped.
-struct Reserved(Arc<Shared>, u64);
-
-impl Reserved {
-    /// `None` if less is free.
-    fn new(shared: &Arc<Shared>, bytes: usize) -> Option<Reserved> {
-        (bytes <= shared.buffers_left().for_migration()).then(|| {
-            shared.buffers.change(0, bytes as u64);
-            Reserved(shared.clone(), bytes as u64)
-        })
-    }
-}
-
-impl Drop for Reserved {
-    fn drop(&mut self) {
-        self.0.buffers.change(self.1, 0);
-    }
+/// Takes a part of the memory for the buffers of all clients; `None` if less is free.
+fn reserve(shared: &Shared, bytes: usize) -> Option<Charge> {
+    let fits = bytes <= shared.buffers_left().for_migration();
+    fits.then(|| shared.engine.charges().counted(MemoryClass::Buffers, bytes))
 }

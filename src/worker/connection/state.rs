@@ -1,7 +1,7 @@
 //! State of a connection between batches, including the effects of settings, pauses and
 //! authentication. Knows no socket.
 
-use crate::dispatch::{Caller, Held, KeyRule, NodeFlags, Plan, Rules, Settings};
+use crate::dispatch::{Caller, KeyRule, NodeFlags, Plan, Rules, Settings};
 use crate::limits;
 use crate::worker::Worker;
 use crate::worker::pipeline::no_primary::Patience;
@@ -11,6 +11,7 @@ use crate::worker::pipeline::throttled::RateLimits;
 use crate::worker::scheduler::forward_window::WindowTicket;
 use crate::worker::session::{Replies, Session};
 use crabcache_common::acl::User;
+use crabcache_engine::engine::Charge;
 use crabcache_protocol::limits::BATCH_COMMANDS_MAX;
 use crabcache_protocol::resp::{DecodeLimits, Decoder};
 use std::rc::Rc;
@@ -65,7 +66,7 @@ pub(crate) struct RareState {
     /// Its position in the queue of the worker's window for forwarded commands.
     pub(super) window_ticket: WindowTicket,
     /// The bytes of an incomplete command in that window, if it has waited in the queue.
-    pub(super) admitted_command: Option<Held>,
+    pub(super) admitted_command: Option<Charge>,
     /// When its current wait for a primary began, in monotonic nanoseconds.
     pub(crate) primary_wait_nanos: u64,
     /// Its user, unless that is unrestricted. Each batch clones the `Rc`, which unlike the shared

@@ -9,7 +9,7 @@ use super::request::{ForwardRequest, Purpose};
 use super::{script_hashes, slow, tracked};
 use crate::audit::Via;
 use crate::dispatch::{Elsewhere, Plan, command_index, is_flush};
-use crate::limits::FORWARD_VALUES_KEYS_MIN;
+use crate::limits::{FORWARD_FRAME_BYTES_MAX, FORWARD_VALUES_KEYS_MIN};
 use crate::messages::Tracked;
 use crate::worker::Audited;
 use crate::worker::session::Session;
@@ -47,6 +47,9 @@ impl Batch<'_> {
             Elsewhere::Paused => return Some(Pause::Resume),
             Elsewhere::NoPrimary(_) if self.patient => return Some(Pause::Primary),
             Elsewhere::NoPrimary(text) => self.refuse(spec, text),
+            Elsewhere::Forward(_) if !self.make_room_to_forward(args) => {
+                self.refuse(spec, self.dispatch.engine.out_of_memory());
+            }
             Elsewhere::Forward(scope) => {
                 if let Some(SessionOp::Run(op)) = spec.session_op() {
                     return self.run_elsewhere(session, spec, (op, args), *scope);
@@ -73,6 +76,15 @@ impl Batch<'_> {
             }
         }
         None
+    }
+
+    /// Makes space for the copy of a long command in a request, and returns whether there is some.
+    /// Its message later takes the place of the arguments.
+    #[inline]
+    fn make_room_to_forward(&self, args: Args<'_>) -> bool {
+        let bytes = args.iter().map(<[u8]>::len).sum();
+        bytes <= FORWARD_FRAME_BYTES_MAX
+            || self.dispatch.engine.reserve_transfer(bytes, self.dispatch.now).is_ok()
     }
 
     /// Counts a read that is forwarded or redirected, by its first key.
@@ -154,7 +166,9 @@ impl Batch<'_> {
         let mut written = Written::Nothing;
         for (i, plan) in plans.iter().enumerate() {
             // The values of many keys are fetched in steps, apart from everything else.
-            if commands.args(i).len() > FORWARD_VALUES_KEYS_MIN {
+            if commands.args(i).len() > FORWARD_VALUES_KEYS_MIN
+                || !self.make_room_to_forward(commands.args(i))
+            {
                 break;
             }
             let (spec, group) = match plan {

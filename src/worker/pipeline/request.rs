@@ -3,7 +3,7 @@
 
 use super::forwarded_wait::BlockedCommand;
 use super::pause::Pause;
-use crate::dispatch::{Buffers, Caller, Held, command_index};
+use crate::dispatch::{Buffers, Caller, command_index};
 use crate::limits::{
     FORWARD_SPARE_BYTES_MAX, FORWARD_SPARES_MAX, WINDOW_BYTES_MIN, WINDOW_EXEMPT_BYTES, WINDOW_PART,
 };
@@ -12,6 +12,7 @@ use crate::worker::scheduler::connections::MovableBell;
 use crate::worker::{Later, Session, Worker};
 use bytes::Bytes;
 use crabcache_common::clock;
+use crabcache_engine::engine::Charge;
 use crabcache_protocol::command::spec::Spec;
 use crabcache_protocol::resp::{Forwarding, Routed, Scope, Version};
 use futures_util::{StreamExt, future, stream};
@@ -27,7 +28,7 @@ pub(crate) struct ForwardRequest {
     /// Set once it was sent without a future.
     pub(crate) sent: Option<Sent>,
     /// Its bytes in the worker's window, until the first replies arrive.
-    pub(crate) in_window: Option<Held>,
+    pub(crate) in_window: Option<Charge>,
 }
 
 /// What the replies to a request are for.
@@ -99,7 +100,7 @@ impl ForwardRequest {
 
 /// Keeps bytes in the window until the first replies arrive. Later ones wait for the client, which
 /// must not be able to keep the window full.
-pub(super) fn until_first_reply(mut in_window: Option<Held>, replies: Later) -> Later {
+pub(super) fn until_first_reply(mut in_window: Option<Charge>, replies: Later) -> Later {
     match in_window {
         Some(_) => Box::pin(replies.inspect(move |_| drop(in_window.take()))),
         None => replies,
@@ -120,14 +121,14 @@ impl Worker {
 
     /// Counts bytes in that window, unless they are few.
     #[inline]
-    pub(crate) fn enter_window(&self, bytes: usize) -> Option<Held> {
+    pub(crate) fn enter_window(&self, bytes: usize) -> Option<Charge> {
         let add = || self.window.add(bytes, self.window_size(), clock::boot_millis());
         (bytes > WINDOW_EXEMPT_BYTES).then(add)
     }
 
     /// The same for a transaction, unless the window is full. Its commands may have arrived one by
     /// one and never queued, so such transactions could otherwise keep the window full.
-    pub(super) fn enter_window_for_exec(&self, bytes: usize) -> Option<Held> {
+    pub(super) fn enter_window_for_exec(&self, bytes: usize) -> Option<Charge> {
         if self.window.is_full() { None } else { self.enter_window(bytes) }
     }
 

@@ -2,14 +2,16 @@
 //! full, connections with long requests or replies wait in a queue.
 //! Reads no clock and knows no socket. See `docs/internals/forwarding.md`.
 
-use crate::dispatch::{Held, HeldBytes};
 use crate::limits::{WINDOW_EXEMPT_BYTES, WINDOW_REQUEST_PART, WINDOW_STALL_MS};
+use crabcache_engine::engine::{Charge, Charges, MemoryClass};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// The window of a worker, with a queue of `T`.
 pub(crate) struct ForwardWindow<T> {
-    in_flight: RefCell<HeldBytes>,
+    /// A total of its own, apart from the memory of the node.
+    in_flight: RefCell<Arc<Charges>>,
     /// Since when it has been full, in milliseconds.
     full_since_ms: Cell<Option<u64>>,
     queue: RefCell<VecDeque<T>>,
@@ -43,15 +45,18 @@ impl<T> ForwardWindow<T> {
     }
 
     /// Counts a request in a window of `size` bytes, until the result is dropped.
-    pub(crate) fn add(&self, bytes: usize, size: usize, now_ms: u64) -> Held {
+    pub(crate) fn add(&self, bytes: usize, size: usize, now_ms: u64) -> Charge {
         let bytes =
             bytes.saturating_sub(WINDOW_EXEMPT_BYTES).min(size.div_ceil(WINDOW_REQUEST_PART));
-        let in_flight = self.in_flight.borrow();
-        let held = in_flight.add(bytes);
-        if in_flight.bytes() >= size && !self.is_full() {
+        let charge = self.in_flight.borrow().counted(MemoryClass::Transfers, bytes);
+        if self.bytes() >= size && !self.is_full() {
             self.full_since_ms.set(Some(now_ms));
         }
-        held
+        charge
+    }
+
+    fn bytes(&self) -> usize {
+        self.in_flight.borrow().bytes(MemoryClass::Transfers) as usize
     }
 
     /// Whether the holder of this ticket is in the queue.
@@ -67,7 +72,7 @@ impl<T> ForwardWindow<T> {
 
     /// Removes the first of the queue, if a window of `size` bytes has space.
     pub(super) fn admit(&self, size: usize, now_ms: u64) -> Option<T> {
-        if self.in_flight.borrow().bytes() >= size {
+        if self.bytes() >= size {
             let since_ms = self.full_since_ms.get().unwrap_or(now_ms);
             self.full_since_ms.set(Some(since_ms));
             if now_ms < since_ms + WINDOW_STALL_MS {

@@ -2,9 +2,9 @@
 
 use super::sweep::sweep;
 use crate::limits::{self, UPKEEP_MS_MAX, UPKEEP_MS_MIN};
-use crate::worker::Worker;
 use crate::worker::connection::outage::LeaseWatch;
 use crate::worker::latency::Source;
+use crate::worker::{Worker, allocator};
 use crabcache_common::clock;
 use crabcache_common::free_memory;
 use std::task::Waker;
@@ -108,6 +108,7 @@ impl Upkeep {
         if self.due > self.sweep_due {
             self.sweep_due = clock::monotonic_nanos() + limits::SWEEP_MS * MS;
             sweep(worker, &mut self.lease);
+            allocator::follow_limit(worker.shared.engine.max_memory());
         }
     }
 

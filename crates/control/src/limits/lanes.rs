@@ -6,6 +6,10 @@ pub const LANES_MAX: usize = 64;
 pub const CHANNELS_MAX: u32 = 64;
 /// Most unread data of a channel.
 pub const CHANNEL_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+/// On a small node that window is only this part of the memory limit, …
+pub const CHANNEL_WINDOW_PART: u64 = 256;
+/// … but at least this much.
+pub const CHANNEL_WINDOW_BYTES_MIN: u32 = 512 * 1024;
 /// Size of the buffers that short packets, or short outgoing messages, share.
 pub const SHARED_BUFFER_BYTES: usize = 4 * 1024;
 /// Datagrams that are received with one system call.

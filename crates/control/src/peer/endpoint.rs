@@ -13,6 +13,7 @@ use crate::limits;
 use bytes::Bytes;
 use cluster::topology::NodeId;
 use crabcache_common::security::{Identity, NodeName, any_node};
+use crabcache_engine::engine::Charges;
 use parking_lot::Mutex;
 use quinn::{Connection, Runtime, SendDatagramError, TokioRuntime};
 use std::collections::BTreeMap;
@@ -40,13 +41,25 @@ pub struct EndpointOptions {
     pub lanes: usize,
     /// Whether to let the system deliver packets to their lanes, where it supports that.
     pub steering: bool,
+    /// Most unread data of a channel. A stream may have [`limits::PEER_STREAM_WINDOWS`] times that.
+    pub window_bytes: u32,
+    /// Where long messages count that arrive on channels, as calls, or as their replies.
+    pub charges: Arc<Charges>,
 }
 
 impl EndpointOptions {
     /// The usual settings of a plane on this address.
     pub fn new(address: SocketAddr, plane: Plane) -> EndpointOptions {
-        let message_bytes_max = plane.message_bytes_max();
-        EndpointOptions { address, plane, gso: true, message_bytes_max, lanes: 0, steering: true }
+        EndpointOptions {
+            address,
+            plane,
+            gso: true,
+            message_bytes_max: plane.message_bytes_max(),
+            lanes: 0,
+            steering: true,
+            window_bytes: limits::lanes::CHANNEL_WINDOW_BYTES,
+            charges: Arc::default(),
+        }
     }
 }
 
@@ -63,6 +76,7 @@ pub(super) struct Core {
     pub(super) name: NodeName,
     pub(super) local: SocketAddr,
     pub(super) message_bytes_max: usize,
+    pub(super) charges: Arc<Charges>,
     pub(super) quic: quinn::Endpoint,
     pub(super) client: quinn::ClientConfig,
     pub(super) handler: Arc<dyn Handler>,
@@ -126,13 +140,14 @@ impl Endpoint {
         if let Some(lanes) = &lanes {
             socket = lanes.wrap(socket);
         }
-        let quic = transport::endpoint(socket, identity, options.plane, options.gso)?;
+        let quic = transport::endpoint(socket, identity, options)?;
         let core = Arc::new(Core {
             plane: options.plane,
             name: identity.name(),
             local: quic.local_addr()?,
             message_bytes_max: options.message_bytes_max,
-            client: transport::client(identity, options.plane, options.gso)?,
+            charges: options.charges.clone(),
+            client: transport::client(identity, options)?,
             quic,
             handler,
             links: Mutex::default(),
@@ -265,7 +280,7 @@ impl Endpoint {
             let connection = link.connection().await?;
             link.silence(&connection);
             asked_on = Some(connection.clone());
-            ask(&connection, kind, body, self.core.message_bytes_max).await
+            ask(&connection, kind, body, &self.core).await
         };
         let answer = timeout(time, asked).await;
         match (answer, asked_on) {
@@ -299,7 +314,7 @@ impl Endpoint {
             let (connection, peer) =
                 dial(&self.core, address, &LastSeen::new(None), &any).await.map_err(unreachable)?;
             is_asked = true;
-            let answer = ask(&connection, kind, body, self.core.message_bytes_max).await;
+            let answer = ask(&connection, kind, body, &self.core).await;
             say(&connection, Farewell::Closing);
             Ok((peer.name.node, answer?))
         };
@@ -377,12 +392,17 @@ async fn ask(
     connection: &Connection,
     kind: u8,
     body: Bytes,
-    bytes_max: usize,
+    core: &Core,
 ) -> Result<Bytes, PeerError> {
+    let bytes_max = core.message_bytes_max;
     super::frame::length(body.len(), bytes_max)?;
     let unsent = |error: quinn::ConnectionError| PeerError::Unreachable(error.to_string());
     let (mut question, answer) = connection.open_bi().await.map_err(unsent)?;
     incoming::hurry(&question);
     incoming::write(&mut question, Some(kind), body, bytes_max).await?;
-    Receiver::new(answer, bytes_max).next().await?.ok_or(PeerError::Refused)
+    Receiver::new(answer, bytes_max)
+        .counted_in(&core.charges)
+        .next()
+        .await?
+        .ok_or(PeerError::Refused)
 }

@@ -4,7 +4,9 @@
 use super::PeerError;
 use crate::limits::{self, PEER_ROOM_GROWTH};
 use bytes::{Buf, Bytes, BytesMut};
+use crabcache_engine::engine::{Charge, Charges, MemoryClass};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// Size of a length.
 pub(super) const LENGTH_BYTES: usize = 4;
@@ -30,12 +32,21 @@ pub(super) struct Splitter {
     pieces: VecDeque<Bytes>,
     /// Beginning of a message that spans several pieces, including its length.
     begun: BytesMut,
+    /// Where long messages count, from their arrival until their last part is dropped.
+    charges: Option<Arc<Charges>>,
+    charge: Option<Charge>,
 }
 
 impl Splitter {
     /// Creates a splitter for messages of up to `bytes_max` bytes.
     pub(super) fn new(bytes_max: usize) -> Splitter {
-        Splitter { bytes_max, pieces: VecDeque::new(), begun: BytesMut::new() }
+        let (pieces, begun, charges, charge) = Default::default();
+        Splitter { bytes_max, pieces, begun, charges, charge }
+    }
+
+    /// Counts the memory of long messages in `charges`.
+    pub(super) fn count_in(&mut self, charges: &Arc<Charges>) {
+        self.charges = Some(charges.clone());
     }
 
     /// Adds received bytes.
@@ -65,7 +76,10 @@ impl Splitter {
             if self.begun.len() >= LENGTH_BYTES && self.begun.len() == wanted {
                 let mut message = std::mem::take(&mut self.begun).freeze();
                 message.advance(LENGTH_BYTES);
-                return Ok(Some(message));
+                return Ok(Some(match self.charge.take() {
+                    Some(charge) => charge.attach(message),
+                    None => message,
+                }));
             }
             let Some(piece) = self.pieces.front_mut() else { return Ok(None) };
             let part = piece.split_to(piece.len().min(wanted - self.begun.len()));
@@ -74,6 +88,12 @@ impl Splitter {
             }
             self.make_room(part.len(), wanted);
             self.begun.extend_from_slice(&part);
+            if wanted > limits::PEER_PIECE_BYTES
+                && let Some(charges) = &self.charges
+            {
+                let charge = || charges.charge(MemoryClass::Transfers);
+                self.charge.get_or_insert_with(charge).set(self.begun.len());
+            }
         }
     }
 
@@ -195,6 +215,21 @@ mod tests {
         (0..1024).for_each(|_| splitter.push(Bytes::from_static(&[7; 1024])));
         assert_eq!(splitter.next(), Ok(None));
         assert!(splitter.begun.capacity() > 64 << 20);
+    }
+
+    #[test]
+    fn a_long_message_counts_as_it_arrives_and_until_it_is_dropped() {
+        use crabcache_engine::engine::MemoryClass::Transfers;
+        let (charges, mut splitter) = (std::sync::Arc::default(), Splitter::new(usize::MAX));
+        splitter.count_in(&charges);
+        let mut bytes = Bytes::from(framed(&[vec![7; 1 << 20]]));
+        splitter.push(bytes.split_to(1000));
+        assert_eq!((splitter.next(), charges.bytes(Transfers)), (Ok(None), 1000));
+        splitter.push(bytes);
+        let part = splitter.next().unwrap().unwrap().slice(..10);
+        assert_eq!(charges.bytes(Transfers), (1 << 20) + LENGTH_BYTES as u64);
+        drop(part);
+        assert_eq!(charges.bytes(Transfers), 0);
     }
 
     #[test]

@@ -234,7 +234,7 @@ async fn call(
     question: RecvStream,
     mut answer: SendStream,
 ) -> Result<(), PeerError> {
-    let mut receiver = Receiver::new(question, core.message_bytes_max);
+    let mut receiver = Receiver::new(question, core.message_bytes_max).counted_in(&core.charges);
     let Some(kind) = receiver.kind().await? else { return Ok(()) };
     let Some(body) = receiver.next().await? else { return Ok(()) };
     match core.handler.on_call(from, kind, on_its_own(body)).await {

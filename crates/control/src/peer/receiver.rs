@@ -6,7 +6,9 @@ use super::frame::Splitter;
 use super::transport::Farewell;
 use crate::limits;
 use bytes::Bytes;
+use crabcache_engine::engine::Charges;
 use quinn::{ReadError, RecvStream};
+use std::sync::Arc;
 
 /// Receives the messages of a stream. Dropping it tells the peer to stop.
 #[derive(Debug)]
@@ -18,6 +20,12 @@ pub struct Receiver {
 impl Receiver {
     pub(super) fn new(stream: RecvStream, bytes_max: usize) -> Receiver {
         Receiver { stream, splitter: Splitter::new(bytes_max) }
+    }
+
+    /// Counts the memory of long messages in `charges`.
+    pub(super) fn counted_in(mut self, charges: &Arc<Charges>) -> Receiver {
+        self.splitter.count_in(charges);
+        self
     }
 
     /// Reads the kind of the stream, which precedes its first message; `None` if the stream is

@@ -1,6 +1,7 @@
 //! Configures QUIC: sockets, windows, limits and timeouts, all explicitly. Knows no individual
 //! node.
 
+use super::EndpointOptions;
 use super::frame::LENGTH_BYTES;
 use crate::limits;
 use crabcache_common::logging;
@@ -95,11 +96,10 @@ pub(super) fn socket(address: SocketAddr, plane: Plane) -> io::Result<UdpSocket>
 pub(super) fn endpoint(
     socket: Arc<dyn quinn::AsyncUdpSocket>,
     identity: &Identity,
-    plane: Plane,
-    gso: bool,
+    options: &EndpointOptions,
 ) -> io::Result<quinn::Endpoint> {
-    let config = endpoint_config(identity, plane)?;
-    let server = server(identity, plane, gso)?;
+    let config = endpoint_config(identity, options.plane)?;
+    let server = server(identity, options)?;
     quinn::Endpoint::new_with_abstract_socket(config, Some(server), socket, Arc::new(TokioRuntime))
 }
 
@@ -128,10 +128,10 @@ pub(super) fn connection_ids(
     move || Box::new(HashedConnectionIdGenerator::from_key(key))
 }
 
-pub(super) fn server(identity: &Identity, plane: Plane, gso: bool) -> io::Result<ServerConfig> {
+pub(super) fn server(identity: &Identity, options: &EndpointOptions) -> io::Result<ServerConfig> {
     let tls = server_config(identity).map_err(io::Error::other)?;
     let tls = QuicServerConfig::try_from(tls).map_err(io::Error::other)?;
-    let mut transport = transport(plane, gso);
+    let mut transport = transport(options);
     transport
         .max_concurrent_bidi_streams(VarInt::from_u32(limits::PEER_CALLS_MAX))
         .max_concurrent_uni_streams(VarInt::from_u32(limits::PEER_STREAMS_MAX));
@@ -146,10 +146,10 @@ pub(super) fn server(identity: &Identity, plane: Plane, gso: bool) -> io::Result
 }
 
 /// The configuration for dialing. The accepting side may open only one stream, for the greeting.
-pub(super) fn client(identity: &Identity, plane: Plane, gso: bool) -> io::Result<ClientConfig> {
+pub(super) fn client(identity: &Identity, options: &EndpointOptions) -> io::Result<ClientConfig> {
     let tls = client_config(identity).map_err(io::Error::other)?;
     let tls = QuicClientConfig::try_from(tls).map_err(io::Error::other)?;
-    let mut transport = transport(plane, gso);
+    let mut transport = transport(options);
     transport
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
         .max_concurrent_uni_streams(VarInt::from_u32(1));
@@ -158,15 +158,17 @@ pub(super) fn client(identity: &Identity, plane: Plane, gso: bool) -> io::Result
     Ok(config)
 }
 
-pub(super) fn transport(plane: Plane, gso: bool) -> TransportConfig {
+pub(super) fn transport(options: &EndpointOptions) -> TransportConfig {
+    let EndpointOptions { plane, gso, window_bytes, .. } = *options;
+    let stream_bytes = window_bytes * limits::PEER_STREAM_WINDOWS;
     let mut config = TransportConfig::default();
     let idle = u32::try_from(limits::PEER_IDLE_MS_MAX).unwrap_or(u32::MAX);
     config
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(idle))))
         .keep_alive_interval(Some(Duration::from_millis(plane.keep_alive_ms())))
         .initial_rtt(Duration::from_millis(limits::PEER_INITIAL_RTT_MS))
-        .stream_receive_window(VarInt::from_u32(limits::PEER_STREAM_WINDOW_BYTES))
-        .receive_window(VarInt::from_u32(limits::PEER_CONNECTION_WINDOW_BYTES))
+        .stream_receive_window(VarInt::from_u32(stream_bytes))
+        .receive_window(VarInt::from_u32(stream_bytes * limits::PEER_CONNECTION_WINDOWS))
         .send_window(limits::PEER_SEND_WINDOW_BYTES)
         .datagram_receive_buffer_size(Some(limits::PEER_DATAGRAM_BYTES_MAX))
         .datagram_send_buffer_size(limits::PEER_DATAGRAM_BYTES_MAX)

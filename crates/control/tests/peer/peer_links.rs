@@ -121,7 +121,8 @@ fn a_stream_keeps_its_order_and_holds_its_writer_back() {
             }
         }
         let held = sent as usize * (part.len() + 8);
-        let most = limits::PEER_QUEUE_BYTES_MAX + limits::PEER_STREAM_WINDOW_BYTES as usize;
+        let window = limits::PEER_STREAM_WINDOWS * limits::lanes::CHANNEL_WINDOW_BYTES;
+        let most = limits::PEER_QUEUE_BYTES_MAX + window as usize;
         assert!((most / 2..most + 2 * part.len()).contains(&held), "{held}");
         assert!(sender.queued_bytes() <= limits::PEER_QUEUE_BYTES_MAX + part.len() + 8);
         let (from, kind, mut receiver) = b.stream().await;

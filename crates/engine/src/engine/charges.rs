@@ -4,6 +4,7 @@ use super::compaction::Turnover;
 use crate::limits::{
     CLIENT_TABLE_BYTES_MIN, CLIENT_TABLE_SMALL_BYTES, CLIENT_TABLE_TIMES, TURNOVER_STEP_BYTES,
 };
+use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -22,15 +23,11 @@ pub enum MemoryClass {
     Buffers,
     /// Requests of other nodes, and the replies to them.
     Peers,
+    /// Long messages between nodes, and bodies of the REST API. They are copies of values that
+    /// count elsewhere, so they take the machine's spare memory before they displace data.
+    Transfers,
     /// What running commands have reserved.
     Working,
-}
-
-impl MemoryClass {
-    /// Whether it belongs to requests in flight. The other classes are the state of clients.
-    fn is_transient(self) -> bool {
-        matches!(self, MemoryClass::Buffers | MemoryClass::Peers | MemoryClass::Working)
-    }
 }
 
 /// The bytes of each class.
@@ -39,6 +36,8 @@ pub struct Charges {
     client_state: AtomicU64,
     transient: AtomicU64,
     by_class: [AtomicU64; MemoryClass::Working as usize + 1],
+    /// The memory that the machine has beyond what the limit needs.
+    spare: AtomicU64,
     turnover: Arc<Turnover>,
     /// The state of clients when its change was last added to `turnover`.
     reported: AtomicU64,
@@ -59,10 +58,19 @@ impl Charges {
 
     fn add(&self, class: MemoryClass, difference: u64) {
         self.by_class[class as usize].fetch_add(difference, Relaxed);
-        if class.is_transient() {
-            self.transient.fetch_add(difference, Relaxed);
-            return;
+        match class {
+            MemoryClass::Buffers | MemoryClass::Peers | MemoryClass::Working => {
+                self.transient.fetch_add(difference, Relaxed);
+            }
+            MemoryClass::Transfers => {}
+            MemoryClass::Subscriptions
+            | MemoryClass::Tracking
+            | MemoryClass::Watches
+            | MemoryClass::Blocked => self.add_client_state(difference),
         }
+    }
+
+    fn add_client_state(&self, difference: u64) {
         let total = self.client_state.fetch_add(difference, Relaxed).wrapping_add(difference);
         if total.abs_diff(self.reported.load(Relaxed)) >= TURNOVER_STEP_BYTES {
             self.turnover.add(total.abs_diff(self.reported.swap(total, Relaxed)));
@@ -84,7 +92,19 @@ impl Charges {
     /// The bytes of requests in flight, which count beyond an allowance.
     #[inline]
     pub fn transient_bytes(&self) -> u64 {
-        self.transient.load(Relaxed)
+        let transfers = self.bytes(MemoryClass::Transfers);
+        self.transient.load(Relaxed) + transfers.saturating_sub(self.spare.load(Relaxed))
+    }
+
+    /// Reports how many bytes of [`MemoryClass::Transfers`] need not count.
+    pub(super) fn set_spare(&self, bytes: u64) {
+        self.spare.store(bytes, Relaxed);
+    }
+
+    /// A charge of `bytes` to a class, for which no space is made.
+    pub fn counted(self: &Arc<Charges>, class: MemoryClass, bytes: usize) -> Charge {
+        self.change(class, 0, bytes);
+        Charge { charges: self.clone(), class, bytes }
     }
 
     /// Whether a client may have `own` bytes of a table that would then hold `all` of its
@@ -126,6 +146,22 @@ impl Charge {
     /// Counts more bytes.
     pub fn add(&mut self, bytes: usize) {
         self.set(self.bytes + bytes);
+    }
+
+    /// Keeps the charge until the last part of this buffer is dropped.
+    pub fn attach(self, buffer: impl AsRef<[u8]> + Send + 'static) -> Bytes {
+        Bytes::from_owner(ChargedBuffer { buffer, _charge: self })
+    }
+}
+
+struct ChargedBuffer<B> {
+    buffer: B,
+    _charge: Charge,
+}
+
+impl<B: AsRef<[u8]>> AsRef<[u8]> for ChargedBuffer<B> {
+    fn as_ref(&self) -> &[u8] {
+        self.buffer.as_ref()
     }
 }
 

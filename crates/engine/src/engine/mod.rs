@@ -47,6 +47,7 @@ mod space;
 mod standby;
 mod store;
 mod transaction;
+mod transfers;
 mod types;
 mod walks;
 mod watch;

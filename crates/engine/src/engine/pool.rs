@@ -138,7 +138,9 @@ impl Pool {
     pub(super) fn set_limit(&self, bytes: u64) -> u64 {
         self.overhead.fetch_min(overhead_max(bytes, self.holds_only_caches()), Relaxed);
         self.set_lowered(0);
-        self.limit.swap(bytes, Relaxed)
+        let old = self.limit.swap(bytes, Relaxed);
+        self.charges.set_spare(headroom_bytes(bytes, self.usable()));
+        old
     }
 
     pub(super) fn set_lowered(&self, bytes: u64) {
@@ -258,6 +260,7 @@ impl Pool {
 
     pub(super) fn set_usable(&self, bytes: u64) {
         self.usable.store(bytes, Relaxed);
+        self.charges.set_spare(headroom_bytes(self.limit(), bytes));
     }
 
     /// What admitted units may add beyond the overdraft. Loading gets at least as much.

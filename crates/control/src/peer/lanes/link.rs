@@ -10,6 +10,7 @@ use crate::peer::transport::Farewell;
 use bytes::Bytes;
 use cluster::topology::NodeId;
 use crabcache_common::logging;
+use crabcache_engine::engine::Charges;
 use quinn_proto::{Connection, ConnectionHandle, Dir, Event, StreamEvent, StreamId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -49,6 +50,7 @@ pub(super) struct Link {
     pub(super) phase: Phase,
     pub(super) streams: BTreeMap<u64, Stream>,
     streams_added: u64,
+    charges: Arc<Charges>,
     /// When a handshake fails, a connection without channels closes, or a closed one is dropped.
     deadline: Option<Instant>,
     /// When data was first sent after the last packet from the other node.
@@ -62,6 +64,7 @@ impl Link {
         number: u64,
         (handle, quic): (ConnectionHandle, Connection),
         node: Option<NodeId>,
+        charges: Arc<Charges>,
         now: Instant,
     ) -> Link {
         Link {
@@ -72,6 +75,7 @@ impl Link {
             phase: Phase::Handshake,
             streams: BTreeMap::new(),
             streams_added: 0,
+            charges,
             deadline: Some(now + Duration::from_millis(PEER_DIAL_MS_MAX)),
             unanswered_since: None,
             is_dirty: false,
@@ -100,7 +104,8 @@ impl Link {
     }
 
     /// Returns the number of the new stream.
-    pub(super) fn add(&mut self, stream: Stream) -> u64 {
+    pub(super) fn add(&mut self, mut stream: Stream) -> u64 {
+        stream.input.count_in(&self.charges);
         self.streams_added += 1;
         self.streams.insert(self.streams_added, stream);
         self.streams_added

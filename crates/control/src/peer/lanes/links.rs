@@ -8,6 +8,7 @@ use crate::peer::{Handler, PeerError};
 use bytes::BytesMut;
 use cluster::topology::NodeId;
 use crabcache_common::security::NodeName;
+use crabcache_engine::engine::Charges;
 use quinn::udp::RecvMeta;
 use quinn_proto::{
     ClientConfig, Connection, ConnectionHandle, DatagramEvent, EcnCodepoint, Endpoint,
@@ -30,6 +31,7 @@ pub(super) struct Links {
     endpoint: Endpoint,
     client: ClientConfig,
     admission: Arc<dyn Handler>,
+    charges: Arc<Charges>,
     pub(super) by_number: BTreeMap<u64, Box<Link>>,
     /// QUIC reuses its handles, so channels refer to links by number.
     numbers: BTreeMap<ConnectionHandle, u64>,
@@ -47,11 +49,13 @@ impl Links {
         endpoint: Endpoint,
         client: ClientConfig,
         admission: Arc<dyn Handler>,
+        charges: Arc<Charges>,
     ) -> Links {
         Links {
             endpoint,
             client,
             admission,
+            charges,
             by_number: BTreeMap::new(),
             numbers: BTreeMap::new(),
             links_added: 0,
@@ -73,7 +77,8 @@ impl Links {
         self.links_added += 1;
         let number = self.links_added;
         self.numbers.insert(quic.0, number);
-        self.by_number.insert(number, Box::new(Link::new(number, quic, node, now)));
+        let link = Link::new(number, quic, node, self.charges.clone(), now);
+        self.by_number.insert(number, Box::new(link));
         self.touch(number);
     }
 

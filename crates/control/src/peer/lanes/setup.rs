@@ -29,13 +29,13 @@ pub(super) fn open(
         );
         Vec::new()
     });
-    let mut server = transport::server(identity, Plane::Data, options.gso)?;
-    let mut accepting = channels(options.gso);
+    let mut server = transport::server(identity, options)?;
+    let mut accepting = channels(options);
     // The keep-alives of the dialling side are enough.
     accepting.keep_alive_interval(None);
     server.transport_config(Arc::new(accepting));
-    let mut client = transport::client(identity, Plane::Data, options.gso)?;
-    client.transport_config(Arc::new(channels(options.gso)));
+    let mut client = transport::client(identity, options)?;
+    client.transport_config(Arc::new(channels(options)));
     let mut config = EndpointConfig::new(transport::reset_key(identity, "lanes"));
     config.max_udp_payload_size(PEER_PACKET_BYTES_MAX).map_err(io::Error::other)?;
     let may_probe = !quinn::udp::UdpSocketState::new(socket.into())?.may_fragment();
@@ -50,7 +50,8 @@ pub(super) fn open(
             Some(own) => (own, true),
             None => (socket.try_clone()?, false),
         };
-        Lane::new(index, socket, Links::new(quic, client.clone(), admission.clone()))
+        let links = Links::new(quic, client.clone(), admission.clone(), options.charges.clone());
+        Lane::new(index, socket, links)
     };
     let lanes = (0..count).map(lane).collect::<io::Result<_>>()?;
     Ok(Port::new(lanes, transport::connection_ids(identity, Plane::Data)()))
@@ -70,16 +71,16 @@ fn own_sockets(first: &UdpSocket, count: usize) -> io::Result<Vec<UdpSocket>> {
     Ok(sockets)
 }
 
-fn channels(gso: bool) -> TransportConfig {
-    let mut config = transport::transport(Plane::Data, gso);
+fn channels(options: &EndpointOptions) -> TransportConfig {
+    let mut config = transport::transport(options);
     // Only a channel's own window may stop it, never the backlog of the others.
-    let all_windows = 2 * CHANNELS_MAX * CHANNEL_WINDOW_BYTES;
+    let all_windows = 2 * CHANNELS_MAX * options.window_bytes;
     config
         .max_concurrent_bidi_streams(VarInt::from_u32(CHANNELS_MAX))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
-        .stream_receive_window(VarInt::from_u32(CHANNEL_WINDOW_BYTES))
+        .stream_receive_window(VarInt::from_u32(options.window_bytes))
         .receive_window(VarInt::from_u32(all_windows))
-        .send_window(all_windows.into())
+        .send_window((2 * CHANNELS_MAX * CHANNEL_WINDOW_BYTES).into())
         .datagram_receive_buffer_size(None);
     config
 }

@@ -25,7 +25,7 @@ pub(super) struct Stream {
     pub(super) is_readable: bool,
     pub(super) alarm: Option<Instant>,
     priority: i32,
-    input: Splitter,
+    pub(super) input: Splitter,
     /// Output that QUIC has not accepted yet, followed by `copied`.
     pieces: VecDeque<Bytes>,
     copied: BytesMut,
