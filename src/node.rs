@@ -18,6 +18,7 @@ mod functions;
 mod group_memory;
 mod handovers;
 mod history;
+mod huge_pages;
 mod huge_replicas;
 mod incomplete;
 mod indexes;
@@ -136,6 +137,7 @@ pub fn run_with(
     prepared: impl FnOnce(&Arc<Shared>, &[SocketAddr]),
 ) -> Result<(), NodeError> {
     let Environment { files, clustered, protocols } = environment;
+    huge_pages::opt_out();
     let claim = data_dir::choose(&mut config)?;
     let copy = modes::restore(&mut config)?;
     let workers = config.server.worker_count();

@@ -57,6 +57,7 @@ fn run(shared: &Shared, server: &Server, mut meter: OverheadMeter, stopped: &mps
                 collector.tick(clock::boot_millis());
             }
             server.sweep();
+            super::huge_pages::opt_out();
             shared.tracking.sweep(&mut tracking_sweep);
             shared.waiters.rest(&shared.engine);
             rebalance_due_ms = clock::boot_millis() + REBALANCE_MS;
