@@ -24,7 +24,8 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Memory request and limit of each pod, in Mi or Gi. A node uses 75 % of it for data.
+# Memory request and limit of each pod, in Mi or Gi. A node uses 75 % of it for data, and less
+# below 320Mi.
 memory: 1536Mi
 # CPU request of each pod, which also sets the number of workers. There is no CPU limit.
 cpu: 1

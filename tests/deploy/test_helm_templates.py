@@ -16,6 +16,11 @@ class Templates(Case):
             self.assertIn(expected, text)
         self.assertIn("require_zone = true", run("helm", "template", CHART, "--set", "requireZone=true"))
 
+    def test_small_pods_get_the_default_memory_limit(self):
+        require("helm")
+        for size, limit in {128: 48, 256: 176, 1024: 768}.items():
+            self.assertIn(f'max_memory = "{limit}MiB"', run("helm", "template", CHART, "--set", f"memory={size}Mi"))
+
     def test_backup_values_reach_the_job_and_the_alert(self):
         require("helm")
         template = ("helm", "template", "a", CHART, "-n", "b", "--api-versions", "monitoring.coreos.com/v1", "--set")

@@ -193,7 +193,7 @@ class SingleNode(Case):
 
         execute(["AUTH secret", "CLIENT TRACKING ON"])
         self.assertEqual(self.redis("-a", "secret", "config", "get", "maxmemory"),
-                         f"maxmemory\n{192 << 20}")
+                         f"maxmemory\n{176 << 20}")
         # Strings replace all hashes but every eighth, and then a client tracks and watches names.
         execute([f"HSET h:{i} data {0:03000} user {i}" for i in range(57_000)])
         for turn in range(8):

@@ -11,7 +11,9 @@
 {{- end -}}
 {{- $cpu := toString $v.cpu -}}
 {{- $workers := divf (trimSuffix "m" $cpu) (ternary 1000 1 (hasSuffix "m" $cpu)) | ceil | int -}}
-{{- $memory := div (mul 3 (include "crabcache.mebibytes" $v.memory)) 4 -}}
+{{- /* The rule of max_memory = "auto", for a pod of at least 128Mi. */ -}}
+{{- $size := include "crabcache.mebibytes" $v.memory | atoi -}}
+{{- $memory := min (div (mul 3 $size) 4) (sub $size 80) -}}
 {{- $config := dict
   "server" (dict "bind" $bind "standalone_port" 7401 "sentinel_port" 26379 "protected" $v.auth.enabled "workers" $workers)
   "http" (dict "bind" $bind "port" 9090)

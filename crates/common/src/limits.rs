@@ -12,6 +12,9 @@ use crabcache_protocol::limits::KEY_BYTES_MAX;
 /// What a process needs beside its data, however little memory there is: threads, buffers of
 /// connections, code. 18 MiB were measured with 50 connections.
 pub const MEMORY_REST_BYTES_MIN: u64 = 24 << 20;
+/// What a busy cluster node needs beside its limit, however small that is: the idle process, the
+/// backlog, requests in flight, and thousands of sockets. The Helm chart repeats this figure.
+pub const MEMORY_REST_BYTES: u64 = 80 << 20;
 
 // Settings (`config`).
 
@@ -103,16 +106,12 @@ pub const WAL_BUFFER_BYTES_LEAST: u64 = 2 * 1024 * 1024;
 
 // Bounds of the memory pool: overdrafts, eviction, and large values outside of the shards.
 
-/// Overhead up to this part of the limit counts on any node, even a full one that cannot evict.
-pub const OVERHEAD_EARLY_PART: u64 = 16;
 /// Memory outside the engine counts only beyond this part of the limit, …
 pub const OVERHEAD_ALLOWANCE_PART: u64 = 16;
 /// … or beyond this much if that is more.
 pub const OVERHEAD_ALLOWANCE_BYTES_MIN: u64 = 8 * 1024 * 1024;
 /// Number of consecutive measurements in which it must appear.
 pub const OVERHEAD_SAMPLES: usize = 4;
-/// From this memory limit on, it counts even if the node does not know what it is used for.
-pub const OVERHEAD_UNKNOWN_LIMIT_MIN: u64 = 128 * 1024 * 1024;
 /// Collections are compacted while this part of the node's memory is fragmented, …
 pub const FRAGMENTED_STEP_PART: u64 = 64;
 /// … and at least this much.

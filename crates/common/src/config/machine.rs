@@ -20,9 +20,11 @@ pub fn memory_bytes() -> Option<u64> {
 }
 
 /// The default memory limit for data, out of `all` bytes: three quarters, unless that leaves too
-/// little for the process itself.
+/// little for the process itself. Data gets three eighths of a container below 128 MiB, and a tiny
+/// one keeps enough for a few clients.
 pub fn for_data(all: u64) -> u64 {
-    let rest = (all / 4).max(limits::MEMORY_REST_BYTES_MIN);
+    let fixed = (all - all / 8 * 3).clamp(limits::MEMORY_REST_BYTES_MIN, limits::MEMORY_REST_BYTES);
+    let rest = (all / 4).max(fixed);
     all.saturating_sub(rest).max(all / 4)
 }
 
@@ -274,7 +276,7 @@ mod tests {
     #[test]
     fn a_small_container_keeps_room_for_the_process() {
         let data = |mib: u64| for_data(mib << 20) >> 20;
-        assert_eq!([1024, 96, 64, 32, 16].map(data), [768, 72, 40, 8, 4]);
+        assert_eq!([1024, 320, 256, 128, 64, 32, 16].map(data), [768, 240, 176, 48, 24, 8, 4]);
     }
 
     #[test]
