@@ -117,7 +117,7 @@ fn transactions_and_scripts_update_indexes_but_cannot_query_them() {
         "ERR This Redis command is not",
     );
     ok(&mut client, "MULTI");
-    fails(&mut client, COUNT, "ERR");
+    fails(&mut client, COUNT, "ERR Command not allowed inside a transaction: search commands");
     fails(&mut client, "EXEC", "EXECABORT");
 }
 

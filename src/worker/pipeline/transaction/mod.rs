@@ -51,6 +51,8 @@ pub struct Transaction {
 const NESTED: &str = "ERR MULTI calls can not be nested";
 const WATCH_INSIDE: &str = "ERR WATCH inside MULTI is not allowed";
 const NO_MULTI: &str = "ERR Command not allowed inside a transaction";
+const NO_SEARCH: &str = "ERR Command not allowed inside a transaction: search commands cannot be \
+    queued, so send them without MULTI";
 const TOO_LONG: &str = "ERR transaction is too long: not enough memory to queue its commands";
 
 impl Transaction {
@@ -188,6 +190,7 @@ impl Batch<'_> {
                 queue.abort();
                 return self.execute_one(session, plan);
             }
+            Plan::Session { op: SessionOp::Search(_), .. } => Some(NO_SEARCH),
             Plan::Session { spec, op, .. } if !may_be_queued(spec, *op) => Some(NO_MULTI),
             Plan::Session { op: SessionOp::Connection(ConnectionOp::Select), .. }
                 if selected().is_some_and(|selected| selected != database) =>
