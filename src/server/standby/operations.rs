@@ -2,7 +2,7 @@
 
 use super::side_of;
 use crate::dispatch::ClusterView;
-use crate::limits::standby::{ROLE_WAIT_MS_MAX, STEP_POLL_MS};
+use crate::limits::standby::{ACTIVE_POLL_MS, ROLE_WAIT_MS_MAX, STANDBY_POLL_MS, STEP_POLL_MS};
 use crate::server::peers::{PeerQuery, Peers};
 use crate::standby::{Connection, NodeReport, PeerRequest, PeerState, Standby, explain};
 use cluster::control::ControlCommand;
@@ -196,10 +196,21 @@ impl Pair {
         self.commit(own.follow(&source.map_err(|error| error.to_string())?)).await?;
         let mut message =
             "this cluster is now a standby, and is copying its peer's data".to_owned();
-        if let Some(error) = peer.peer_error {
+        if let Some(error) = self.lasting_peer_error(peer.peer_error).await {
             message += &format!("; warning: the active cluster cannot reach this one: {error}");
         }
         Ok(changed(&message))
+    }
+
+    /// Waits until the active cluster has polled this one again, and returns its error if it still
+    /// has one. Its last attempt may have come before this cluster was started.
+    async fn lasting_peer_error(&self, mut error: Option<String>) -> Option<String> {
+        let until = clock::boot_millis() + 2 * ACTIVE_POLL_MS;
+        while error.is_some() && clock::boot_millis() < until {
+            sleep(Duration::from_millis(STANDBY_POLL_MS)).await;
+            error = self.contact().await.map_or(error, |(_, peer)| peer.peer_error);
+        }
+        error
     }
 
     pub(super) async fn promote(&self, accepts_loss: bool, flush: DatabaseSet) -> Outcome {

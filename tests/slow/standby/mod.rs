@@ -70,7 +70,8 @@ fn assert_read_only(region: &Region) {
 fn a_drill_an_outage_and_failback_work_as_documented() {
     let mut pair = Pair::start(Region::new(3, 3, &[]), single(&[]));
     write(&pair.regions[EAST], 0);
-    pair.until(FOLLOW, "standby");
+    let followed = pair.until(FOLLOW, "standby");
+    assert!(!followed.contains("cannot reach"), "{followed}");
     write(&pair.regions[EAST], 1);
     pair.assert_equal(WEST);
     assert_read_only(&pair.regions[WEST]);
