@@ -113,7 +113,7 @@ impl ClusterFacts {
         };
         let is_served = groups.without_primary + self.pinned_groups.without_primary == 0;
         if let Some(title) = title.filter(|_| is_served && self.are_all_up()) {
-            found.push(Finding::new("moving", None, title).detail("clients are not affected"));
+            found.push(Finding::new("moving", None, title).detail("this needs no action"));
         }
         found
     }
