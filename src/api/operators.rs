@@ -4,17 +4,21 @@ use super::openapi::reference;
 use serde_json::{Value, json};
 
 /// Paths for GET, with their operation IDs and summaries.
-const READS: [(&str, &str, &str); 9] = [
+const READS: [(&str, &str, &str); 11] = [
     ("/v1/cluster", "get_cluster", "Read the cluster's nodes, slots and revision"),
     ("/v1/findings", "get_findings", "List the current problems"),
     ("/v1/vitals", "get_vitals", "Read the metrics of all nodes"),
     ("/v1/nodes/{node}", "get_node", "Read the metrics of one node"),
     ("/v1/databases", "get_databases", "List the pinned databases that have keys"),
+    ("/v1/browse", "browse_keys", "List a page of the keys that match a pattern"),
+    ("/v1/indexes", "get_indexes", "List the search indexes"),
     ("/v1/traffic", "get_traffic", "Read command counts, slow commands and hot keys"),
     ("/v1/slow", "get_slow", "List the slow commands of all nodes"),
     ("/v1/clients", "get_clients", "List the busiest clients"),
     ("/v1/audit", "get_audit", "List the latest entries of the audit log"),
 ];
+
+const BROWSE_PARAMETERS: [&str; 4] = ["only_db", "key_pattern", "page_cursor", "page_count"];
 
 /// The methods of `/v1/insight`, with their operation IDs, summaries and parameters.
 const INSIGHT: [(&str, &str, &str, &[&str]); 2] = [
@@ -36,6 +40,8 @@ pub(super) fn describe(paths: &mut Value) {
         paths[path]["get"] = operation(path, name, summary, "200");
     }
     paths["/v1/databases"]["get"]["parameters"] = json!([reference("parameters", "all")]);
+    paths["/v1/browse"]["get"]["parameters"] =
+        json!(BROWSE_PARAMETERS.map(|it| reference("parameters", it)));
     for (method, name, summary, parameters) in INSIGHT {
         let mut insight = operation("/v1/insight", name, summary, "200");
         insight["parameters"] = parameters.iter().map(|it| reference("parameters", it)).collect();

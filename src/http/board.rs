@@ -36,9 +36,10 @@ const TEXT: &str = "text/plain; charset=utf-8";
 
 const INDEX: &str = include_str!("board/index.html");
 /// The files that the page loads from `/dashboard/`, with their content types.
-const FILES: [(&str, &str, &str); 13] = [
+const FILES: [(&str, &str, &str); 17] = [
     ("board.css", CSS, include_str!("board/board.css")),
     ("charts.css", CSS, include_str!("board/charts.css")),
+    ("data.css", CSS, include_str!("board/data.css")),
     ("admin.js", SCRIPT, include_str!("board/admin.js")),
     ("axes.js", SCRIPT, include_str!("board/axes.js")),
     ("board.js", SCRIPT, include_str!("board/board.js")),
@@ -46,7 +47,10 @@ const FILES: [(&str, &str, &str); 13] = [
     ("heatmap.js", SCRIPT, include_str!("board/heatmap.js")),
     ("history.js", SCRIPT, include_str!("board/history.js")),
     ("hosts.js", SCRIPT, include_str!("board/hosts.js")),
+    ("indexes.js", SCRIPT, include_str!("board/indexes.js")),
     ("insight.js", SCRIPT, include_str!("board/insight.js")),
+    ("key.js", SCRIPT, include_str!("board/key.js")),
+    ("keys.js", SCRIPT, include_str!("board/keys.js")),
     ("metrics.js", SCRIPT, include_str!("board/metrics.js")),
     ("outage.js", SCRIPT, include_str!("board/outage.js")),
     ("playbook.js", SCRIPT, include_str!("board/playbook.js")),
@@ -99,6 +103,8 @@ pub(super) fn routes() -> Router<Pages> {
         .route("/v1/insight", get(insight).post(insight))
         .route("/v1/nodes/{node}", get(node))
         .route("/v1/key", get(key))
+        .route("/v1/browse", get(browse))
+        .route("/v1/indexes", get(|visit: Visit| visit.serve(Request::Indexes)))
         .route("/v1/session", get(|visit: Visit| visit.serve(Request::Session)))
         .route("/v1/users", get(|visit: Visit| visit.serve(Request::Users)))
         .route("/v1/audit", get(|visit: Visit| visit.serve(Request::Audit)))
@@ -171,10 +177,36 @@ struct Named {
     /// The real number of its database.
     #[serde(default)]
     db: u8,
+    /// Whether the name is written as `/v1/browse` returns it.
+    #[serde(default)]
+    escaped: bool,
 }
 
-async fn key(visit: Visit, Query(named): Query<Named>) -> Response {
-    visit.serve(Request::Ask(Question::key(named.db, named.name.into_bytes()))).await
+async fn key(visit: Visit, query: Result<Query<Named>, QueryRejection>) -> Response {
+    let request = match query {
+        Ok(Query(Named { name, db, escaped: true })) => Request::EscapedKey { database: db, name },
+        Ok(Query(Named { name, db, .. })) => Request::Ask(Question::key(db, name.into_bytes())),
+        Err(rejection) => return error(StatusCode::BAD_REQUEST, &rejection.body_text()),
+    };
+    visit.serve(request).await
+}
+
+#[derive(Deserialize)]
+struct BrowseQuery {
+    db: Option<u8>,
+    pattern: Option<String>,
+    cursor: Option<String>,
+    count: Option<usize>,
+}
+
+async fn browse(visit: Visit, query: Result<Query<BrowseQuery>, QueryRejection>) -> Response {
+    match query {
+        Ok(Query(BrowseQuery { db, pattern, cursor, count })) => {
+            let pattern = pattern.unwrap_or_else(|| "*".into());
+            visit.serve(Request::Browse { database: db, pattern, cursor, count }).await
+        }
+        Err(rejection) => error(StatusCode::BAD_REQUEST, &rejection.body_text()),
+    }
 }
 
 async fn logout(visit: Visit) -> Response {
@@ -291,7 +323,7 @@ mod tests {
     #[test]
     fn the_page_is_small_and_fetches_nothing() {
         let files: Vec<&str> = FILES.iter().map(|(_, _, text)| *text).chain([INDEX]).collect();
-        assert!(files.concat().len() <= 96 * 1024);
+        assert!(files.concat().len() <= 112 * 1024);
         for text in files {
             let urls = text.matches("http").count() - text.matches("http://www.w3.org/").count();
             assert_eq!(urls, 0, "an address elsewhere");

@@ -16,8 +16,6 @@ pub const EVENTS_MAX: usize = 128;
 pub const ROWS_MAX: usize = 50;
 /// Characters of a name or an argument that a page shows.
 pub const NAME_CHARS_MAX: usize = 160;
-/// Bytes of a value that the key page shows.
-pub const VALUE_BYTES_MAX: usize = 4096;
 /// Digits of a password's digest that the list of users shows.
 pub const DIGEST_CHARS_SHOWN: usize = 8;
 /// Lifetime of a login cookie.
@@ -30,6 +28,43 @@ pub const BODY_BYTES_MAX: usize = 16 * 1024;
 pub const BODY_MS_MAX: u64 = 1000;
 
 const _: () = assert!(NEIGHBOURS_MS_MAX < NEIGHBOURS_ASK_MS);
+
+// The key browser.
+
+/// Longest pattern.
+pub const PATTERN_BYTES_MAX: usize = 1024;
+/// Most keys in a page.
+pub const BROWSE_KEYS_MAX: usize = 100;
+/// A longer name is cut, since its escaped form would not fit into a request.
+pub const BROWSE_NAME_BYTES_MAX: usize = 1024;
+/// After this time, a page is returned with the keys that it has.
+pub const BROWSE_PAGE_MS: u64 = 300;
+/// Keys that are examined under one lock, …
+pub const BROWSE_STEP_KEYS: usize = 512;
+/// … and the bytes of their names that are copied.
+pub const BROWSE_STEP_BYTES_MAX: usize = 256 * 1024;
+/// A node replies once it has matched names of this size, …
+pub const BROWSE_WORK_BYTES_MAX: usize = 4 << 20;
+/// … in which each name counts as so much longer.
+pub const BROWSE_WORK_BYTES_PER_KEY: usize = 64;
+/// A node is skipped after so many replies in a row that it is busy, …
+pub const BROWSE_BUSY_TRIES_MAX: usize = 5;
+/// … with this pause between them, in which a group can finish moving.
+pub const BROWSE_RETRY_MS: u64 = 100;
+/// Longest wait for a shard in a search for keys or a query about indexes.
+pub const SHARD_WAIT_MS_MAX: u64 = 200;
+/// Bytes in a part of a string or a JSON document.
+pub const VALUE_BYTES_MAX: usize = 4096;
+/// Elements in a part of a collection, …
+pub const ELEMENTS_MAX: usize = 100;
+/// … which also ends after this many bytes.
+pub const ELEMENTS_BYTES_MAX: usize = 64 * 1024;
+/// Bytes that are shown of a member, or of a field's name or value.
+pub const ELEMENT_BYTES_MAX: usize = 1024;
+/// Fields that are shown of a stream's entry.
+pub const ENTRY_FIELDS_MAX: usize = 32;
+
+const _: () = assert!(crabcache_protocol::limits::KEY_BYTES_MAX < BROWSE_STEP_BYTES_MAX);
 
 // Since when a node is down.
 

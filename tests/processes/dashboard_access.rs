@@ -27,6 +27,10 @@ fn a_restricted_user_learns_no_other_key_names() {
     for key in keys {
         assert_eq!(answered(&mut clients[0], &["SET", key, "v"]), "+OK");
     }
+    assert_eq!(
+        answered(&mut clients[0], &["FT.CREATE", "docs", "SCHEMA", "secret", "TEXT"]),
+        "+OK"
+    );
     // Only the other nodes have the clients, and thus the samples of most keys.
     let mut seen = String::new();
     eventually("hot keys and slow commands of other nodes", || {
@@ -35,7 +39,13 @@ fn a_restricted_user_learns_no_other_key_names() {
                 (0..100).for_each(|_| client.send_command(&["EXISTS", key]));
                 client.skip(100);
             }
-            for line in ["KEYS secret*", "MGET app:1 secret", "GET app:1", "GET secret"] {
+            for line in [
+                "KEYS secret*",
+                "FT.SEARCH docs secret",
+                "MGET app:1 secret",
+                "GET app:1",
+                "GET secret",
+            ] {
                 ask(client, line);
             }
         }
@@ -44,7 +54,9 @@ fn a_restricted_user_learns_no_other_key_names() {
         let shown = ["[\"app:1\",", "[\"user:…\",", "[\"…\",", "GET app:1", "GET (redacted)"];
         let all = everything.get("/v1/traffic").body;
         shown.iter().all(|text| seen.contains(text))
-            && ["[\"user:1:secret\",", "KEYS secret*"].iter().all(|text| all.contains(text))
+            && ["[\"user:1:secret\",", "KEYS secret*", " docs secret"]
+                .iter()
+                .all(|text| all.contains(text))
     });
 
     assert!(ask(&mut as_user(nodes.plain(2), "other"), "GET secret").starts_with("-NOPERM"));
@@ -64,6 +76,8 @@ fn a_restricted_user_learns_no_other_key_names() {
         assert_eq!(app.get("/v1/key?name=secret").status, 403);
         assert_eq!(app.post("/v1/value", &json!({ "name": "secret" })).status, 403);
         assert_eq!(app.post("/v1/value", &json!({ "name": "app:1" })).json()["value"], "v");
+        let listed = app.browse("count=1");
+        assert!(listed.len() == 1 && listed[0]["key"] == "app:1", "{listed:?}");
         let mut client = as_user(nodes.plain(node), "app");
         for line in ["STATS", "INFO everything", "CRABCACHE STATUS"] {
             let reply = ask(&mut client, line);

@@ -7,7 +7,7 @@ use testkit::dashboard::{Browser, VIEWS};
 use testkit::{Client, Node, eventually, ports};
 
 /// A node, a connection as `default` with the token `pw` if it has one, and a browser.
-fn start(sets: &[&str]) -> (Node, Client, Browser) {
+pub(crate) fn start(sets: &[&str]) -> (Node, Client, Browser) {
     let port = ports::free_port();
     let node = Node::start(&[sets, &[&format!("http.port={port}")]].concat());
     eventually("HTTP", || TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok());
@@ -21,8 +21,8 @@ fn tokens_and_passwords_are_accepted_in_headers() {
     ok(&mut admin, "ACL SETUSER ops on >ops-pw +@observe");
     ok(&mut admin, "ACL SETUSER app on >app-pw ~* +@read");
     assert_eq!(browser.get("/").status, 200);
-    for path in VIEWS.into_iter().chain(["/v1/users", "/v1/audit", "/v1/key?name=a", "/v1/nodes/0"])
-    {
+    let others = ["/v1/users", "/v1/audit", "/v1/key?name=a", "/v1/nodes/0", "/v1/browse"];
+    for path in VIEWS.into_iter().chain(others) {
         browser.get(path).assert_refused(401, "authentication required");
     }
     for path in ["/v1/plan", "/v1/actions", "/v1/value"] {
@@ -148,7 +148,9 @@ fn values_need_permission_and_are_bounded() {
     let app = browser.login("app", "pw");
     let value = |name: &str, db: u8| app.post("/v1/value", &json!({ "name": name, "db": db }));
     let start = "x".repeat(4096);
-    let long = json!({ "type": "string", "value": start, "length": 1 << 20, "truncated": true });
+    let long = json!({
+        "type": "string", "value": start, "length": 1 << 20, "truncated": true, "cursor": "4096",
+    });
     assert_eq!(value("app:long", 0).json(), long);
     let (list, missing) = (value("app:list", 0).json(), value("app:missing", 0).json());
     assert!(list["type"] == "list" && list["value"].is_null(), "{list}");

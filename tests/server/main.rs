@@ -33,6 +33,7 @@ mod import;
 mod index_definitions;
 mod insight;
 mod introspection;
+mod key_browser;
 mod limits;
 mod memcached;
 mod messages;

@@ -1,5 +1,6 @@
 //! Uses the dashboard in headless Chromium: opens every page, logs in and performs an action.
 
+mod data;
 mod incident;
 mod page;
 
@@ -15,13 +16,14 @@ const MARKUP_KEY: &str = "app:<img src=x onerror=alert()>:1";
 const MARKUP_CLIENT: &str = "<img>billing";
 
 /// The routes that every user may open, each with one of its headings.
-const PAGES: [(&str, &str); 10] = [
+const PAGES: [(&str, &str); 11] = [
     ("metrics", "p99 latency"),
     ("traffic", "Load by group"),
     ("insight", "Key prefixes"),
     ("clients", "Top clients"),
     ("events", "Events"),
-    ("key", "Key lookup"),
+    ("keys", "Keys"),
+    ("indexes", "Search indexes"),
     ("node/2", "Execution time"),
     ("playbook/busy", "One key or client"),
     ("login", "Log in"),
@@ -100,18 +102,14 @@ fn check_insight_and_lookup(page: &mut Page) {
     page.click("th button", "no TTL");
     page.expect("th[aria-sort]", "no TTL");
     page.click("td a", MARKUP_KEY);
-    // On a busy machine, the key's node may miss the dashboard's short timeout.
-    eventually("the value", || {
-        page.click("button", "Show value");
-        page.click("dialog[open] button", "Close");
-        page.html().contains("&lt;img&gt;value")
-    });
+    page.expect(".preview", "<img>value");
 
-    page.fill("name", "jobs");
+    page.click("nav a", "Keys");
+    page.fill("pattern", "jobs");
     page.click("button", "Look up");
-    page.expect("dd", "no, but it exists in database 16");
-    page.click("dd a", "database 16");
-    page.expect("dd", "yes");
+    page.expect("[role=alert]", "does not exist in database 0, but it exists in database 16");
+    page.click("[role=alert] a", "database 16");
+    page.expect(".facts dd", "16");
 }
 
 fn check_slow_commands(page: &mut Page, nodes: &Nodes, client: &mut Client) {
@@ -162,6 +160,9 @@ fn an_operator_and_a_restricted_user_open_every_page() {
     page.expect("td.prefix", "app:");
     page.expect("td.prefix", "(hidden)");
     visit(page, &PAGES, &["payroll"]);
+    page.go("keys");
+    page.expect(".summary", "1 key found");
+    page.expect("td a", MARKUP_KEY);
 
     let revoke = ["ACL", "SETUSER", "app", "-crabcache|insight"];
     check_answered(&mut nodes.plain(1), &revoke, "+OK\r\n");

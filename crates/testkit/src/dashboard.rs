@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use std::net::{Ipv4Addr, TcpStream};
 
 /// The routes that a user with `@observe` may read.
-pub const VIEWS: [&str; 9] = [
+pub const VIEWS: [&str; 10] = [
     "/v1/vitals",
     "/v1/findings",
     "/v1/clients",
@@ -14,6 +14,7 @@ pub const VIEWS: [&str; 9] = [
     "/v1/databases",
     "/v1/databases?all=true",
     "/v1/insight",
+    "/v1/indexes",
     "/v1/session",
 ];
 
@@ -98,6 +99,21 @@ impl Browser {
         let (head, body) = text.split_once("\r\n\r\n").expect("a response");
         let status = head[9..12].parse().expect("a status");
         Response { status, head: head.into(), body: body.into() }
+    }
+
+    /// The keys on all pages of `/v1/browse` with these parameters. No node may be missing.
+    #[track_caller]
+    pub fn browse(&self, query: &str) -> Vec<Value> {
+        let (mut keys, mut cursor) = (Vec::new(), String::new());
+        loop {
+            let page = self.get(&format!("/v1/browse?{query}{cursor}")).json();
+            assert_eq!(page["missing"], json!([]));
+            keys.extend_from_slice(page["keys"].as_array().expect("keys"));
+            match page["cursor"].as_str() {
+                Some(next) => cursor = format!("&cursor={next}"),
+                None => return keys,
+            }
+        }
     }
 
     /// Attempts a login.

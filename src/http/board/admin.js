@@ -78,11 +78,6 @@ export async function actions() {
       h('button', {}, 'Move'))) : null, none('Each action shows its plan first.' + (cluster ? ' Remove only empties a node. Forget takes an empty or dead node out of the cluster.' : ''))];
 }
 
-export const revealButton = (name, db) => may('value') && h('p', { class: 'hint' }, button('Show value', () => ask('/v1/value', { name, db: Number(db ?? 0) }).then(
-  ({ type, value, length, truncated }) => showDialog('Value', value === null ? `Only strings are shown; this key's type is ${type}.` : h('code', {}, said(value)),
-    truncated && none(`This is the start of ${bytes(length)}.`)),
-  error => showDialog('Value', said(error.message)))));
-
 export async function users() {
   const password = ({ digest, last_used_ms: ms }) => h('p', {}, h('code', {}, `#${digest}…`), ms ? ` ${span(Math.max(Date.now() - ms, 0) / 1000)} ago` : ' not used');
   const cells = user => row(td('', said(user.name)), td('long', h('code', {}, said(user.rules))), td('', user.passwords.map(password)));

@@ -4,11 +4,14 @@ import * as admin from './admin.js';
 import { heatmap } from './heatmap.js';
 import { loadHistories } from './history.js';
 import { member, nodeLink, nodeName, withHosts } from './hosts.js';
+import { indexes } from './indexes.js';
 import { insight } from './insight.js';
+import { key } from './key.js';
+import { keys } from './keys.js';
 import { metrics, nodeCharts } from './metrics.js';
 import { findingSince, outageBanner, outagePage, stepsCard } from './outage.js';
 import { playbook } from './playbook.js';
-export { ask, badge, bar, bytes, card, clock, draw, first, h, find as keyLink, none, patch, percent, plural, row, said, short, span, svg, table, td, th, view };
+export { ask, badge, bar, bytes, card, clock, draw, first, h, none, patch, percent, plural, row, said, short, span, svg, table, td, th, view };
 export { book, last, loadOverview, micros, title, told };
 const PERIOD = 2000, STALE_MS = 10000, POINTS = 60, COMMANDS_SHOWN = 20;
 // A cluster with more than ROWS_MAX nodes has ROWS_FEW rows, the worst first, and a badge for each other node.
@@ -262,7 +265,9 @@ const hotKeys = (data, most) => card('Hot keys', data.hot.length && data.samples
 function kinds(slow) {
   const all = new Map();
   for (const one of slow) {
-    const name = `${one.command.split(' ')[0]} ${one.node} ${one.user} ${one.name || one.address}`, kind = all.get(name);
+    // Searches differ by their index, and scripts by their name or beginning.
+    const words = /^(ft\.|eval|fcall)/i.test(one.command) ? 2 : 1;
+    const name = `${one.command.split(' ', words)} ${one.node} ${one.user} ${one.name || one.address}`, kind = all.get(name);
     if (!kind) all.set(name, { ...one, times: 1, sum: one.micros });
     else {
       if (one.micros > kind.micros) Object.assign(kind, { micros: one.micros, command: one.command });
@@ -319,31 +324,6 @@ const happened = (events, most) => card('Events', events.length ? table([th('', 
   events.slice(0, most).map(event => row(td('', clock(event.at_ms)), td('', event.begun ? badge(event.level, LEVEL_LABEL[event.level]) : badge('well', 'resolved')),
     td('long', title(event), event.begun && event.detail && h('span', { class: 'quiet' }, ' – ' + event.detail), event.begun && [' · ', book(event)])))) : none('No events since this node started.'));
 
-const elsewhere = (name, databases = []) => databases.map((db, i) => [i ? ', ' : ', but it exists in ',
-  h('a', { href: `#/key/${encodeURIComponent(name)}/${db}` }, 'database ' + db)]);
-async function key(name, database) {
-  view.key ??= name;
-  view.db ??= Number(database) || 0;
-  const find = event => {
-    event.preventDefault();
-    const { name, db } = event.target.elements;
-    Object.assign(view, { key: name.value, db: db.value });
-    history.replaceState(null, '', `#/key/${encodeURIComponent(view.key)}/${view.db}`);
-    draw();
-  };
-  const form = h('form', { onsubmit: find }, h('input', { name: 'name', 'aria-label': 'exact key name', placeholder: 'exact key name', autocomplete: 'off', autofocus: true, value: view.key }),
-    h('select', { name: 'db', 'aria-label': 'database' }, Array.from({ length: 17 }, (_, db) => h('option', { value: db, selected: db === Number(database) }, 'database ' + db))), h('button', {}, 'Look up'));
-  const kids = [h('h2', {}, 'Key lookup'), form];
-  if (view.key) {
-    const found = await ask(`/v1/key?name=${encodeURIComponent(view.key)}&db=${view.db ?? 0}`).catch(error => ({ error: error.message }));
-    const facts = found.error ? [['Error', found.error]] : [['Key', h('code', {}, said(view.key))],
-      ['Exists', found.exists ? 'yes' : ['no', elsewhere(view.key, found.exists_in)]], found.slot === null ? ['Database', view.db] : ['Slot', `${found.slot}, group ${found.group}`], ['Node', found.node || 'this node'],
-      ...(found.exists ? [['Memory', bytes(found.bytes)], ['TTL', found.ttl_ms < 0 ? 'none' : span(found.ttl_ms / 1000)]] : [])];
-    kids.push(h('br'), h('dl', {}, ...facts.flatMap(([name, value]) => [h('dt', {}, name), h('dd', {}, value)])), found.exists && admin.revealButton(view.key, view.db));
-  }
-  return [h('section', { class: 'card' }, ...kids), none('A lookup does not count as an access for eviction.')];
-}
-
 const loadOverview = async () => last = await ask('/v1/vitals');
 
 const PAGES = {
@@ -355,7 +335,7 @@ const PAGES = {
     return [banner(data), tiles(data), nodes(data), swaps(data.swaps ?? []), databases(pinned, Boolean(data.cluster), data.findings),
       h('div', { class: 'two' }, stack(hotKeys(busy, 5), topClients(clients, ops, 5)), stack(slowOnes(busy, 5), happened(events, 5)))];
   },
-  node, metrics, traffic, insight, clients, key, playbook,
+  node, metrics, traffic, insight, indexes, clients, keys, key, playbook,
   events: async () => { await (last ?? loadOverview()); return [happened(await ask('/v1/events'), 50), await admin.audit()]; },
   login: admin.login, actions: admin.actions, users: admin.users,
 };
@@ -382,7 +362,7 @@ function lost(error) {
 async function draw() {
   const mine = ++round, [page, ...rest] = location.hash.replace(/^#\/?/, '').split('/').map(decodeURIComponent);
   for (const link of document.querySelectorAll('nav a')) {
-    const is = link.getAttribute('href') === '#/' + page;
+    const is = link.getAttribute('href') === '#/' + (page === 'key' ? 'keys' : page);
     if (is) link.setAttribute('aria-current', 'page'); else link.removeAttribute('aria-current');
   }
   try {

@@ -1,5 +1,5 @@
 // Names nodes by their number and their host, as in "node 3 (cache3)".
-import { h, last } from './board.js';
+import { first, h, last } from './board.js';
 
 /**
  * @typedef {object} Outage
@@ -49,4 +49,16 @@ export const nodeLinks = ids => ids.map((id, index) => [index > 0 && ', ', nodeL
 export function withHosts(title) {
   const addHosts = mention => mention.replace(/\d+/g, id => id + hostSuffix(Number(id)));
   return title.replace(/\bnode \d+\b|\bnodes \d+(?:(?:, | and )\d+)*\b/g, addHosts);
+}
+
+const ABSENCES = { down: 'is down', no_reply: 'did not reply', busy: 'is busy with a long command' };
+
+/**
+ * A warning about the nodes whose data is missing from a page, if there are any.
+ * @param {{node: ?number, reason: string}[]} missing
+ * @param {(one: object) => string} effect
+ */
+export function absences(missing, effect) {
+  const cause = ({ node, reason }) => node === null ? 'Some groups have no primary' : `${first(nodeName(node))} ${ABSENCES[reason]}`;
+  return missing.length > 0 && h('section', { class: 'banner attention' }, missing.map(one => h('p', {}, `${cause(one)}, so ${effect(one)}.`)));
 }

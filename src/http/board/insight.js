@@ -1,6 +1,8 @@
 // The Insight page: what fills the memory of each database, and whether more memory would help.
 import { may } from './admin.js';
-import { ask, badge, bar, bytes, card, draw, h, keyLink, none, percent, row, said, short, span, svg, table, td, th, view } from './board.js';
+import { ask, badge, bar, bytes, card, draw, h, none, percent, row, said, short, span, svg, table, td, th, view } from './board.js';
+import { indexMemoryCard } from './indexes.js';
+import { escapedKeyLink, typeName } from './keys.js';
 
 // Every request queries all nodes, so a report is reused for this long unless a scan is running.
 const REPORT_AGE_MS_MAX = 5000;
@@ -88,26 +90,29 @@ function hitRatioCard(database) {
 
 function memoryCard(report, database) {
   const facts = list => h('dl', { class: 'totals' }, list.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value))));
+  // Until every node has finished a scan, the sums are too low.
+  const scanned = text => report.age_ms === null ? '–' : text, indexBytes = report.other_memory.search_bytes;
   return card('Database ' + database.db,
-    facts([['Keys', short(database.keys)], ['Memory', bytes(database.bytes)],
-      ['Memory without a TTL', percent(share(database.no_ttl_bytes, database.bytes))]]),
-    none(`All databases: ${bytes(report.replica_bytes)} more for replicas, ${bytes(report.overhead_bytes)} for overhead.`));
+    facts([['Keys', scanned(short(database.keys))], ['Memory', scanned(bytes(database.bytes))],
+      ['Memory without a TTL', scanned(percent(share(database.no_ttl_bytes, database.bytes)))]]),
+    none(`All databases: ${bytes(report.replica_bytes)} more for replicas, ${indexBytes ? bytes(indexBytes) + ' for search indexes, ' : ''}` +
+      `${bytes(Math.max(report.overhead_bytes - indexBytes, 0))} for overhead.`));
 }
 
 function largestKeysCard({ db, largest }) {
-  // A name with an escape sequence differs from the key, so a lookup would not find it.
-  const name = key => key.includes('\\') ? h('code', {}, said(key)) : keyLink(key, db);
-  const cells = item => row(td('long', name(item.key)), td('', item.type), td('wide', item.has_ttl ? 'yes' : 'no'), td('number', bytes(item.bytes)));
+  const name = key => escapedKeyLink({ key: key.replace(/…$/, ''), truncated: key.endsWith('…') }, db);
+  const cells = item => row(td('long', name(item.key)), td('', typeName(item.type)), td('wide', item.has_ttl ? 'yes' : 'no'), td('number', bytes(item.bytes)));
   return card('Largest keys', largest.length
     ? h('div', { class: 'limited' }, table([th('', 'key'), th('', 'type'), th('wide', 'TTL'), th('number', 'memory')], largest.map(cells)))
     : none('No keys to show.'));
 }
 
 function prefixColumns(database) {
+  const isScanned = view.report.age_ms !== null;
   const rate = (name, field, kind = 'number wide') => ({ name, kind, value: prefix => prefix[field], format: short });
   return [
-    rate('keys', 'keys', 'number'),
-    { name: 'memory', kind: 'gap', value: prefix => prefix.bytes, format: size => [bar(share(size, database.bytes)), bytes(size)] },
+    { ...rate('keys', 'keys', 'number'), format: count => isScanned ? short(count) : '–' },
+    { name: 'memory', kind: 'gap', value: prefix => prefix.bytes, format: size => isScanned ? [bar(share(size, database.bytes)), bytes(size)] : '–' },
     { name: 'no TTL', kind: 'number wide', value: prefix => prefix.bytes ? prefix.no_ttl_bytes / prefix.bytes : null, format: ratio },
     rate('reads/s', 'reads_per_s'),
     { name: 'hit ratio', kind: 'number', value: prefix => prefix.hit_ratio, format: ratio },
@@ -147,7 +152,7 @@ export async function insight(number) {
     : report.databases.find(({ keys }) => keys > 0) ?? report.databases[0];
   return [toolbar(report, database), warnings(report), database
     ? [h('div', { class: 'two' }, hitRatioCard(database), h('div', { class: 'stack' }, memoryCard(report, database), largestKeysCard(database))),
-      prefixesCard(database, report.restricted)]
+      await indexMemoryCard(database.db), prefixesCard(database, report.restricted)]
     : card('Insight', none(report.missing.length
       ? 'No keys were found on the nodes that replied.'
       : 'No keys have been found yet. Prefixes and the largest keys appear after the next scan.'))];

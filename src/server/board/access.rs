@@ -3,7 +3,9 @@
 
 use super::super::Server;
 use super::actions::ACTIONS;
+use super::browse::Browse;
 use super::login::{Viewer, login_required};
+use super::text::key_name;
 use crate::audit::Kind;
 use crate::server::insight;
 use cluster::database::{Database, Numbering, PINNED_DATABASES};
@@ -18,8 +20,13 @@ use std::sync::{Arc, LazyLock};
 const INSIGHT: &str = "crabcache|insight";
 
 /// Parts of the page other than actions, and the commands that a user needs for them.
-const FEATURES: [(&str, &str); 4] =
-    [("users", "acl|getuser"), ("audit", "acl|log"), ("value", "get"), ("scan", INSIGHT)];
+const FEATURES: [(&str, &str); 5] = [
+    ("users", "acl|getuser"),
+    ("audit", "acl|log"),
+    ("value", "get"),
+    ("scan", INSIGHT),
+    ("indexes", "ft.info"),
+];
 
 /// The commands that every user of the dashboard needs. Only the Insight page needs [`INSIGHT`].
 static OBSERVE: LazyLock<Vec<&'static Spec>> = LazyLock::new(|| {
@@ -63,6 +70,15 @@ async fn serve(server: Arc<Server>, visitor: Visitor, request: Request) -> Resul
             }
             Ok(server.answer(question, &viewer.user).await)
         }
+        Request::EscapedKey { database, name } => {
+            let (viewer, name) = (viewer()?, key_name(&name, true).map_err(invalid)?);
+            server.check_reads(&viewer, database, &name)?;
+            Ok(server.find_key(database, &name, &viewer.user).await)
+        }
+        Request::Browse { database, pattern, cursor, count } => {
+            server.browse(&viewer()?, Browse { database, pattern, cursor, count }).await
+        }
+        Request::Indexes => Ok(server.index_rows(&viewer()?.user).await),
         Request::Cluster => {
             viewer()?;
             Ok(server.cluster_status().await.map_or_else(Reply::Nothing, Reply::Json))
@@ -92,8 +108,31 @@ async fn serve(server: Arc<Server>, visitor: Visitor, request: Request) -> Resul
 }
 
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Reply> {
-    serde_json::from_slice(body)
-        .map_err(|error| Reply::Refused(Refusal::Invalid, format!("invalid request: {error}")))
+    serde_json::from_slice(body).map_err(|error| invalid(format!("invalid request: {error}")))
+}
+
+pub(super) fn invalid(reason: impl Into<String>) -> Reply {
+    Reply::Refused(Refusal::Invalid, reason.into())
+}
+
+/// Finds a command, with the reason if the user may not run it; `None` for an unknown command.
+fn judge(
+    user: &User,
+    database: Database,
+    words: &[impl AsRef<[u8]>],
+) -> Option<(&'static Spec, Option<String>)> {
+    let list = Vec::from_iter(words.iter().map(|it| Arg::Shared(it.as_ref().to_vec().into())));
+    let args = Args::new(&[], &list);
+    let command = spec::lookup(args.get(0))?;
+    let spec = spec::subcommand(command, args.get(1)).unwrap_or(command);
+    let request =
+        acl::Request { spec, args, command: None, database, numbering: Numbering::default() };
+    Some((spec, user.check(&request).err().map(|denial| denial.explain(user))))
+}
+
+/// Whether a user may run a command. Unlike `check_command`, this records no denial.
+pub(super) fn permits(user: &User, database: Database, words: &[impl AsRef<[u8]>]) -> bool {
+    judge(user, database, words).is_some_and(|(_, denial)| denial.is_none())
 }
 
 /// A command of `@observe` that a user may not run.
@@ -159,21 +198,11 @@ impl Server {
         &self,
         viewer: &Viewer,
         database: Database,
-        words: &[impl AsRef<str>],
+        words: &[impl AsRef<[u8]>],
     ) -> Result<&'static Spec, Reply> {
-        let shared = |word: &str| Arg::Shared(word.as_bytes().to_vec().into());
-        let list: Vec<Arg> = words.iter().map(|word| shared(word.as_ref())).collect();
-        let args = Args::new(&[], &list);
-        let Some(command) = spec::lookup(args.get(0)) else {
-            return Err(Reply::Refused(Refusal::Invalid, "unknown command".into()));
-        };
-        let spec = spec::subcommand(command, args.get(1)).unwrap_or(command);
-        let request =
-            acl::Request { spec, args, command: None, database, numbering: Numbering::default() };
-        let reason = match viewer.user.check(&request) {
-            Ok(()) => return Ok(spec),
-            Err(denial) => denial.explain(&viewer.user),
-        };
+        let judged = judge(&viewer.user, database, words);
+        let (spec, denial) = judged.ok_or_else(|| invalid("unknown command"))?;
+        let Some(reason) = denial else { return Ok(spec) };
         Err(self.forbid(viewer, &spec.name.replace('|', " ").to_uppercase(), reason))
     }
 

@@ -5,11 +5,16 @@ mod access;
 mod actions;
 mod answer;
 mod audit;
+mod browse;
 mod clients;
 mod cookie;
 mod databases;
+mod excerpt;
 mod fullness;
+mod indexes;
+mod json_writer;
 mod key;
+mod listing;
 mod login;
 mod members;
 mod misplaced;
@@ -18,8 +23,11 @@ mod outages;
 mod point_times;
 mod pulse;
 mod remote;
+mod slow_text;
+mod text;
 mod traffic;
 mod users;
+mod value;
 
 pub use access::Dashboard;
 
@@ -29,6 +37,7 @@ use super::peers::PeerQuery;
 use crate::limits::board::NAME_CHARS_MAX;
 use cluster::control::LoginKey;
 use cluster::database::Database;
+use cluster::slot::Group;
 use crabcache_common::clock;
 use crabcache_common::config::Port;
 use crabcache_common::metrics::{Groups, SeenCluster};
@@ -54,6 +63,8 @@ pub(super) struct Notes {
     is_data_limit_due: AtomicBool,
     others: Arc<Others>,
     outages: Arc<Mutex<Outages>>,
+    /// Held while the node runs a long query for its own dashboard, so that those take one thread.
+    query_turn: Arc<tokio::sync::Mutex<()>>,
     /// Signs login cookies while there is no key of a cluster. Created by the first such login.
     login_key: OnceLock<Option<LoginKey>>,
 }
@@ -94,6 +105,12 @@ impl Server {
     fn primary_number(&self, database: Database) -> Option<u64> {
         let view = self.shared.views.get()?;
         view.topology().owner(database.group()?).map(|node| node.number())
+    }
+
+    /// The number of a group's primary, which is 0 without a cluster; `None` if it has none.
+    fn primary_of_group(&self, group: Group) -> Option<u64> {
+        let Some(view) = self.shared.views.get() else { return Some(0) };
+        view.topology().owner(group).map(|node| node.number())
     }
 
     /// The number of commands of this node's clients that failed in the last minute.

@@ -3,6 +3,7 @@
 use super::super::Server;
 use super::super::insight::may_see_key;
 use super::super::reports::hide_arguments;
+use super::slow_text::shown;
 use super::{brief, masked};
 use crate::limits::board::{HOT_KEY_BYTES_MAX, ROWS_MAX};
 use crate::worker::{SlowEntry, SlowRoute};
@@ -11,7 +12,6 @@ use cluster::slot::Group;
 use crabcache_common::acl::User;
 use crabcache_common::clock;
 use crabcache_common::metrics::{CommandIndex, PulseTotals};
-use crabcache_protocol::command::{Arg, Args, spec};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,25 +157,6 @@ impl Slow {
     }
 }
 
-/// A command with its subcommand and its first key. Other arguments may be values, or contain them
-/// as a script does, and are only counted.
-fn shown(words: &[Vec<u8>]) -> String {
-    let list: Vec<Arg> = words.iter().map(|word| Arg::Shared(word.clone().into())).collect();
-    let args = Args::new(&[], &list);
-    let command = spec::lookup(args.get(0));
-    let subcommand = command.and_then(|command| spec::subcommand(command, args.get(1)));
-    let key = subcommand.or(command).and_then(|spec| match spec.name {
-        "keys" => Some(1),
-        _ => spec.key_positions(args).next(),
-    });
-    let positions = [Some(0), subcommand.map(|_| 1), key].into_iter().flatten();
-    let visible: Vec<String> = positions.filter_map(|at| Some(brief(words.get(at)?))).collect();
-    match words.len() - visible.len() {
-        0 => visible.join(" "),
-        more => format!("{} … {more} more", visible.join(" ")),
-    }
-}
-
 /// The traffic of several nodes together. Keys count by what their nodes do.
 fn joined(nodes: impl Iterator<Item = Traffic>) -> Traffic {
     let mut all = Traffic::default();
@@ -216,25 +197,6 @@ fn remove_duplicates(entries: &mut Vec<Slow>) {
 #[cfg(test)]
 mod tests {
     use super::{Rates, Slow, Traffic, joined};
-
-    #[test]
-    fn values_of_slow_commands_are_not_shown() {
-        let shown = |line: &str| {
-            let args: Vec<Vec<u8>> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
-            super::shown(&args)
-        };
-        assert_eq!(shown("SET user:1 secret"), "SET user:1 … 1 more");
-        assert_eq!(shown("EVAL return'secret' 1 user:1 secret"), "EVAL user:1 … 3 more");
-        assert_eq!(shown("EVAL return'secret' 0 secret"), "EVAL … 3 more");
-        assert_eq!(shown("ECHO secret"), "ECHO … 1 more");
-        assert_eq!(shown("PING secret"), "PING … 1 more");
-        assert_eq!(shown("SCRIPT LOAD return'secret'"), "SCRIPT LOAD … 1 more");
-        assert_eq!(shown("OBJECT ENCODING user:1"), "OBJECT ENCODING user:1");
-        assert_eq!(
-            (shown("KEYS user:*"), shown("DBSIZE")),
-            ("KEYS user:*".into(), "DBSIZE".into())
-        );
-    }
 
     #[test]
     fn a_forwarded_slow_command_is_listed_once() {

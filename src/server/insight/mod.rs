@@ -2,7 +2,7 @@
 
 mod present;
 
-pub(super) use present::may_see_key;
+pub(super) use present::{escaped, may_see_key};
 
 use super::Server;
 use super::peers::{PeerQuery, Peers};

@@ -175,7 +175,7 @@ fn rounded(number: f64) -> f64 {
 }
 
 /// A name as printable text. Other bytes become `\xNN`, which redis-cli accepts in double quotes.
-fn escaped(name: &[u8]) -> String {
+pub(in crate::server) fn escaped(name: &[u8]) -> String {
     let hex = |byte: &u8| format!("\\x{byte:02x}");
     let mut text = String::new();
     for chunk in name.utf8_chunks() {

@@ -31,6 +31,26 @@ pub struct Visitor {
 pub enum Request {
     /// Metrics, or facts about a key.
     Ask(Question),
+    /// Facts about a key whose name is written as the key browser returns it.
+    EscapedKey {
+        /// The real number of its database.
+        database: u8,
+        /// Its name, with `\xNN` for any byte and `\\` for a backslash.
+        name: String,
+    },
+    /// A page of the keys that match a pattern.
+    Browse {
+        /// The real number of a database; `None` for all.
+        database: Option<u8>,
+        /// A pattern as in SCAN.
+        pattern: String,
+        /// From the previous page.
+        cursor: Option<String>,
+        /// The most keys to return.
+        count: Option<usize>,
+    },
+    /// The search indexes.
+    Indexes,
     /// The visitor's user and what it may do.
     Session,
     /// The reply to CRABCACHE STATUS.
@@ -48,7 +68,7 @@ pub enum Request {
     Audit,
     /// Exchanges a user name and password for a cookie.
     Login(Bytes),
-    /// The start of a key's value.
+    /// A part of a key's value.
     Value(Bytes),
     /// Describes an action without performing it.
     Plan(Bytes),

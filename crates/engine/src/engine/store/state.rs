@@ -63,6 +63,14 @@ impl Store {
         raw.is_some_and(|raw| self.keeps_item(&raw))
     }
 
+    /// Whether a key exists, and the policy may evict it when memory is full.
+    pub fn may_evict_key(&self, key: &Key<'_>, now: Time) -> bool {
+        self.peek(key, now).is_some_and(|item| match self.policy.only_volatile() {
+            true => item.deadline.is_some(),
+            false => self.policy.is_for_cache() && !self.keeps_key(key),
+        })
+    }
+
     /// The region of an item that would be written to `region` if it were a cache entry.
     #[inline]
     pub(super) fn region_for(&self, draft: &Draft<'_>, region: Region) -> Region {
