@@ -2,7 +2,7 @@
 
 #![no_main]
 
-use json::{Style, Value};
+use json::{Budget, Style, Value};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
@@ -11,7 +11,8 @@ fuzz_target!(|input: &[u8]| {
     assert_eq!(value.as_ref().map(|value| tree(value.text())), tree(input).map(Some));
     if let Some(value) = value {
         let style = Style { indent: b"\t", newline: b"\n", space: b" " };
-        let formatted = style.format(value.text(), usize::MAX).expect("no limit");
+        let budget = Budget::default();
+        let formatted = style.format(value.text(), usize::MAX, &budget).expect("no limit");
         assert_eq!(Value::parse(&formatted, usize::MAX).expect("JSON").text(), value.text());
     }
 });

@@ -3,7 +3,7 @@
 
 #![no_main]
 
-use json::{Budget, Document, Editor, Error, Node, Path, Type, Value};
+use json::{Budget, Document, Editor, Error, Path, Type, Value};
 use libfuzzer_sys::fuzz_target;
 
 const BYTES_MAX: usize = 1 << 20;
@@ -24,22 +24,20 @@ fuzz_target!(|input: &[u8]| {
 fn edit(text: &[u8], path: &Path, number: u8) -> Result<Vec<u8>, Error> {
     let (budget, value) = (Budget::default(), Value::parse(br#"{"a":null,"b":[1]}"#, BYTES_MAX)?);
     let document = Document::new(text, &budget);
-    let (nodes, mut editor) = (document.select(path)?, Editor::new(document, BYTES_MAX));
-    assert!(nodes.len() <= 1 || !path.is_static());
-    let is_array = |node: &Node| document.type_of(*node) == Type::Array;
-    let mut arrays = nodes.iter().copied().filter(is_array);
-    match number {
-        0 => editor.set(&nodes, &value),
-        1 => editor.merge(&nodes, &value),
+    let (matches, values) = (document.select(path)?, std::slice::from_ref(&value));
+    assert!(matches.len() <= 1 || !path.is_static());
+    let (splices, ()) = Editor::plan(document, BYTES_MAX, |editor| match number {
+        0 => editor.set(&matches, &value),
+        1 => editor.merge(&matches, &value),
         2 => editor.create(path, &value).map(drop),
-        3 => editor.delete(&nodes).map(drop),
-        4 => editor.clear(&nodes).map(drop),
-        5 => arrays.try_for_each(|array| editor.pop(array, 1).map(drop)),
-        6 => arrays.try_for_each(|array| editor.trim(array, 1, -2).map(drop)),
-        _ => {
-            let values = [value];
-            arrays.try_for_each(|array| editor.insert(array, Some(-1), &values).map(drop))
-        }
-    }?;
-    Ok(editor.finish()?.apply(text))
+        3 => editor.delete(&matches).map(drop),
+        4 => editor.clear(&matches).map(drop),
+        _ => editor.each(&matches, |editor, node| match (number, document.type_of(node)) {
+            (5, Type::Array) => editor.pop(node, 1).map(drop),
+            (6, Type::Array) => editor.trim(node, 1, -2).map(drop),
+            (_, Type::Array) => editor.insert(node, Some(-1), values).map(drop),
+            _ => Ok(()),
+        }),
+    })?;
+    splices.apply(document)
 }

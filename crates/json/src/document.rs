@@ -1,48 +1,10 @@
 //! Reads normalised text: finds where values end, and visits the contents of arrays and objects.
 
-use crate::limits::{
-    COPIED_PER_SKIPPED, DEPTH_MAX, MATCHES_MAX, VISIT_BYTES, WORK_BYTES, WORK_PASSES,
-};
-use crate::{Error, Number};
+use crate::limits::DEPTH_MAX;
+use crate::members::Members;
+use crate::{Budget, Error, Number};
 use std::borrow::Cow;
-use std::cell::Cell;
-
-/// The work that one command may still do. It grows with each document that the command reads.
-#[derive(Debug)]
-pub struct Budget {
-    /// Zero once it is exhausted.
-    bytes: Cell<usize>,
-}
-
-impl Default for Budget {
-    fn default() -> Budget {
-        Budget { bytes: Cell::new(WORK_BYTES) }
-    }
-}
-
-impl Budget {
-    /// Allows the work for a document of this length.
-    pub fn grant(&self, len: usize) {
-        self.bytes.set(self.bytes.get().saturating_add(len * WORK_PASSES));
-    }
-
-    /// Counts a copy of this many bytes.
-    ///
-    /// # Errors
-    /// When the budget is exhausted.
-    pub fn copy(&self, bytes: usize) -> Result<(), Error> {
-        self.spend(bytes / COPIED_PER_SKIPPED);
-        self.check()
-    }
-
-    pub(crate) fn spend(&self, bytes: usize) {
-        self.bytes.set(self.bytes.get().saturating_sub(bytes).saturating_sub(VISIT_BYTES));
-    }
-
-    pub(crate) fn check(&self) -> Result<(), Error> {
-        if self.bytes.get() == 0 { Err(Error::TooComplex) } else { Ok(()) }
-    }
-}
+use std::cmp::Ordering;
 
 /// The type of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,13 +105,26 @@ impl<'a> Document<'a> {
         unescape(self.text(node))
     }
 
+    /// The length of [`Document::string`], which needs no copy.
+    pub fn string_len(self, node: Node) -> usize {
+        let quoted = self.text(node);
+        plain(quoted).map_or_else(|| unescaped(quoted).count(), <[u8]>::len)
+    }
+
+    /// Compares the contents of a string with those of one in another document.
+    pub(crate) fn compare_strings(self, node: Node, other: Document<'_>, peer: Node) -> Ordering {
+        let (a, b) = (self.text(node), other.text(peer));
+        self.budget.spend(2 * a.len().min(b.len()));
+        unescaped(a).cmp(unescaped(b))
+    }
+
     /// The name of a member, as UTF-8.
     pub fn name(self, node: Node) -> Cow<'a, [u8]> {
         unescape(self.quoted_name(node))
     }
 
-    /// The name of a member as it is stored. It is empty for other values.
-    pub(crate) fn quoted_name(self, node: Node) -> &'a [u8] {
+    /// The name of a member as it is stored, with its quotes. It is empty for other values.
+    pub fn quoted_name(self, node: Node) -> &'a [u8] {
         self.text[node.from..node.start].strip_suffix(b":").unwrap_or_default()
     }
 
@@ -181,19 +156,15 @@ impl<'a> Document<'a> {
             let is_same = |a| theirs.next().is_some_and(|b| self.equals(a, other, b));
             return self.children(node).all(is_same) && theirs.next().is_none();
         }
-        let sorted = |document: Document<'_>, node| {
-            let mut children: Vec<Node> = document.children(node).take(MATCHES_MAX + 1).collect();
-            if children.len() > MATCHES_MAX {
-                self.budget.spend(usize::MAX);
-            }
-            children.sort_by_key(|child| document.quoted_name(*child));
-            children
-        };
-        let (ours, theirs) = (sorted(self, node), sorted(other, peer));
-        let is_same = |(a, b): (&Node, &Node)| {
-            self.quoted_name(*a) == other.quoted_name(*b) && self.equals(*a, other, *b)
-        };
-        !ours.is_empty() && ours.len() == theirs.len() && ours.iter().zip(&theirs).all(is_same)
+        if self.type_of(node) != Type::Object {
+            return false;
+        }
+        // A lack of memory exhausts the budget, which the callers check.
+        let Ok(mut ours) = Members::of(self, node) else { return false };
+        // If all their members match, ours have no space left for others.
+        other.children(peer).all(|theirs| {
+            ours.take(other.quoted_name(theirs)).is_some_and(|it| self.equals(it, other, theirs))
+        })
     }
 
     /// The index of the first element from `start` on, and before `stop`, that equals a value.
@@ -280,7 +251,7 @@ pub(crate) fn string_end(text: &[u8], start: usize) -> usize {
 }
 
 /// The offset after the value that begins at `at`.
-fn value_end(text: &[u8], mut at: usize) -> usize {
+pub(crate) fn value_end(text: &[u8], mut at: usize) -> usize {
     let scalar_len = |rest: &[u8]| rest.iter().take_while(|byte| **byte != b',').count();
     // Brackets of the other kind are balanced within the value, so they need no count.
     let structure = match text.get(at) {
@@ -304,8 +275,40 @@ fn value_end(text: &[u8], mut at: usize) -> usize {
 
 /// The contents of a string with its quotes.
 fn unescape(quoted: &[u8]) -> Cow<'_, [u8]> {
-    match quoted {
-        [_, plain @ .., _] if memchr::memchr(b'\\', plain).is_none() => Cow::Borrowed(plain),
-        _ => serde_json::from_slice::<String>(quoted).unwrap_or_default().into_bytes().into(),
-    }
+    let copy = || {
+        let mut contents = Vec::with_capacity(quoted.len());
+        contents.extend(unescaped(quoted));
+        Cow::Owned(contents)
+    };
+    plain(quoted).map_or_else(copy, Cow::Borrowed)
+}
+
+fn without_quotes(quoted: &[u8]) -> &[u8] {
+    if let [_, inside @ .., _] = quoted { inside } else { &[] }
+}
+
+/// The contents of a string, unless it has escapes.
+fn plain(quoted: &[u8]) -> Option<&[u8]> {
+    Some(without_quotes(quoted)).filter(|inside| memchr::memchr(b'\\', inside).is_none())
+}
+
+/// The bytes of a string. In the normal form, only control characters have a numeric escape.
+fn unescaped(quoted: &[u8]) -> impl Iterator<Item = u8> {
+    let digit = |hex: u8| char::from(hex).to_digit(16).unwrap_or(0) as u8;
+    let mut rest = without_quotes(quoted);
+    std::iter::from_fn(move || {
+        let (byte, len) = match *rest {
+            [] => return None,
+            [b'\\', b'u', _, _, high, low, ..] => (digit(high) << 4 | digit(low), 6),
+            [b'\\', b'b', ..] => (0x08, 2),
+            [b'\\', b'f', ..] => (0x0c, 2),
+            [b'\\', b'n', ..] => (b'\n', 2),
+            [b'\\', b'r', ..] => (b'\r', 2),
+            [b'\\', b't', ..] => (b'\t', 2),
+            [b'\\', byte, ..] => (byte, 2),
+            [byte, ..] => (byte, 1),
+        };
+        rest = &rest[len..];
+        Some(byte)
+    })
 }

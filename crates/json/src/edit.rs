@@ -2,18 +2,29 @@
 //! document as it was, so a command that fails has changed nothing.
 
 use crate::document::clamp;
-use crate::limits::DEPTH_MAX;
+use crate::limits::{DEPTH_MAX, SPARE_BYTES, TEXT_BYTES_MAX, UNMEASURED_RANGES_MAX};
+use crate::members::Members;
 use crate::path::Selector;
-use crate::{Arithmetic, Document, Error, Node, Number, Path, Type, Value};
-use std::collections::BTreeMap;
+use crate::{Arithmetic, Document, Error, Matches, Node, Number, Path, Text, Type, Value};
 use std::ops::Range;
+
+/// A range of a document, and that of its new text in [`Splices::bytes`].
+#[derive(Clone, Debug)]
+struct Splice {
+    old: Range<u32>,
+    new: Range<u32>,
+}
+
+fn widen(range: &Range<u32>) -> Range<usize> {
+    range.start as usize..range.end as usize
+}
 
 /// Ranges of a document with their new text, in order and without overlaps.
 #[derive(Clone, Debug, Default)]
 pub struct Splices {
-    /// Each old range, and that of its new text in `bytes`.
-    ranges: Vec<(Range<usize>, Range<usize>)>,
+    ranges: Vec<Splice>,
     bytes: Vec<u8>,
+    results: Vec<u8>,
 }
 
 impl Splices {
@@ -23,65 +34,160 @@ impl Splices {
     }
 
     /// The ranges and their new text.
-    pub fn iter(&self) -> impl Iterator<Item = (Range<usize>, &[u8])> {
-        self.ranges.iter().map(|(old, new)| (old.clone(), &self.bytes[new.clone()]))
+    pub fn iter(&self) -> impl Iterator<Item = (Range<usize>, &[u8])> + Clone {
+        self.ranges.iter().map(|it| (widen(&it.old), &self.bytes[widen(&it.new)]))
     }
 
-    /// The result for the text for which they were planned.
-    pub fn apply(&self, text: &[u8]) -> Vec<u8> {
-        let (mut out, mut at) = (Vec::with_capacity(text.len() + self.bytes.len()), 0);
+    /// Takes what was passed to [`Editor::report`].
+    pub fn take_results(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.results)
+    }
+
+    fn len_after(&self, before: usize) -> usize {
+        self.ranges.iter().fold(before, |len, it| len + it.new.len() - it.old.len())
+    }
+
+    /// The new text of the document for which they were planned, with a few unused bytes behind it.
+    ///
+    /// # Errors
+    /// When the budget has no work or memory for the copy.
+    pub fn apply(&self, Document { text, budget }: Document<'_>) -> Result<Vec<u8>, Error> {
+        let capacity = self.len_after(text.len()) + SPARE_BYTES;
+        budget.copy(text.len()).and_then(|()| budget.reserve(capacity))?;
+        let (mut out, mut at) = (Vec::with_capacity(capacity), 0);
         for (old, new) in self.iter() {
             out.extend_from_slice(&text[at..old.start]);
             out.extend_from_slice(new);
             at = old.end;
         }
         out.extend_from_slice(&text[at..]);
-        out
+        Ok(out)
     }
 }
 
-/// Collects changes of one kind. A value that is given twice changes once, and a change within
+/// What an [`Editor`] records at the moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Recording {
+    All,
+    Changes,
+    Results,
+}
+
+/// Collects changes of one kind. A value that is matched twice changes once, and a change within
 /// text that another one replaces is dropped. The caller checks the types of the nodes.
 #[derive(Debug)]
 pub struct Editor<'a> {
     document: Document<'a>,
-    splices: Splices,
-    bytes_max: usize,
+    /// Like a [`Text`], this is incomplete once `len` exceeds `kept_max`.
+    ranges: Vec<Splice>,
+    len: usize,
+    kept_max: usize,
+    bytes: Text,
+    results: Text,
+    recording: Recording,
+    /// The end of the last range.
+    last_end: Option<usize>,
+    /// The length of all ranges, as long as they come in order and without overlaps.
+    removed_bytes: Option<usize>,
 }
 
 impl<'a> Editor<'a> {
-    /// Begins to change a document, which may grow to `bytes_max`.
-    pub fn new(document: Document<'a>, bytes_max: usize) -> Editor<'a> {
-        Editor { document, splices: Splices::default(), bytes_max }
-    }
-
-    /// Returns the changes.
+    /// Returns the changes that `edit` makes to a document, and its result. If there are many, they
+    /// are only measured at first, and `edit` is called again.
     ///
     /// # Errors
-    /// When the document would become too large.
-    pub fn finish(self) -> Result<Splices, Error> {
-        let Editor { document, mut splices, bytes_max } = self;
-        splices.ranges.sort_by_key(|(old, _)| old.start);
-        splices.ranges.dedup_by(|(next, _), (kept, _)| next == kept || next.start < kept.end);
-        let before = document.text.len();
-        let after = splices.iter().fold(before, |len, (old, new)| len + new.len() - old.len());
-        if after > bytes_max.max(before) { Err(Error::TooLarge) } else { Ok(splices) }
+    /// When `edit` fails, the document would grow beyond `bytes_max`, or there is no memory.
+    pub fn plan<T>(
+        document: Document<'a>,
+        bytes_max: usize,
+        mut edit: impl FnMut(&mut Editor<'a>) -> Result<T, Error>,
+    ) -> Result<(Splices, T), Error> {
+        let (budget, before) = (document.budget, document.text.len());
+        let check_len =
+            |len| if len > bytes_max.max(before) { Err(Error::TooLarge) } else { Ok(()) };
+        let work_bytes = budget.work_bytes.get();
+        let texts = [bytes_max.min(TEXT_BYTES_MAX), usize::MAX].map(Text::new);
+        let mut editor = Editor::new(document, (Vec::new(), UNMEASURED_RANGES_MAX), texts);
+        let mut result = edit(&mut editor)?;
+        let Editor { len, bytes, results, removed_bytes, .. } = &editor;
+        if *len > editor.kept_max || !bytes.is_complete() || !results.is_complete() {
+            removed_bytes.map_or(Ok(()), |removed| check_len(before - removed + bytes.len))?;
+            budget.reserve(len * size_of::<Splice>() + bytes.len + results.len)?;
+            budget.work_bytes.set(work_bytes);
+            let texts = [bytes, results].map(Text::with_space);
+            editor = Editor::new(document, (Vec::with_capacity(*len), usize::MAX), texts);
+            result = edit(&mut editor)?;
+        }
+        let Editor { mut ranges, bytes, results, removed_bytes, .. } = editor;
+        if removed_bytes.is_none() {
+            ranges.sort_unstable_by_key(|it| (it.old.start, it.new.start));
+            ranges.dedup_by(|next, kept| next.old.start < kept.old.end);
+        }
+        let splices = Splices { ranges, bytes: bytes.bytes, results: results.bytes };
+        check_len(splices.len_after(before)).map(|()| (splices, result))
+    }
+
+    fn new(
+        document: Document<'a>,
+        (ranges, kept_max): (Vec<Splice>, usize),
+        [bytes, results]: [Text; 2],
+    ) -> Editor<'a> {
+        let (recording, last_end, removed_bytes) = (Recording::All, None, Some(0));
+        Editor {
+            document,
+            ranges,
+            len: 0,
+            kept_max,
+            bytes,
+            results,
+            recording,
+            last_end,
+            removed_bytes,
+        }
+    }
+
+    /// Calls `edit` so that each value changes once, and each match reports its results in the
+    /// order of the path.
+    pub fn each(
+        &mut self,
+        matches: &Matches<'_>,
+        mut edit: impl FnMut(&mut Editor<'a>, Node) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        if !matches.is_ordered {
+            self.recording = Recording::Results;
+            matches.try_for_each(|node| edit(self, node))?;
+            self.recording = Recording::Changes;
+        }
+        matches.each_distinct(|node| edit(self, node))?;
+        self.recording = Recording::All;
+        Ok(())
+    }
+
+    /// Adds to the results of the command, which outlive the document's old text.
+    pub fn report(&mut self, part: &[u8]) -> Result<(), Error> {
+        if self.recording == Recording::Changes { Ok(()) } else { self.results.put(part) }
     }
 
     fn splice(&mut self, old: Range<usize>, parts: &[&[u8]]) -> Result<(), Error> {
-        let Splices { ranges, bytes } = &mut self.splices;
-        ranges.push((old, bytes.len()..bytes.len()));
+        if self.recording == Recording::Results {
+            return Ok(());
+        }
+        let is_in_order = self.last_end.replace(old.end).is_none_or(|end| end <= old.start);
+        self.removed_bytes = self.removed_bytes.filter(|_| is_in_order).map(|sum| sum + old.len());
+        self.len += 1;
+        if self.len <= self.kept_max {
+            let at = self.bytes.len as u32;
+            self.ranges.push(Splice { old: old.start as u32..old.end as u32, new: at..at });
+        }
         parts.iter().try_for_each(|part| self.extend(part))
     }
 
     /// Adds to the new text of the last splice.
     fn extend(&mut self, part: &[u8]) -> Result<(), Error> {
-        let Splices { ranges, bytes } = &mut self.splices;
-        if bytes.len() + part.len() > self.bytes_max {
-            return Err(Error::TooLarge);
+        if self.recording != Recording::Results {
+            self.bytes.put(part).map_err(|_| Error::TooLarge)?;
+            self.ranges.last_mut().into_iter().for_each(|it| it.new.end = self.bytes.len as u32);
         }
-        bytes.extend_from_slice(part);
-        ranges.last_mut().into_iter().for_each(|(_, new)| new.end = bytes.len());
         Ok(())
     }
 
@@ -90,8 +196,8 @@ impl<'a> Editor<'a> {
     }
 
     /// Replaces values.
-    pub fn set(&mut self, nodes: &[Node], value: &Value) -> Result<(), Error> {
-        outermost(nodes).into_iter().try_for_each(|node| {
+    pub fn set(&mut self, matches: &Matches<'_>, value: &Value) -> Result<(), Error> {
+        matches.each_outermost(|node| {
             check_depth(node.depth, value)?;
             self.replace(node, value.text())
         })
@@ -104,11 +210,11 @@ impl<'a> Editor<'a> {
         let Some((last, steps)) = path.steps.split_last() else { return Ok(false) };
         if !path.is_static() {
             return Err(Error::NotStatic);
-        } else if !document.select(path)?.is_empty() {
+        } else if document.find(&path.steps)?.is_some() {
             return Ok(false);
         }
         let Selector::Names(names) = &last.selector else { return Err(Error::NoElement) };
-        let parent = document.follow(document.root(), steps)?.pop();
+        let parent = document.find(steps)?;
         let Some(object) = parent.filter(|it| document.type_of(*it) == Type::Object) else {
             return Ok(false);
         };
@@ -119,16 +225,15 @@ impl<'a> Editor<'a> {
     }
 
     /// Deletes elements and members, and returns how many of them were not within others.
-    pub fn delete(&mut self, nodes: &[Node]) -> Result<usize, Error> {
-        let mut nodes = outermost(nodes);
-        nodes.retain(|node| node.depth > 0);
-        nodes.iter().try_for_each(|node| self.remove(*node)).map(|()| nodes.len())
+    pub fn delete(&mut self, matches: &Matches<'_>) -> Result<usize, Error> {
+        matches.each_outermost(|node| if node.depth > 0 { self.remove(node) } else { Ok(()) })?;
+        Ok(self.len)
     }
 
     /// Removes a child and one comma. Siblings must be removed in order.
     fn remove(&mut self, Node { from, end, .. }: Node) -> Result<(), Error> {
         let text = self.document.text;
-        let is_taken = self.splices.ranges.last().is_some_and(|(old, _)| old.end == from);
+        let is_taken = self.last_end == Some(from);
         match text[..from].ends_with(b",") && !is_taken {
             true => self.splice(from - 1..end, &[]),
             false => self.splice(from..end + usize::from(text.get(end) == Some(&b',')), &[]),
@@ -136,9 +241,9 @@ impl<'a> Editor<'a> {
     }
 
     /// Applies a merge patch of RFC 7396 to values.
-    pub fn merge(&mut self, nodes: &[Node], value: &Value) -> Result<(), Error> {
+    pub fn merge(&mut self, matches: &Matches<'_>, value: &Value) -> Result<(), Error> {
         let patch = Document::new(value.text(), self.document.budget);
-        outermost(nodes).into_iter().try_for_each(|node| {
+        matches.each_outermost(|node| {
             check_depth(node.depth, value)?;
             self.merge_into(node, patch, patch.root())
         })
@@ -150,11 +255,10 @@ impl<'a> Editor<'a> {
         if (document.type_of(node), patch.type_of(part)) != (Type::Object, Type::Object) {
             return self.replace(node, b"").and_then(|()| self.extend_without_nulls(patch, part));
         }
-        let mut new: BTreeMap<_, _> =
-            patch.children(part).map(|member| (patch.quoted_name(member), member)).collect();
+        let mut new = Members::of(patch, part)?;
         let mut has_members = false;
         for member in document.children(node) {
-            match new.remove(document.quoted_name(member)) {
+            match new.take(document.quoted_name(member)) {
                 Some(change) if patch.type_of(change) == Type::Null => {
                     self.remove(member)?;
                     continue;
@@ -164,13 +268,11 @@ impl<'a> Editor<'a> {
             }
             has_members = true;
         }
-        let mut added: Vec<Node> = new.into_values().collect();
-        added.retain(|member| patch.type_of(*member) != Type::Null);
-        added.sort_unstable();
-        if !added.is_empty() {
+        let mut added = new.remaining().filter(|it| patch.type_of(*it) != Type::Null).peekable();
+        if added.peek().is_some() {
             self.splice(node.end - 1..node.end - 1, &[comma(has_members)])?;
         }
-        self.extend_by_members(patch, added.into_iter())
+        self.extend_by_members(patch, added)
     }
 
     fn extend_without_nulls(&mut self, patch: Document<'_>, part: Node) -> Result<(), Error> {
@@ -198,19 +300,17 @@ impl<'a> Editor<'a> {
     }
 
     /// Empties arrays and objects and sets numbers to 0. Returns how many values change.
-    pub fn clear(&mut self, nodes: &[Node]) -> Result<usize, Error> {
-        for node in outermost(nodes) {
-            match self.document.type_of(node) {
-                Type::Array | Type::Object if node.end - node.start > 2 => {
-                    self.splice(node.start + 1..node.end - 1, &[])?;
-                }
-                _ if self.document.number(node).is_some_and(|it| !it.is_zero()) => {
-                    self.replace(node, b"0")?;
-                }
-                _ => {}
+    pub fn clear(&mut self, matches: &Matches<'_>) -> Result<usize, Error> {
+        matches.each_outermost(|node| match self.document.type_of(node) {
+            Type::Array | Type::Object if node.end - node.start > 2 => {
+                self.splice(node.start + 1..node.end - 1, &[])
             }
-        }
-        Ok(self.splices.ranges.len())
+            _ if self.document.number(node).is_some_and(|it| !it.is_zero()) => {
+                self.replace(node, b"0")
+            }
+            _ => Ok(()),
+        })?;
+        Ok(self.len)
     }
 
     /// Negates a boolean, and returns its new value.
@@ -222,9 +322,7 @@ impl<'a> Editor<'a> {
     /// Calculates with a number, and returns its new value.
     pub fn calculate(&mut self, node: Node, how: Arithmetic, by: Number) -> Result<Number, Error> {
         let new = self.document.number(node).ok_or(Error::NotFinite)?.calculate(how, by)?;
-        let mut text = Vec::new();
-        new.write(&mut text);
-        self.replace(node, &text).map(|()| new)
+        new.with_text(|text| self.replace(node, text)).map(|()| new)
     }
 
     /// Appends a string to another one, and returns the new length in bytes.
@@ -232,7 +330,7 @@ impl<'a> Editor<'a> {
         let more = Document { text: string.text(), ..self.document };
         let escaped = more.text.get(1..more.text.len() - 1).unwrap_or_default();
         self.splice(node.end - 1..node.end - 1, &[escaped])?;
-        Ok(self.document.string(node).len() + more.string(more.root()).len())
+        Ok(self.document.string_len(node) + more.string_len(more.root()))
     }
 
     /// Inserts values into an array before an index, or at its end. Returns the new length.
@@ -297,12 +395,4 @@ fn comma(is_needed: bool) -> &'static [u8] {
 
 fn check_depth(around: usize, value: &Value) -> Result<(), Error> {
     if around + value.depth > DEPTH_MAX { Err(Error::TooDeep) } else { Ok(()) }
-}
-
-/// The nodes that are not within others, each once and in the order of the text.
-fn outermost(nodes: &[Node]) -> Vec<Node> {
-    let mut nodes = nodes.to_vec();
-    nodes.sort_unstable();
-    nodes.dedup_by(|next, kept| next.from < kept.end);
-    nodes
 }

@@ -1,7 +1,7 @@
 //! Adds whitespace to normalised text.
 
-use crate::Error;
 use crate::document::string_end;
+use crate::{Budget, Error, Text};
 
 /// The whitespace of JSON.GET. The default adds none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,18 +18,12 @@ impl Style<'_> {
     /// Formats normalised text.
     ///
     /// # Errors
-    /// When the result would exceed `bytes_max`.
-    pub fn format(self, text: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-        let mut out = Vec::new();
-        let mut put = |part: &[u8], times: usize| {
-            if out.len().saturating_add(part.len().saturating_mul(times)) > bytes_max {
-                return Err(Error::TooLarge);
-            }
-            if !part.is_empty() {
-                (0..times).for_each(|_| out.extend_from_slice(part));
-            }
-            Ok(())
-        };
+    /// When the result would exceed `bytes_max`, or there is no memory for it.
+    pub fn format(self, text: &[u8], bytes_max: usize, budget: &Budget) -> Result<Vec<u8>, Error> {
+        Text::build(budget, bytes_max, |out| self.write(text, out))
+    }
+
+    fn write(self, text: &[u8], out: &mut Text) -> Result<(), Error> {
         let (mut at, mut level) = (0, 0_usize);
         while at < text.len() {
             let end = match text[at..] {
@@ -40,17 +34,17 @@ impl Style<'_> {
             let token = &text[at..end];
             if let b"]" | b"}" = token {
                 level = level.saturating_sub(1);
-                put(self.newline, 1).and_then(|()| put(self.indent, level))?;
+                out.put(self.newline).and_then(|()| out.repeat(self.indent, level))?;
             }
-            put(token, 1)?;
+            out.put(token)?;
             if let b"[" | b"{" | b"," = token {
                 level += usize::from(token != b",");
-                put(self.newline, 1).and_then(|()| put(self.indent, level))?;
+                out.put(self.newline).and_then(|()| out.repeat(self.indent, level))?;
             } else if token == b":" {
-                put(self.space, 1)?;
+                out.put(self.space)?;
             }
             at = end;
         }
-        Ok(out)
+        Ok(())
     }
 }

@@ -3,22 +3,34 @@
 //!
 //! Only [`Value::parse`] checks text. Everything else expects its result, and gives meaningless
 //! answers for other bytes, but neither panics nor loops.
+//!
+//! Memory that grows with a document, a value or a result is reserved through the [`Budget`] before
+//! it is allocated. Matches are visited instead of collected, and a large result is measured before
+//! it is built, so a path or an edit that is refused has needed almost none.
 
+mod budget;
 mod document;
 mod edit;
 mod format;
 mod limits;
+mod matches;
+mod members;
 mod normalise;
 mod number;
 mod path;
 mod select;
+mod sizes;
+mod text;
 
-pub use document::{Budget, Children, Document, Node, Type};
+pub use budget::Budget;
+pub use document::{Children, Document, Node, Type};
 pub use edit::{Editor, Splices};
 pub use format::Style;
+pub use matches::Matches;
 pub use normalise::{Value, put_string};
 pub use number::{Arithmetic, Number};
 pub use path::Path;
+pub use text::Text;
 
 /// Why a document, a path or an edit is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,6 +53,12 @@ pub enum Error {
     /// The result would exceed the size that the caller allows.
     #[error("the document would exceed the maximum value size")]
     TooLarge,
+    /// A [`Text`] would exceed the length that the caller allows.
+    #[error("the result is too long")]
+    TooLong,
+    /// The memory that the command needs could not be reserved.
+    #[error("not enough memory")]
+    OutOfMemory,
     /// A value cannot be created, because the path may match several.
     #[error("wrong static path")]
     NotStatic,

@@ -6,8 +6,10 @@ pub(crate) const DEPTH_MAX: usize = 127;
 pub(crate) const PATH_BYTES_MAX: usize = 4096;
 /// Most levels of filters and parentheses in a path.
 pub(crate) const FILTER_DEPTH_MAX: usize = 32;
-/// Most values that a path, or a beginning of it, matches.
+/// Most values that a path matches.
 pub(crate) const MATCHES_MAX: usize = 1_000_000;
+/// Longest text. Tables of members and edits store offsets in 32 bits.
+pub(crate) const TEXT_BYTES_MAX: usize = 2 << 30;
 
 /// The work that any command may do, in bytes that it skips over.
 pub(crate) const WORK_BYTES: usize = 32 << 20;
@@ -20,3 +22,16 @@ pub(crate) const VISIT_BYTES: usize = 8;
 
 /// Up to this many members of an object are compared with each other, and more are sorted.
 pub(crate) const FEW_MEMBERS: usize = 16;
+
+/// Most matches that a command stores. It finds further ones again whenever it visits them.
+pub(crate) const KEPT_MATCHES_MAX: usize = 4096;
+/// Text up to this length is parsed or built at once. Longer text is measured first.
+pub(crate) const UNMEASURED_BYTES_MAX: usize = 32 * 1024;
+/// The same for the number of replaced ranges, …
+pub(crate) const UNMEASURED_RANGES_MAX: usize = 2048;
+/// … and for the members of an object that are sorted by name.
+pub(crate) const UNMEASURED_MEMBERS_MAX: usize = 64;
+/// The first buffer of a result.
+pub(crate) const FIRST_BUFFER_BYTES: usize = 64;
+/// Unused bytes behind the text of a document, so that it can get a header without a new buffer.
+pub(crate) const SPARE_BYTES: usize = 16;

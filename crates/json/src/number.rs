@@ -32,11 +32,11 @@ impl Number {
         text.parse().ok().map(Number::Integer).or_else(float)
     }
 
-    /// Appends the normalised text.
-    pub fn write(self, out: &mut Vec<u8>) {
+    /// Passes the normalised text to `read`.
+    pub fn with_text<T>(self, read: impl FnOnce(&[u8]) -> T) -> T {
         match self {
-            Number::Integer(it) => out.extend(itoa::Buffer::new().format(it).as_bytes()),
-            Number::Float(it) => out.extend(ryu::Buffer::new().format_finite(it).as_bytes()),
+            Number::Integer(it) => read(itoa::Buffer::new().format(it).as_bytes()),
+            Number::Float(it) => read(ryu::Buffer::new().format_finite(it).as_bytes()),
         }
     }
 

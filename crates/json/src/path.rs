@@ -8,6 +8,8 @@ use std::cmp::Ordering;
 #[derive(Clone, Debug)]
 pub struct Path {
     pub(crate) steps: Vec<Step>,
+    /// The paths from `$` in its filters. Each refers only to earlier ones.
+    pub(crate) roots: Vec<Vec<Step>>,
 }
 
 #[derive(Clone, Debug)]
@@ -44,8 +46,8 @@ pub(crate) enum Condition {
 pub(crate) enum Operand {
     /// A path from `@`.
     Current(Vec<Step>),
-    /// A path from `$`.
-    Root(Vec<Step>),
+    /// A path from `$`, by its index in [`Path::roots`].
+    Root(usize),
     Literal(Value),
 }
 
@@ -71,7 +73,8 @@ impl Path {
             return Err(Error::TooComplex);
         }
         let text = std::str::from_utf8(text).map_err(|error| Error::Path(error.valid_up_to()))?;
-        let (mut parser, mut steps) = (Parser { text, at: 0, depth: 0 }, Vec::new());
+        let mut parser = Parser { text, at: 0, depth: 0, roots: Vec::new() };
+        let mut steps = Vec::new();
         if text == "." || !Path::is_legacy(text.as_bytes()) {
             parser.at = 1;
         } else if !text.starts_with('.') {
@@ -79,7 +82,11 @@ impl Path {
         }
         parser.steps(&mut steps)?;
         parser.skip_spaces();
-        if parser.at == text.len() { Ok(Path { steps }) } else { Err(parser.mistake()) }
+        if parser.at == text.len() {
+            Ok(Path { steps, roots: parser.roots })
+        } else {
+            Err(parser.mistake())
+        }
     }
 
     /// Whether a path has the legacy form, for which commands return one result instead of a list.
@@ -107,6 +114,7 @@ struct Parser<'a> {
     at: usize,
     /// Levels of filters and parentheses.
     depth: usize,
+    roots: Vec<Vec<Step>>,
 }
 
 impl<'a> Parser<'a> {
@@ -272,7 +280,9 @@ impl<'a> Parser<'a> {
         if self.take("@") {
             return self.steps(&mut steps).map(|()| Operand::Current(steps));
         } else if self.take("$") {
-            return self.steps(&mut steps).map(|()| Operand::Root(steps));
+            self.steps(&mut steps)?;
+            self.roots.push(steps);
+            return Ok(Operand::Root(self.roots.len() - 1));
         } else if self.rest().starts_with(['"', '\'']) {
             return self.string().map(Operand::Literal);
         }

@@ -1,41 +1,25 @@
-//! Finds the values that a path matches.
+//! Evaluates paths. Each match is passed on as soon as it is found, so the search stores none.
 
 use crate::document::clamp;
-use crate::limits::MATCHES_MAX;
 use crate::path::{Condition, Operand, Selector, Step};
 use crate::{Document, Error, Node, Path, Type};
 use std::cmp::Ordering;
 
-impl<'a> Document<'a> {
-    /// The values that a path matches. They may repeat and contain each other. The budget covers
-    /// reading each of them once more.
-    ///
-    /// # Errors
-    /// When there are too many, or the budget is exhausted.
-    pub fn select(self, path: &Path) -> Result<Vec<Node>, Error> {
-        let found = self.follow(self.root(), &path.steps)?;
-        found.iter().for_each(|node| self.budget.spend(node.end - node.start));
-        self.budget.check().map(|()| found)
+type Visit<'v> = dyn FnMut(Node) -> Result<(), Error> + 'v;
+
+impl Document<'_> {
+    /// Visits the values that a path matches.
+    pub(crate) fn search(self, path: &Path, visit: &mut Visit<'_>) -> Result<(), Error> {
+        let mut search = Search { document: self, roots: Vec::new() };
+        for steps in &path.roots {
+            search.roots.push(search.only(self.root(), steps)?);
+        }
+        search.follow(self.root(), &path.steps, visit)
     }
 
-    pub(crate) fn follow(self, from: Node, steps: &[Step]) -> Result<Vec<Node>, Error> {
-        let mut nodes = vec![from];
-        for step in steps {
-            self.budget.spend(0);
-            for node in std::mem::take(&mut nodes) {
-                self.step(node, step, &mut nodes)?;
-            }
-        }
-        Ok(nodes)
-    }
-
-    /// Descends without recursion, since the depths of nested filters would multiply.
-    fn step(self, node: Node, step: &Step, found: &mut Vec<Node>) -> Result<(), Error> {
-        self.choose(node, &step.selector, found)?;
-        match step.descends {
-            true => self.descend(node, |inner| self.choose(inner, &step.selector, found)),
-            false => Ok(()),
-        }
+    /// The value at the end of steps that are single names and indices.
+    pub(crate) fn find(self, steps: &[Step]) -> Result<Option<Node>, Error> {
+        Search { document: self, roots: Vec::new() }.only(self.root(), steps)
     }
 
     /// Visits the arrays and objects within a value, in the order of the text.
@@ -62,19 +46,54 @@ impl<'a> Document<'a> {
     }
 
     fn is_container(self, node: Node) -> bool {
-        matches!(self.type_of(node), Type::Array | Type::Object)
+        matches!(self.text(node), [b'[' | b'{', .., _])
+    }
+}
+
+/// The evaluation of one path.
+struct Search<'a> {
+    document: Document<'a>,
+    /// The values of [`Path::roots`], which are the same for every element that a filter tests.
+    roots: Vec<Option<Node>>,
+}
+
+impl<'a> Search<'a> {
+    /// Each recursion enters an array, an object or a filter, whose depths are limited.
+    fn follow(&self, node: Node, steps: &[Step], visit: &mut Visit<'_>) -> Result<(), Error> {
+        let Some((step, rest)) = steps.split_first() else { return visit(node) };
+        if !self.document.is_container(node) {
+            // A filter tests a scalar itself, and nothing else selects one.
+            for step in steps {
+                match &step.selector {
+                    Selector::Filter(condition) if self.holds(condition, node)? => {}
+                    _ => return Ok(()),
+                }
+            }
+            return visit(node);
+        }
+        let mut choose = |parent| self.choose(parent, &step.selector, rest, visit);
+        choose(node)?;
+        if step.descends { self.document.descend(node, choose) } else { Ok(()) }
     }
 
-    fn choose(self, node: Node, selector: &Selector, found: &mut Vec<Node>) -> Result<(), Error> {
-        let mut add = |node: Option<Node>| {
-            found.extend(node);
-            self.budget.spend(0);
-            if found.len() > MATCHES_MAX { Err(Error::TooComplex) } else { self.budget.check() }
+    /// Follows `rest` from each child of an array or object that the selector chooses.
+    fn choose(
+        &self,
+        node: Node,
+        selector: &Selector,
+        rest: &[Step],
+        visit: &mut Visit<'_>,
+    ) -> Result<(), Error> {
+        let document = self.document;
+        let mut add = |child: Option<Node>| {
+            document.budget.spend(0);
+            document.budget.check()?;
+            child.map_or(Ok(()), |child| self.follow(child, rest, visit))
         };
-        let children = || self.children(node);
-        match (selector, self.type_of(node)) {
+        let children = || document.children(node);
+        match (selector, document.type_of(node)) {
             (Selector::Names(names), Type::Object) => names.iter().try_for_each(|name| {
-                add(children().find(|member| self.quoted_name(*member) == name))
+                add(children().find(|member| document.quoted_name(*member) == name))
             }),
             (Selector::Indices(indices), Type::Array) => indices.iter().try_for_each(|&index| {
                 let index = if index < 0 { index + children().count() as i64 } else { index };
@@ -87,17 +106,16 @@ impl<'a> Document<'a> {
                 add(None)
             }
             (Selector::All, _) => children().try_for_each(|child| add(Some(child))),
-            (Selector::Filter(condition), Type::Array | Type::Object) => {
+            (Selector::Filter(condition), _) => {
                 children().try_for_each(|child| add(self.holds(condition, child)?.then_some(child)))
             }
-            (Selector::Filter(condition), _) => add(self.holds(condition, node)?.then_some(node)),
             _ => add(None),
         }
     }
 
-    fn holds(self, condition: &Condition, node: Node) -> Result<bool, Error> {
-        self.budget.spend(0);
-        self.budget.check()?;
+    fn holds(&self, condition: &Condition, node: Node) -> Result<bool, Error> {
+        self.document.budget.spend(0);
+        self.document.budget.check()?;
         let has_result = |conditions: &[Condition], wanted: bool| {
             let mut results = conditions.iter().map(|it| self.holds(it, node));
             results.find(|result| *result != Ok(!wanted)).transpose().map(|it| it.is_some())
@@ -113,17 +131,27 @@ impl<'a> Document<'a> {
         })
     }
 
-    /// The value of an operand. A path has one only if it matches exactly one.
-    fn value(self, operand: &'a Operand, current: Node) -> Result<Option<Located<'a>>, Error> {
+    /// The value of an operand.
+    fn value(&self, operand: &'a Operand, current: Node) -> Result<Option<Located<'a>>, Error> {
         let found = match operand {
-            Operand::Current(steps) => self.follow(current, steps)?,
-            Operand::Root(steps) => self.follow(self.root(), steps)?,
+            Operand::Current(steps) => self.only(current, steps)?,
+            Operand::Root(index) => self.roots[*index],
             Operand::Literal(value) => {
-                let literal = Document { text: value.text(), ..self };
+                let literal = Document { text: value.text(), ..self.document };
                 return Ok(Some((literal, literal.root())));
             }
         };
-        Ok(if let [node] = found[..] { Some((self, node)) } else { None })
+        Ok(found.map(|node| (self.document, node)))
+    }
+
+    /// The value that steps match, if there is exactly one.
+    fn only(&self, from: Node, steps: &[Step]) -> Result<Option<Node>, Error> {
+        let (mut found, mut count) = (None, 0_usize);
+        self.follow(from, steps, &mut |node| {
+            (found, count) = (Some(node), count + 1);
+            Ok(())
+        })?;
+        Ok(found.filter(|_| count == 1))
     }
 }
 
@@ -134,10 +162,7 @@ type Located<'a> = (Document<'a>, Node);
 fn order((left, a): Located<'_>, (right, b): Located<'_>) -> Option<Ordering> {
     match (left.type_of(a), right.type_of(b)) {
         (Type::Integer | Type::Number, _) => left.number(a)?.compare(right.number(b)?),
-        (Type::String, Type::String) => {
-            left.budget.spend(left.text(a).len() + right.text(b).len());
-            Some(left.string(a).cmp(&right.string(b)))
-        }
+        (Type::String, Type::String) => Some(left.compare_strings(a, right, b)),
         (Type::Boolean, Type::Boolean) => Some(left.text(a).cmp(right.text(b))),
         _ => left.equals(a, right, b).then_some(Ordering::Equal),
     }

@@ -131,9 +131,9 @@ fn edited(tree: &Tree, at: &str, chosen: &[String], (edit, value): (u8, &Tree)) 
 fn edit_text(text: &[u8], path: &Path, (edit, value): (u8, &Value)) -> Result<Vec<u8>, Error> {
     let budget = Budget::default();
     let document = Document::new(text, &budget);
-    let (nodes, mut editor) = (document.select(path)?, Editor::new(document, 1 << 20));
+    let matches = document.select(path)?;
     let (two, quote) = ([value.clone(), value.clone()], parse(r#""\"""#)?);
-    let each = |node: &Node| match (edit, document.type_of(*node), *node) {
+    let each = |editor: &mut Editor<'_>, node: Node| match (edit, document.type_of(node), node) {
         (4, Type::Array, node) => editor.insert(node, None, &two).map(drop),
         (5, Type::Array, node) => editor.insert(node, Some(0), &two).map(drop),
         (6, Type::Array, node) => editor.pop(node, -1).map(drop),
@@ -146,15 +146,22 @@ fn edit_text(text: &[u8], path: &Path, (edit, value): (u8, &Value)) -> Result<Ve
         }
         _ => Ok(()),
     };
-    nodes.iter().try_for_each(each)?;
-    match edit {
-        0 => editor.set(&nodes, value)?,
-        1 => editor.delete(&nodes).map(drop)?,
-        2 => editor.merge(&nodes, value)?,
-        3 => editor.clear(&nodes).map(drop)?,
-        _ => {}
-    }
-    Ok(editor.finish()?.apply(text))
+    let (splices, ()) = Editor::plan(document, 1 << 20, |editor| match edit {
+        0 => editor.set(&matches, value),
+        1 => editor.delete(&matches).map(drop),
+        2 => editor.merge(&matches, value),
+        3 => editor.clear(&matches).map(drop),
+        _ => editor.each(&matches, each),
+    })?;
+    splices.apply(document)
+}
+
+fn select_all(text: &str, path: &str) -> Result<Vec<String>, Error> {
+    let (budget, path, mut found) = (Budget::default(), Path::parse(path.as_bytes())?, Vec::new());
+    let document = Document::new(text.as_bytes(), &budget);
+    let matches = document.select(&path)?;
+    matches.for_each(|node| found.push(String::from_utf8_lossy(document.text(node)).into()));
+    Ok(found)
 }
 
 fn parse(text: &str) -> Result<Value, Error> {
@@ -168,16 +175,17 @@ proptest! {
         let (text, pretty) = (text.as_bytes(), format!("{tree:#}"));
         assert_eq!(parse(&pretty).unwrap().text(), text);
         let style = Style { indent: b"  ", newline: b"\n", space: b" " };
-        assert_eq!(style.format(text, usize::MAX).unwrap(), pretty.as_bytes());
+        assert_eq!(style.format(text, usize::MAX, &budget).unwrap(), pretty.as_bytes());
 
         let mut chosen = vec![String::new()];
         for step in &steps {
             std::mem::take(&mut chosen).iter().for_each(|at| follow(&tree, at, step, &mut chosen));
         }
         let document = Document::new(text, &budget);
-        let found = document.select(&path).unwrap().into_iter().map(|node| document.text(node));
+        let mut found = Vec::new();
+        document.select(&path).unwrap().for_each(|node| found.push(document.text(node)));
         let expected = chosen.iter().map(|at| tree.pointer(at).unwrap().to_string());
-        assert!(found.eq(expected.map(String::into_bytes)));
+        assert!(found.into_iter().eq(expected.map(String::into_bytes)));
 
         let normalised = parse(&value.to_string()).unwrap();
         for edit in 0..EDITS {
@@ -195,7 +203,18 @@ proptest! {
             let result = edit_text(text.as_bytes(), &path_of(&steps), (edit, &value));
             assert!(matches!(result, Ok(_) | Err(Error::NotFinite | Error::Overflow)));
         }
-        assert_eq!(Style::default().format(text.as_bytes(), 24).unwrap(), text.as_bytes());
+        let formatted = Style::default().format(text.as_bytes(), 24, &Budget::default());
+        assert_eq!(formatted.unwrap(), text.as_bytes());
+    }
+
+    #[test]
+    fn strings_are_unescaped_and_ordered(a in "[\0-#\\\\ué]{0,6}", b in "[\0-#\\\\ué]{0,6}") {
+        let (text, budget) = (parse(&json!(a).to_string()).unwrap(), Budget::default());
+        let document = Document::new(text.text(), &budget);
+        assert_eq!(document.string(document.root()), a.as_bytes());
+        assert_eq!(document.string_len(document.root()), a.len());
+        let found = select_all(&json!([[a, b]]).to_string(), "$[?(@[0] < @[1])]").unwrap();
+        assert_eq!(found.len(), usize::from(a < b));
     }
 }
 
@@ -206,6 +225,44 @@ fn repeated_names_keep_their_first_place_and_last_value() {
         let object = |members: Vec<String>| format!("[{{{}}}]", members.join(","));
         let repeated = object(members("[1]").chain(members("2").rev()).collect());
         assert_eq!(parse(&repeated).unwrap().text(), object(members("2").collect()).as_bytes());
+    }
+}
+
+#[test]
+fn many_matches_are_edited_like_few() {
+    const COPIES: usize = 5000;
+    let element = r#"{"a":[1,"x",true,[2,3]],"b":{"a":4}}"#;
+    let array = |element: &str, len| format!("[{}]", vec![element; len].join(","));
+    let value = parse(r#"{"a":null,"b":[5]}"#).unwrap();
+    for path in ["$[*].b", "$[*].a[*]", "$[*]..*", "$[*]['b','a','b']"] {
+        let path = Path::parse(path.as_bytes()).unwrap();
+        for edit in 0..EDITS {
+            let edited = |len| edit_text(array(element, len).as_bytes(), &path, (edit, &value));
+            let one = String::from_utf8(edited(1).unwrap()).unwrap();
+            let expected = array(&one[1..one.len() - 1], COPIES);
+            assert!(edited(COPIES).unwrap() == expected.as_bytes(), "{path:?}, edit {edit}");
+        }
+    }
+}
+
+#[test]
+fn path_from_the_root_is_followed_once_for_a_whole_filter() {
+    let books: Vec<_> = (0..15_000).map(|id| json!({"id": id, "price": id})).collect();
+    let text = json!({"books": books, "cheap": 2}).to_string();
+    assert_eq!(select_all(&text, "$.books[?(@.price < $.cheap)].id").unwrap(), ["0", "1"]);
+    let nested = "$.books[?(@.id == $.books[?(@.price == $.cheap)].id)].id";
+    assert_eq!(select_all(&text, nested).unwrap(), ["2"]);
+}
+
+#[test]
+fn objects_are_equal_in_any_order_of_their_members() {
+    for count in [2, 200] {
+        let mut members: Vec<_> = (0..count).map(|name| format!(r#""{name}":[{name}]"#)).collect();
+        let first = members.join(",");
+        members.reverse();
+        let [same, other] = [members.join(","), members.join(",").replace("[1]", "[7]")];
+        let text = format!("[{{{first}}},{{{same}}},{{{other}}}]");
+        assert_eq!(select_all(&text, "$[?(@ == $[0])]").unwrap().len(), 2);
     }
 }
 
@@ -225,7 +282,8 @@ fn limits_are_errors() {
     assert_eq!(set("[1]", "$[0]", &nested(127)), Err(Error::TooDeep));
     let many = json!(vec![1; 2000]).to_string();
     assert_eq!(set(&many, "$[*]", &many), Err(Error::TooLarge));
-    // Each of these filters descends from the root again, which must not use up the stack.
+    // Neither filters that descend from the root again nor those on a scalar use up the stack.
+    assert_eq!(set("[1]", &format!("${}", "[?@]".repeat(1000)), "2"), Ok(()));
     let deep = nested(126).replace("[]", "[1]");
     assert_eq!(
         set(&deep, &format!("${}{}", "..[?@==1&&$".repeat(31), "]".repeat(31)), "2"),

@@ -1,5 +1,6 @@
 //! A collection of any size that is being built or changed.
 
+use crate::buffer::Buffer;
 use crate::edits::{Edit, Hint, each_edit, many_puts};
 use crate::run::{Number, Packed, fits_packed};
 use crate::{Kind, Large, View};
@@ -24,18 +25,19 @@ impl Collection {
         }
     }
 
-    /// A JSON document with this text.
-    pub fn document(text: &[u8], seed: u64) -> Collection {
-        match Packed::of_elements(Kind::Json, std::iter::once(text)) {
-            packed if packed.fits() => Collection::Small(packed),
-            packed => Collection::Large(Large::new(packed, Kind::Json, seed)),
+    /// A JSON document with this text. It keeps the buffer if it can; see [`adoption_bytes`].
+    ///
+    /// [`adoption_bytes`]: crate::adoption_bytes
+    pub fn document(text: Vec<u8>) -> Collection {
+        match would_be_small(Kind::Json, std::iter::once(&text[..])) {
+            true => Collection::Small(Packed::of_text(text)),
+            false => Collection::Large(Large::of_buffer(Kind::Json, Buffer::of_text(text))),
         }
     }
 
-    /// A Bloom filter with these bytes.
-    pub fn filter(bytes: &[u8]) -> Collection {
-        let packed = Packed::of_elements(Kind::Bloom, std::iter::once(bytes));
-        Collection::Large(Large::new(packed, Kind::Bloom, 0))
+    /// Like [`Collection::document`], for the bytes of a Bloom filter.
+    pub fn filter(bytes: Vec<u8>) -> Collection {
+        Collection::Large(Large::of_buffer(Kind::Bloom, Buffer::of_text(bytes)))
     }
 
     /// A copy of what is read. A large one shares its memory until one of them changes.

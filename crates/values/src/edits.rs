@@ -3,7 +3,7 @@
 
 use crate::element::{Field, put_field, score_bytes};
 use crate::limits::{BULK_ELEMENTS_MIN, SPARE_BYTES};
-use crate::run::{put_bytes, put_number, take_bytes, take_number};
+use crate::run::{NUMBER_BYTES_MAX, put_bytes, put_number, take_bytes, take_number};
 use crate::sequence::Position;
 use crate::{Kind, Replacements, View, element, stream};
 use std::ops::Range;
@@ -200,9 +200,41 @@ impl Edits {
     }
 
     /// Replaces ranges of a document or filter. They must be in order and must not overlap.
-    pub fn replace_text<'t>(&mut self, ranges: impl Iterator<Item = (Range<usize>, &'t [u8])>) {
+    /// `reserve` receives the size of a new buffer before that is allocated.
+    ///
+    /// # Errors
+    /// When `reserve` fails.
+    pub fn replace_text<'t, E>(
+        &mut self,
+        ranges: impl Iterator<Item = (Range<usize>, &'t [u8])> + Clone,
+        reserve: impl FnOnce(usize) -> Result<(), E>,
+    ) -> Result<(), E> {
+        // The pass that measures the ranges also encodes them, unless they are long.
+        let (mut short, mut len) = ([0; SPARE_BYTES], 0);
+        Replacements::encode(ranges.clone(), |part| {
+            if let Some(space) = short.get_mut(len..len + part.len()) {
+                space.copy_from_slice(part);
+            }
+            len += part.len();
+        });
+        let needed = self.bytes.len() + size_of_val(&TEXT) + NUMBER_BYTES_MAX + len;
+        if needed > self.bytes.capacity() {
+            let capacity = needed.max(2 * self.bytes.capacity());
+            reserve(capacity)?;
+            self.bytes.reserve_exact(capacity - self.bytes.len());
+        }
         self.begin(TEXT);
-        put_bytes(&mut self.bytes, &Replacements::encode(ranges));
+        put_number(&mut self.bytes, len as u64);
+        match short.get(..len) {
+            Some(encoded) => self.bytes.extend_from_slice(encoded),
+            None => Replacements::encode(ranges, |part| self.bytes.extend_from_slice(part)),
+        }
+        Ok(())
+    }
+
+    /// The size of its buffer.
+    pub fn allocated_bytes(&self) -> usize {
+        self.bytes.capacity()
     }
 
     #[inline]

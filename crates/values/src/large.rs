@@ -3,11 +3,12 @@
 mod bulk;
 mod deadlines;
 
+use crate::buffer::Buffer;
 use crate::compaction::{Compactor, Cursor};
 use crate::edits::{Edit, Edits, Hint};
 use crate::element::{self, field};
 use crate::run::{Packed, fits_packed};
-use crate::sequence::{Names, Order, Sequence};
+use crate::sequence::{Names, Order, Sequence, block_bytes};
 use crate::stream::Stream;
 use crate::{Kind, View};
 use deadlines::Deadlines;
@@ -38,8 +39,8 @@ enum Form {
     },
     /// Streams.
     Stream(Stream),
-    /// JSON documents and Bloom filters. A change copies all of one that is shared.
-    Buffer(Arc<Packed>),
+    /// JSON documents and Bloom filters.
+    Buffer(Buffer),
 }
 
 impl Large {
@@ -53,14 +54,15 @@ impl Large {
                 Form::Sorted { ordered: Sequence::new(Order::Bytes), named: named(kind) }
             }
             Kind::Stream => Form::Stream(Stream::new()),
-            Kind::Json | Kind::Bloom => {
-                let form = Form::Buffer(Arc::new(packed));
-                return Large { kind, form, deadlines: Deadlines::default() };
-            }
+            Kind::Json | Kind::Bloom => return Large::of_buffer(kind, packed.into_buffer()),
         };
         let mut large = Large { kind, form, deadlines: Deadlines::default() };
         large.put_all(&packed.view().iter().collect::<Vec<_>>());
         large
+    }
+
+    pub(crate) fn of_buffer(kind: Kind, buffer: Buffer) -> Large {
+        Large { kind, form: Form::Buffer(buffer), deadlines: Deadlines::default() }
     }
 
     /// Its type.
@@ -82,8 +84,36 @@ impl Large {
     }
 
     /// The bytes of a document or filter, as its only element.
-    pub(crate) fn document(&self) -> Option<&Packed> {
-        if let Form::Buffer(document) = &self.form { Some(document) } else { None }
+    pub(crate) fn document(&self) -> Option<View<'_>> {
+        self.buffer().map(|buffer| buffer.view(self.kind))
+    }
+
+    fn buffer(&self) -> Option<&Buffer> {
+        if let Form::Buffer(buffer) = &self.form { Some(buffer) } else { None }
+    }
+
+    /// The packed run of a document or filter.
+    pub fn run(&self) -> Option<&[u8]> {
+        self.buffer().map(|buffer| &buffer.0[..])
+    }
+
+    /// The size of the new buffer that a document or filter needs for some checked edits. It is 0
+    /// if they are applied in place.
+    pub fn copy_bytes(&self, edits: &[u8]) -> usize {
+        self.buffer().map_or(0, |buffer| buffer.copy_bytes(self.kind, edits))
+    }
+
+    /// The size of the buffer to which [`Large::trim`] moves a document that has shrunk.
+    #[inline]
+    pub fn trimmed_bytes(&self) -> Option<usize> {
+        self.buffer()?.trimmed_bytes()
+    }
+
+    /// Frees the memory that a document no longer needs. Edits never do, since that takes a copy.
+    pub fn trim(&mut self) {
+        if let Form::Buffer(buffer) = &mut self.form {
+            buffer.trim();
+        }
     }
 
     /// The elements by the hashes of their names; none of lists and streams.
@@ -124,7 +154,7 @@ impl Large {
                 Form::Plain(elements) => elements.bytes(),
                 Form::Sorted { ordered, named } => ordered.bytes() + named.bytes(),
                 Form::Stream(stream) => stream.bytes(),
-                Form::Buffer(document) => 2 * size_of::<Packed>() + document.allocated_bytes(),
+                Form::Buffer(Buffer(run)) => 2 * size_of::<Vec<u8>>() + block_bytes(run.capacity()),
             }
     }
 
@@ -146,7 +176,7 @@ impl Large {
     /// Applies one change, without a search if the hint has the position of its element.
     pub fn apply_with(&mut self, edit: &Edit<'_>, hint: Hint) {
         match (&mut self.form, *edit) {
-            (Form::Buffer(document), Edit::Text(_)) => Arc::make_mut(document).apply(edit),
+            (Form::Buffer(buffer), Edit::Text(replacements)) => buffer.apply(replacements),
             (Form::Plain(list), Edit::Put(element)) if self.kind == Kind::List => {
                 list.push(element)
             }
@@ -200,7 +230,7 @@ impl Large {
     #[inline]
     pub fn shrunk(&self) -> Option<Packed> {
         let Some(elements) = self.elements() else {
-            let text = self.document().filter(|_| self.kind == Kind::Json)?.view().get(0)?;
+            let text = self.document().filter(|_| self.kind == Kind::Json)?.get(0)?;
             let is_small = fits_packed(self.kind, 1, 2 * text.len());
             return is_small.then(|| Packed::of_elements(self.kind, std::iter::once(text)));
         };
@@ -250,8 +280,8 @@ impl Large {
             Form::Plain(elements) => [Some(elements), deadlines.as_deref_mut()],
             Form::Sorted { ordered, named } => [Some(ordered), Some(named)],
             Form::Stream(stream) => return stream.compact(from, compactor),
-            Form::Buffer(document) => {
-                Arc::get_mut(document).into_iter().for_each(|it| it.compact(compactor));
+            Form::Buffer(Buffer(run)) => {
+                Arc::get_mut(run).into_iter().for_each(|run| compactor.visit_vec(run));
                 return Continue(());
             }
         };

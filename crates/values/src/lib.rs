@@ -2,6 +2,7 @@
 //! filters. A small one is a run of packed bytes, a large one has memory of its own. All changes
 //! are [`Edits`], which the log and replicas repeat. Knows no key, lock, command or clock.
 
+mod buffer;
 mod collection;
 mod compaction;
 mod edits;
@@ -15,6 +16,7 @@ pub mod stream;
 mod text;
 mod view;
 
+pub use buffer::{TEXT_HEAD_BYTES, adoption_bytes};
 pub use collection::Collection;
 pub use compaction::{Census, Compactor, Cursor};
 pub use edits::each_edit;

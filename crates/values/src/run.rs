@@ -1,14 +1,14 @@
 //! The packed form: the number of elements, then each element behind its length. Lengths and
 //! numbers are LEB128.
 
+use crate::buffer::{self, Buffer};
 use crate::edits::{Edit, Hint};
 use crate::limits::{
     PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX, PACKED_FEW_BYTES_MAX, PACKED_FEW_ELEMENTS_MAX,
-    SPARE_BYTES, TEXT_SPARE_PART,
+    SPARE_BYTES,
 };
 use crate::rewrite::Rewrite;
-use crate::sequence::block_bytes;
-use crate::{Compactor, Kind, Replacements, View, element};
+use crate::{Kind, View, element};
 use std::ops::{Deref, Range};
 
 /// Longest encoding of a number.
@@ -239,7 +239,7 @@ impl Packed {
     /// Applies one change, without a search if the hint has the position of its element.
     pub(crate) fn apply_with(&mut self, edit: &Edit<'_>, hint: Hint) {
         if let Edit::Text(replacements) = *edit {
-            return self.replace_text(replacements);
+            return buffer::replace_text(&mut self.elements, replacements);
         }
         if self.elements.capacity() == 0 {
             self.elements = Vec::with_capacity(4 * SPARE_BYTES);
@@ -253,44 +253,13 @@ impl Packed {
         self.len = rewrite.len;
     }
 
-    /// Changes the only element. Any number of ranges take at most one pass over it.
-    fn replace_text(&mut self, replacements: Replacements<'_>) {
-        let Some(text) = self.view().get(0) else { return };
-        let Some(len) = replacements.len_after(text.len()) else { return };
-        if replacements.iter().all(|(old, new)| old.len() == new.len()) {
-            let start = self.elements.len() - len;
-            let text = &mut self.elements[start..];
-            return replacements.iter().for_each(|(old, new)| text[old].copy_from_slice(new));
-        }
-        let (head, used) = (Number::new(len as u64), self.elements.len());
-        let (after, mut ranges) = (head.len() + len, replacements.iter());
-        let spare = after / TEXT_SPARE_PART;
-        if let (Some((old, new)), None) = (ranges.next(), ranges.next())
-            && head.len() == used - text.len()
-            && (after..after + 2 * spare + SPARE_BYTES).contains(&self.elements.capacity())
-        {
-            self.elements.resize(used.max(after), 0);
-            self.elements[..head.len()].copy_from_slice(&head);
-            splice(&mut self.elements[head.len()..], used - head.len(), old, [new, &[]]);
-            return self.elements.truncate(after);
-        }
-        let (mut elements, mut at) = (Vec::with_capacity(after + spare), 0);
-        elements.extend_from_slice(&head);
-        for (old, new) in replacements.iter() {
-            elements.extend_from_slice(&text[at..old.start]);
-            elements.extend_from_slice(new);
-            at = old.end;
-        }
-        elements.extend_from_slice(&text[at..]);
-        self.elements = elements;
+    /// A document with this text.
+    pub(crate) fn of_text(text: Vec<u8>) -> Packed {
+        Packed { kind: Kind::Json, len: 1, elements: buffer::adopt(&[], text) }
     }
 
-    /// The memory of its elements, with what the allocator adds.
-    pub(crate) fn allocated_bytes(&self) -> usize {
-        block_bytes(self.elements.capacity())
-    }
-
-    pub(crate) fn compact(&mut self, compactor: &mut Compactor) {
-        compactor.visit_vec(&mut self.elements);
+    /// Turns a document or filter into a large one.
+    pub(crate) fn into_buffer(self) -> Buffer {
+        Buffer::of_elements(self.len, self.elements)
     }
 }

@@ -4,7 +4,7 @@ use crate::edits::Found;
 use crate::element::{Field, Member, field, is_below, member, name};
 use crate::run::{find, put_number, take_number};
 use crate::sequence::{LeafElements, Leaves, Sequence};
-use crate::{Kind, Large, Packed};
+use crate::{Kind, Large};
 
 /// A collection to be read.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +51,7 @@ impl<'a> View<'a> {
 
     /// Appends the packed run of a small collection, or of any document.
     pub fn write_run(self, out: &mut Vec<u8>) {
-        let view = self.as_large().and_then(Large::document).map_or(self, Packed::view);
+        let view = self.as_large().and_then(Large::document).unwrap_or(self);
         if let Source::Packed { len, elements } = view.source {
             put_number(out, len as u64);
             out.extend_from_slice(elements);
@@ -69,7 +69,7 @@ impl<'a> View<'a> {
             Source::Packed { len, .. } => len,
             Source::Large(large) => match large.elements() {
                 Some(elements) => elements.len(),
-                None => large.document().map_or(0, Packed::len),
+                None => large.document().map_or(0, View::len),
             },
         }
     }
@@ -105,7 +105,7 @@ impl<'a> View<'a> {
                     (Some(leaves), leaf, skipped)
                 }
                 None => match large.document() {
-                    Some(document) => document.view().leaf_from(place),
+                    Some(document) => document.leaf_from(place),
                     None => (None, LeafElements::default(), 0),
                 },
             },

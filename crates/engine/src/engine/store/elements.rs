@@ -4,10 +4,10 @@
 use super::item::{self, Draft, Outside};
 use super::padding::{pad, resize_run, run_of};
 use super::{Full, Key, LentLarge, Operation, SlotRef, Store};
-use crate::engine::Change;
 use crate::engine::export::{Export, export_small};
 use crate::engine::journal::Scope;
-use crate::limits::LARGE_AT_ONCE_BYTES_MAX;
+use crate::engine::{Change, Working};
+use crate::limits::{LARGE_AT_ONCE_BYTES_MAX, WORKING_STEP_BYTES};
 use crabcache_protocol::command::Time;
 use crabcache_protocol::command::effect::Effect;
 use values::{
@@ -91,10 +91,42 @@ impl Store {
                 false => self.put_collection(key, new, None, now),
             };
         };
+        let _copies = match kind.is_buffer() && self.has_memory_limit() {
+            true => self.reserve_for_edits(key, found.large, edits, now)?,
+            false => None,
+        };
         match found.large {
             None => self.change_small(key, kind, (edits, hint), &found, now),
             Some(id) => self.change_large(key, kind, (edits, hint), (&found, id), now),
         }
+    }
+
+    /// Reserves what edits of a document or filter allocate: its new buffer, and their record.
+    fn reserve_for_edits(
+        &mut self,
+        key: &Key<'_>,
+        large: Option<u32>,
+        edits: &[u8],
+        now: Time,
+    ) -> Result<Option<Working>, Full> {
+        let large = large.map(|id| self.larges.get(id));
+        if large.map_or(0, Large::bytes) + 2 * edits.len() <= WORKING_STEP_BYTES {
+            return Ok(None);
+        }
+        let buffer_bytes = large.map_or(edits.len(), |large| large.copy_bytes(edits));
+        let record_bytes = if self.is_recording() { edits.len() } else { 0 };
+        let cannot_fail =
+            self.unlimited || self.replaying || self.roles.is_replica(self.local(key.group()));
+        match self.reserve_copy(buffer_bytes + record_bytes, now) {
+            Err(Full) if cannot_fail => Ok(None),
+            reserved => reserved,
+        }
+    }
+
+    /// Reserves memory for a copy of a document or filter. Loading has an allowance for that, since
+    /// a key that it evicted would be missing from its group.
+    fn reserve_copy(&mut self, bytes: usize, now: Time) -> Result<Option<Working>, Full> {
+        if self.is_loading() { Ok(None) } else { self.working(bytes, now).map(Some) }
     }
 
     fn change_large(
@@ -117,12 +149,18 @@ impl Store {
         let old = if kind == Kind::Stream { self.lend_before_reset(id, edits) } else { None };
         let shrunk = self.larges.change(id, |large| {
             large.apply_all(edits, *hint);
-            (large.is_empty(), large.shrunk())
+            (large.is_empty(), large.shrunk(), large.trimmed_bytes())
         });
         drop(old);
         if shrunk.0 {
             self.remove(key, now);
             return Ok(());
+        }
+        // Without memory for the copy, a document keeps its buffer until its next change.
+        if let (None, Some(bytes)) = (&shrunk.1, shrunk.2)
+            && let Ok(_copy) = self.reserve_copy(bytes, now)
+        {
+            self.larges.change(id, Large::trim);
         }
         self.note_fields(key, kind, edits);
         self.log_change(key, kind, edits);
@@ -256,6 +294,10 @@ impl Store {
         deadline: Option<Time>,
         now: Time,
     ) -> Result<(), Full> {
+        if kind.is_buffer() {
+            // This evicts before the copy is made. Storing it then decides whether it fits.
+            drop(self.reserve_copy(run.len(), now));
+        }
         let packed = Packed::from_run(kind, run);
         let new = match kind {
             Kind::Stream => Collection::new(kind, self.larges.seed),

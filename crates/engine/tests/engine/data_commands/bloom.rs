@@ -103,7 +103,10 @@ fn records_reproduce_filters_and_known_items_log_nothing() {
         "bf.add {a}k 0",
         &format!("bf.madd {{a}}k{}", items(0..1000)),
         "bf.insert {a}large capacity 1 expansion 1000000 items 0",
+        "pexpire {a}large 100000",
         "bf.madd {a}large 1 2",
+        &format!("bf.insert {{a}}even capacity 50 expansion 1 items{}", items(0..160)),
+        &format!("bf.madd {{a}}even{}", items(160..220)),
         "copy {a}large {a}copy",
         "bf.add {a}copy 3",
     ] {
@@ -144,19 +147,38 @@ fn filters_stay_within_the_memory_limit() {
 }
 
 #[test]
-fn temporary_copies_need_memory_too() {
-    let (max_memory, policy) = (Some(16 << 20), Policy::NoEviction);
+fn filter_is_built_in_place_but_growing_it_needs_memory_for_a_copy() {
+    let (max_memory, policy) = (Some(48 << 20), Policy::NoEviction);
     let engine =
         Engine::new(&EngineOptions { shards: 2, max_memory, policy, ..Default::default() });
+    engine.set_machine_bytes(64 << 20);
     let reply = |line: &str| text(&command(&engine, line));
-    // Either filter takes 9 MB, which fits only once.
-    assert!(reply("bf.reserve k 0.01 6500000").starts_with("OOM"));
-    let large = BloomLayer { items: 4, bits: vec![0; 9_000_000], ..layer() };
+    // This filter takes 36 MB, which fits only once.
+    assert_eq!(reply("bf.reserve k 0.01 26000000"), "OK");
+    assert_eq!(command(&engine, "bf.add k a"), Reply::Boolean(true));
+    assert_eq!(reply("del k"), "1");
+    let large = BloomLayer { items: 4, bits: vec![0; 19_000_000], ..layer() };
+    engine.set_machine_bytes(1 << 30);
     assert_eq!(restore(&engine, vec![large]), "OK");
+    engine.set_machine_bytes(64 << 20);
+    let value = "x".repeat(10_000);
+    (0..3000).for_each(|i| drop(reply(&format!("set {i} {value}"))));
     assert_eq!(command(&engine, "bf.add k a"), Reply::Boolean(true));
     assert_eq!(command(&engine, "bf.add k a"), Reply::Boolean(false));
     assert!(reply("bf.add k b").starts_with("OOM"));
     assert_eq!(reply("bf.card k"), "5");
+}
+
+#[test]
+fn growing_filter_keeps_its_ttl() {
+    check(
+        "BF.RESERVE k 0.001 1 => OK
+         PEXPIRE k 500
+         BF.MADD k a b c d
+         BF.INFO k FILTERS => [3]
+         + 500
+         EXISTS k => 0",
+    );
 }
 
 #[test]

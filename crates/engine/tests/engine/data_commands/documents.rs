@@ -64,6 +64,80 @@ fn each_value_changes_once_and_assignments_see_earlier_ones() {
 }
 
 #[test]
+fn results_follow_the_path_however_many_matches_there_are() {
+    check(
+        "JSON.SET k $ [[null],[],7,[8,9],true]
+         JSON.ARRPOP k $[3,0,1,2,3] => [9 null nil nil 9]
+         JSON.ARRPOP k [1] => nil
+         JSON.TOGGLE k $[4,0] => [0 nil]
+         JSON.TOGGLE k [4] => true
+         JSON.NUMINCRBY k $.none 1 => []
+         JSON.NUMMULTBY k $..* 0.5 => [null,null,3.5,null,null,4.0]
+         JSON.GET k => [[],[],3.5,[4.0],true]",
+    );
+    let engine = Engine::new(&EngineOptions::default());
+    let reply = |line: &str| text(&command(&engine, line));
+    let numbers = |from: u32| (from..from + 20_000).map(|it| it.to_string()).collect::<Vec<_>>();
+    let [old, new] = [0, 1].map(|from| format!("[{}]", numbers(from).join(",")));
+    reply(&format!("json.set k $ {old}"));
+    assert!(reply("json.numincrby k $[*] 1") == new && reply("json.get k $[*]") == new);
+    assert!(reply("json.get k $[*] $[0]") == format!(r#"{{\"$[*]\":{new},\"$[0]\":[1]}}"#));
+    assert!(reply("json.mget k k $[*]") == format!("[{new} {new}]"));
+    assert!(reply("json.resp k $[*]") == format!("[{}]", numbers(1).join(" ")));
+}
+
+/// A node in a container that leaves it only the usual share beside its limit.
+fn node(limit: u64, policy: Policy) -> Engine {
+    let options =
+        EngineOptions { shards: 4, max_memory: Some(limit), policy, ..Default::default() };
+    let engine = Engine::new(&options);
+    engine.set_machine_bytes(limit / 3 * 4);
+    engine
+}
+
+fn fill(engine: &Engine, bytes: usize) {
+    let value = "x".repeat(10_000);
+    (0..bytes / value.len()).for_each(|i| drop(command(engine, &format!("set {i} {value}"))));
+}
+
+#[test]
+fn refused_commands_and_repeated_matches_evict_nothing() {
+    let engine = node(16 << 20, Policy::AllKeysLru);
+    let reply = |line: &str| text(&command(&engine, line));
+    reply("json.set tiny $ [[[[[0]]]]]");
+    reply(&format!("json.set numbers $ [{}0]", "0,".repeat(70_000)));
+    fill(&engine, 13 << 20);
+    let zeros = |brackets| format!("[{}]", ["0"; 99].join(",")).repeat(brackets);
+    let keys = reply("dbsize");
+    for (line, start) in [
+        (format!("json.get tiny ${}", zeros(4)), "ERR the path is too complex"),
+        (format!("json.get tiny ${}", zeros(3)), "OOM"),
+        (format!("json.type tiny ${}", zeros(3)), "OOM"),
+        (format!("json.clear tiny ${}", zeros(3)), "1"),
+        (format!("json.set numbers $[*] {}", document(1000)), "ERR the document would exceed"),
+    ] {
+        let found = reply(&line);
+        assert!(found.starts_with(start), "{line:.20}: {found:.80}");
+    }
+    assert_eq!(reply("dbsize"), keys);
+}
+
+#[test]
+fn full_node_shrinks_a_large_document_in_place_and_refuses_to_copy_it() {
+    let engine = node(48 << 20, Policy::NoEviction);
+    let reply = |line: &str| text(&command(&engine, line));
+    let parts = [document(10), document(4 << 20), document(20 << 20)].join(",");
+    assert_eq!(reply(&format!("json.set k $ [{parts}]")), "OK");
+    fill(&engine, 30 << 20);
+    assert!(reply("json.get k").starts_with("OOM"));
+    assert_eq!(reply("json.del k $[1]"), "1");
+    assert_eq!(reply("json.strlen k $[*][1]"), format!("[10 {}]", 20 << 20));
+    // The rest is small enough to be copied, which returns all the memory.
+    assert_eq!(reply("json.del k $[1]"), "1");
+    assert_eq!(reply(&format!("json.set other $ {}", document(12 << 20))), "OK");
+}
+
+#[test]
 fn records_reproduce_documents_of_any_size() {
     let options = EngineOptions::default();
     let (primary, replica, loaded) = (logging(&options), logging(&options), Engine::new(&options));

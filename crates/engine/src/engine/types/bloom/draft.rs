@@ -1,11 +1,13 @@
-//! Collects a command's changes to a filter, so that they are stored and logged as one edit.
+//! Collects a command's changes to a filter, so that they are stored and logged at once.
 
 use super::filter::{ItemHash, Layer, Layers, contains};
 use crate::engine::types::{Done, Refusal};
+use crate::engine::{Full, Working};
 use std::collections::BTreeMap;
-use values::Edits;
+use values::{Collection, Edits, TEXT_HEAD_BYTES};
 
-/// Copying and comparing this many bytes costs about as much as tracking one changed byte.
+/// Copying and comparing this many bytes costs about as much time and memory as tracking one
+/// changed byte.
 const BYTES_PER_CHANGE: usize = 32;
 /// A copy is compared with the stored filter in pieces of this size.
 const COMPARED_BYTES: usize = 8;
@@ -14,8 +16,16 @@ const COMPARED_BYTES: usize = 8;
 #[derive(Clone, Copy)]
 pub(super) struct Bounds {
     pub(super) value_bytes: usize,
-    /// A layer with more [`Layer::peak_bytes`] is refused as [`Refusal::Full`] and not allocated.
+    /// The node could not store more, so a layer that needs more is refused before it is allocated.
     pub(super) memory_bytes: usize,
+}
+
+/// What a command stores.
+pub(super) enum Change {
+    /// A new filter, or one that has at least doubled. It was built in its final buffer.
+    Whole(Collection),
+    /// The reservation for the changes of the stored filter, and those changes.
+    Part(Working, Edits),
 }
 
 /// A filter with changes that are not stored yet.
@@ -28,27 +38,42 @@ pub(super) struct Draft<'a> {
     /// All bytes from `tail_start` on: new layers, and the last stored one if it may change a lot.
     tail: Vec<u8>,
     tail_start: usize,
+    working: Working,
 }
 
 impl<'a> Draft<'a> {
     /// Prepares for adding this many items. A missing filter has no bytes and no layers.
-    pub(super) fn new(stored: &'a [u8], layers: Layers, items: usize, bounds: Bounds) -> Draft<'a> {
-        let copied = layers.last().filter(|last| {
-            items.saturating_mul(last.hashes as usize * BYTES_PER_CHANGE) >= last.end() - last.start
-        });
-        let tail_start = copied.map_or(stored.len(), |last| last.start);
-        let tail = stored[tail_start..].to_vec();
-        Draft { stored, layers, bounds, changed: BTreeMap::new(), tail, tail_start }
+    pub(super) fn new(
+        (stored, layers): (&'a [u8], Layers),
+        items: usize,
+        bounds: Bounds,
+        mut working: Working,
+    ) -> Result<Draft<'a>, Full> {
+        let (start, hashes) = layers.last().map_or((0, 0), |last| (last.start, last.hashes));
+        let tracked_bytes = items.saturating_mul(hashes as usize * BYTES_PER_CHANGE);
+        working.add(tracked_bytes.min(stored.len() - start))?;
+        let tail_start = if tracked_bytes >= stored.len() - start { start } else { stored.len() };
+        let (changed, tail) = (BTreeMap::new(), stored[tail_start..].to_vec());
+        Ok(Draft { stored, layers, bounds, changed, tail, tail_start, working })
     }
 
     /// Appends an empty layer.
     pub(super) fn push(&mut self, layer: Layer) -> Done {
-        if layer.peak_bytes(self.stored.len()) > self.bounds.memory_bytes {
+        let is_whole = layer.replaces(self.stored.len());
+        if layer.end() - if is_whole { 0 } else { self.stored.len() } > self.bounds.memory_bytes {
             return Err(Refusal::Full);
         }
-        self.tail.reserve_exact(layer.end() - layer.start);
-        self.tail.extend_from_slice(layer.header().as_flattened());
-        self.tail.resize(layer.end() - self.tail_start, 0);
+        let start = if is_whole { 0 } else { self.tail_start };
+        let capacity = layer.end() - start + TEXT_HEAD_BYTES;
+        self.working.add(capacity)?;
+        let mut tail = Vec::with_capacity(capacity);
+        tail.extend_from_slice(&self.stored[start..self.tail_start]);
+        self.changed.split_off(&start).into_iter().for_each(|(at, byte)| tail[at - start] = byte);
+        tail.extend_from_slice(&self.tail);
+        tail.extend_from_slice(layer.header().as_flattened());
+        tail.resize(layer.end() - start, 0);
+        self.working.remove(self.tail.capacity());
+        (self.tail, self.tail_start) = (tail, start);
         self.layers.push(layer);
         Ok(())
     }
@@ -89,14 +114,12 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The bytes of a filter that was missing.
-    pub(super) fn into_filter(self) -> Vec<u8> {
-        self.tail
-    }
-
-    /// The changes of a stored filter.
-    pub(super) fn into_edits(self) -> Edits {
+    /// Returns the result. A whole filter is no longer reserved, since it will count as data.
+    pub(super) fn finish(mut self) -> Result<Change, Full> {
         let len = self.stored.len();
+        if self.layers.last().is_some_and(|last| last.replaces(len)) {
+            return Ok(Change::Whole(Collection::filter(self.tail)));
+        }
         let (copied, appended) = self.tail.split_at(len - self.tail_start);
         let bytes = self.changed.iter().map(|(at, byte)| (*at, std::slice::from_ref(byte)));
         let pieces = (self.tail_start..).step_by(COMPARED_BYTES).zip(copied.chunks(COMPARED_BYTES));
@@ -108,8 +131,8 @@ impl<'a> Draft<'a> {
             .peekable();
         let mut edits = Edits::new();
         if ranges.peek().is_some() {
-            edits.replace_text(ranges);
+            edits.replace_text(ranges, |bytes| self.working.add(bytes))?;
         }
-        edits
+        Ok(Change::Part(self.working, edits))
     }
 }

@@ -11,6 +11,7 @@ use rdb::{Bloom, BloomLayer};
 use smallvec::SmallVec;
 use std::f64::consts::LN_2;
 use std::ops::Range;
+use values::TEXT_HEAD_BYTES;
 
 const HEADER_WORDS: usize = 6;
 const HEADER_BYTES: usize = 8 * HEADER_WORDS;
@@ -108,12 +109,19 @@ impl Layer {
         self.start + HEADER_BYTES + self.bytes
     }
 
-    /// The further memory that a filter of `stored_bytes` needs while it grows up to this layer.
-    /// The new layers are built first, and then copied with the old ones into a new buffer.
+    /// Whether a filter of `stored_bytes` that grows up to this layer is stored anew. Otherwise the
+    /// new layers are smaller than the old ones, and are logged as an edit.
+    pub(super) fn replaces(&self, stored_bytes: usize) -> bool {
+        self.end() >= 2 * stored_bytes
+    }
+
+    /// The further memory that a filter of `stored_bytes` needs while it grows up to this layer. It
+    /// moves to a new buffer, and the layers of an edit also exist as a draft and in that edit.
     pub(in crate::engine) fn peak_bytes(&self, stored_bytes: usize) -> usize {
         match self.end() - stored_bytes {
             0 => 0,
-            growth => growth + self.end(),
+            _ if self.replaces(stored_bytes) => self.end(),
+            growth => 2 * growth + self.end(),
         }
     }
 
@@ -176,7 +184,8 @@ pub(in crate::engine) fn to_rdb(filter: &[u8]) -> Bloom {
 
 /// Converts a filter for RESTORE, or returns `None` if its numbers are out of range.
 pub(in crate::engine) fn from_rdb(Bloom { expansion, layers }: Bloom) -> Option<Vec<u8>> {
-    let mut filter = Vec::with_capacity(layers.iter().map(|it| HEADER_BYTES + it.bits.len()).sum());
+    let len: usize = layers.iter().map(|it| HEADER_BYTES + it.bits.len()).sum();
+    let mut filter = Vec::with_capacity(len + TEXT_HEAD_BYTES);
     for (index, layer) in layers.into_iter().enumerate() {
         let BloomLayer { capacity, error_rate, hashes, items, bits } = layer;
         let (bytes, start) = (bits.len(), filter.len());

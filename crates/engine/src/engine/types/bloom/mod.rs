@@ -12,10 +12,10 @@ use crate::limits::{BLOOM_PROBES_MAX, BLOOM_UNCHECKED_BYTES};
 use crabcache_protocol::command::Args;
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::bloom::{BloomOp, FilterOptions, PROPERTIES};
-use draft::{Bounds, Draft};
+use draft::{Bounds, Change, Draft};
 use filter::{ItemHash, Layers};
 use smallvec::SmallVec;
-use values::{Collection, Kind, View};
+use values::{Kind, View};
 
 const NOT_FOUND: Refusal = Refusal::Other("ERR not found");
 const EXISTS: Refusal = Refusal::Other("ERR item exists");
@@ -23,7 +23,16 @@ const DAMAGED: Refusal = Refusal::Other("ERR the Bloom filter is damaged");
 const TOO_MANY_ITEMS: Refusal =
     Refusal::Other("ERR too many items for this Bloom filter in one command; send smaller batches");
 
+/// The memory for the result of an item and for its reply, in buffers that are copied as they grow.
+const RESULT_BYTES: usize = 12;
+
 pub(super) fn execute(at: &mut Target<'_>, op: BloomOp<'_>, out: &mut dyn ReplyWriter) -> Done {
+    let _reply = match op {
+        BloomOp::Add { items, is_array: true, .. } | BloomOp::Exists { items, is_array: true } => {
+            at.reserve(items.len() * RESULT_BYTES)?
+        }
+        _ => None,
+    };
     match op {
         BloomOp::Reserve(_) if !at.look(Kind::Bloom)?.is_empty() => return Err(EXISTS),
         BloomOp::Reserve(options) => {
@@ -84,41 +93,39 @@ fn edit<T>(
     at: &mut Target<'_>,
     options: Option<FilterOptions>,
     items: usize,
-    change: impl Fn(&mut Draft<'_>) -> Result<T, Refusal>,
+    change: impl FnOnce(&mut Draft<'_>) -> Result<T, Refusal>,
 ) -> Result<T, Refusal> {
-    let (value_bytes, mut memory_bytes) = (at.store.value_bytes_max(), BLOOM_UNCHECKED_BYTES);
-    loop {
-        let (stored, layers) = open(at.look(Kind::Bloom)?)?;
-        let last = match (layers.last(), options) {
-            (Some(last), _) => *last,
-            (None, None) => return Err(NOT_FOUND),
-            (None, Some(options)) => Layer::first(options, value_bytes).map_err(Refusal::Other)?,
-        };
-        let largest = last.after(items, value_bytes);
-        check_work(items, &layers, (largest.index + 1 - layers.len()) as u64 * largest.hashes)?;
-        let peak_bytes = largest.peak_bytes(stored.len());
-        let mut draft = Draft::new(stored, layers, items, Bounds { value_bytes, memory_bytes });
-        let created = if stored.is_empty() { draft.push(last) } else { Ok(()) };
-        match created.and_then(|()| change(&mut draft)) {
-            // Only hashing the items shows whether the filter grows. Make space as if all of them
-            // were new, so that the command starts again only once.
-            Err(Refusal::Full) => {
-                drop(draft);
-                at.store.make_room_to_grow(at.key, peak_bytes as u64, at.now)?;
-                memory_bytes = usize::MAX;
-            }
-            Err(refusal) => return Err(refusal),
-            Ok(result) if stored.is_empty() => {
-                let filter = Collection::filter(&draft.into_filter());
-                at.store.put_collection(at.key, filter, None, at.now)?;
-                return Ok(result);
-            }
-            Ok(result) => {
-                let edits = draft.into_edits();
-                return at.change(Kind::Bloom, &edits).map(|()| result);
-            }
+    let mut bounds = Bounds { value_bytes: at.store.value_bytes_max(), memory_bytes: usize::MAX };
+    let (mut stored, layers) = open(at.look(Kind::Bloom)?)?;
+    let last = match (layers.last(), options) {
+        (Some(last), _) => *last,
+        (None, None) => return Err(NOT_FOUND),
+        (None, Some(options)) => {
+            Layer::first(options, bounds.value_bytes).map_err(Refusal::Other)?
         }
+    };
+    let largest = last.after(items, bounds.value_bytes);
+    check_work(items, &layers, (largest.index + 1 - layers.len()) as u64 * largest.hashes)?;
+    if largest.end() > stored.len().max(BLOOM_UNCHECKED_BYTES) {
+        // Only hashing the items shows whether the filter grows, so this is no refusal yet.
+        if !at.store.is_repayable(largest.end() as u64) {
+            bounds.memory_bytes = (at.store.memory_max() as usize).max(BLOOM_UNCHECKED_BYTES);
+        }
+        stored = at.look(Kind::Bloom)?.get(0).unwrap_or_default();
     }
+    let mut draft = Draft::new((stored, layers), items, bounds, at.working(0)?)?;
+    if stored.is_empty() {
+        draft.push(last)?;
+    }
+    let result = change(&mut draft)?;
+    match draft.finish()? {
+        Change::Whole(filter) => {
+            let deadline = at.peek().and_then(|item| item.deadline);
+            at.store.put_collection(at.key, filter, deadline, at.now)?;
+        }
+        Change::Part(_working, edits) => at.change(Kind::Bloom, &edits)?,
+    }
+    Ok(result)
 }
 
 /// The results for the items of a command, up to the first one for which the filter cannot grow.

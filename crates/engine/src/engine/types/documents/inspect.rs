@@ -1,25 +1,35 @@
 //! The commands that describe the values at a path: their types, lengths, names and sizes.
 
-use super::{Failure, NO_KEY, check_reply, integer, with_dollar, write_len, write_number};
+use super::{
+    Failure, NO_KEY, check_reply, integer, new_budget, reserve_list, with_dollar, write_len,
+    write_number,
+};
 use crate::engine::execute::Target;
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::json::JsonCommand::{
     self, ArrayIndex, ArrayLen, Memory, ObjectKeys, ObjectLen, Resp, StringLen,
 };
 use crabcache_protocol::command::types::json::JsonOp;
-use json::{Budget, Document, Node, Path, Type, Value};
+use json::{Document, Matches, Node, Path, Type, Value};
 use values::Kind;
+
+/// About the most that a type or a length takes in a reply.
+const RESULT_BYTES: usize = 16;
+/// About the most by which a name or a value in a reply is longer than its text.
+const VALUE_HEAD_BYTES: usize = 6;
+/// The reply about this much text is too short to be worth measuring.
+const UNMEASURED_BYTES: usize = 16 * 1024;
 
 pub(super) fn inspect(
     at: &mut Target<'_>,
     op: JsonOp<'_>,
     out: &mut dyn ReplyWriter,
 ) -> Result<(), Failure> {
-    let (command, (path, rest), budget) = (op.command, op.path(), Budget::default());
+    let (command, (path, rest), budget) = (op.command, op.path(), new_budget(at)?);
     let is_legacy = Path::is_legacy(path);
     let Some(text) = at.read(Kind::Json)?.get(0) else { return no_key(command, path, out) };
-    let document = Document::new(text, &budget);
-    let mut nodes = document.select(&Path::parse(path)?)?;
+    let (document, parsed) = (Document::new(text, &budget), Path::parse(path)?);
+    let mut matches = document.select(&parsed)?;
     let wanted = match command {
         StringLen => Some(Type::String),
         ArrayLen | ArrayIndex => Some(Type::Array),
@@ -28,38 +38,60 @@ pub(super) fn inspect(
     };
     let is_wanted = |node: Node| wanted.is_none_or(|wanted| document.type_of(node) == wanted);
     if is_legacy {
-        nodes.truncate(1);
-        check_legacy(command, path, wanted, nodes.first().map(|node| document.type_of(*node)))?;
+        matches.keep_first();
+        check_legacy(command, path, wanted, matches.first().map(|node| document.type_of(node)))?;
     }
-    check_reply(document, &nodes, matches!(command, Resp | ObjectKeys), out)?;
+    check_reply(document, &matches, matches!(command, Resp | ObjectKeys), out)?;
     if command == Resp {
         // A reply cannot fail halfway, so its work is checked first.
-        nodes.iter().try_for_each(|node| document.descend(*node, |_| Ok(())))?;
+        matches.try_for_each(|node| document.descend(node, |_| Ok(())))?;
     }
     let mut indices = Vec::new();
     if command == ArrayIndex {
-        let value = Value::parse(rest.get(0), usize::MAX)?;
+        let value = Value::parse_within(rest.get(0), usize::MAX, &budget)?;
         let bound = |i| if i < rest.len() { integer(rest.get(i)) } else { Ok(0) };
         let (value, range) = (Document::new(value.text(), &budget), (bound(1)?, bound(2)?));
-        for array in nodes.iter().filter(|node| is_wanted(**node)) {
-            indices.push(document.index_of(*array, value, range)?.map_or(-1, |it| it as i64));
-        }
+        budget.reserve(matches.len() * size_of::<i64>())?;
+        indices.reserve_exact(matches.len());
+        matches.try_for_each(|node| {
+            if is_wanted(node) {
+                indices.push(document.index_of(node, value, range)?.map_or(-1, |it| it as i64));
+            }
+            Ok::<_, json::Error>(())
+        })?;
     }
+    reserve_list(&budget, reply_bytes(command, document, &matches))?;
     wrap_type(command, out);
     match is_legacy {
-        true if nodes.is_empty() => out.null(),
+        true if matches.is_empty() => out.null(),
         true => {}
-        false => out.array(nodes.len()),
+        false => out.array(matches.len()),
     }
     let mut indices = indices.into_iter();
-    for node in nodes {
-        match command {
-            _ if !is_wanted(node) => out.null(),
-            ArrayIndex => out.integer(indices.next().unwrap_or(-1)),
-            _ => describe(command, document, node, out),
-        }
-    }
+    matches.for_each(|node| match command {
+        _ if !is_wanted(node) => out.null(),
+        ArrayIndex => out.integer(indices.next().unwrap_or(-1)),
+        _ => describe(command, document, node, out),
+    });
     Ok(())
+}
+
+/// About the most that the reply takes.
+fn reply_bytes(command: JsonCommand, document: Document<'_>, matches: &Matches<'_>) -> usize {
+    let mut bytes = matches.len() * RESULT_BYTES;
+    if matches!(command, Resp | ObjectKeys) && matches.text_bytes() > UNMEASURED_BYTES {
+        matches.for_each(|node| {
+            let text = document.text(node);
+            if command == Resp {
+                let values = text.iter().filter(|it| matches!(it, b',' | b':' | b'[' | b'{'));
+                bytes += text.len() + values.count() * VALUE_HEAD_BYTES;
+            } else if document.type_of(node) == Type::Object {
+                let names = document.children(node).map(|member| document.quoted_name(member));
+                bytes += names.map(|name| name.len() + VALUE_HEAD_BYTES).sum::<usize>();
+            }
+        });
+    }
+    bytes
 }
 
 /// In RESP3, the reply of JSON.TYPE is within one more array.
@@ -109,7 +141,7 @@ fn describe(command: JsonCommand, document: Document<'_>, node: Node, out: &mut 
         JsonCommand::Type => out.bulk(document.type_of(node).name().as_bytes()),
         Resp => write_tree(document, node, out),
         Memory => write_len(document.text(node).len(), out),
-        StringLen => write_len(document.string(node).len(), out),
+        StringLen => write_len(document.string_len(node), out),
         ObjectKeys => {
             out.array(children.clone().count());
             children.for_each(|member| out.bulk(&document.name(member)));

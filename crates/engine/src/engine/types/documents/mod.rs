@@ -3,6 +3,9 @@
 //!
 //! A path that begins with `$` gives a list with a result for each match, which is null for a value
 //! of another type. A legacy path gives one result or an error.
+//!
+//! Each command has a [`Budget`] that reserves working memory: for what `json` allocates, and for
+//! the reply. The store reserves the copy that a change may need.
 
 mod get;
 mod inspect;
@@ -12,16 +15,25 @@ mod set;
 use super::{Done, Refusal};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
+use crate::engine::{Full, Working};
 use crate::limits::DOCUMENT_RESULT_BYTES;
 use crate::limits::commands::REPEATED_UNCHECKED_BYTES;
 use crabcache_protocol::command::parse::number;
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::types::json::{JsonCommand, JsonOp, SeveralJson};
 use crabcache_protocol::limits::VALUE_BYTES_MAX_RELAXED;
-use json::{Budget, Document, Editor, Node, Number, Path, Splices, Type};
+use json::{Budget, Document, Matches, Number, Path, Splices, Type};
 use values::{Edits, Kind, View};
 
 const NO_KEY: &str = "ERR could not perform this operation on a key that doesn't exist";
+
+/// Repeated matches and whitespace may add this much to a reply, so that no path makes a small
+/// document need more than the allowance for requests, …
+const ADDED_REPLY_BYTES: usize = 4 << 20;
+/// … and this many times the size of the documents.
+const ADDED_REPLY_TIMES: usize = 16;
+/// The memory for each path or key of a command, in the tables of those that it has seen.
+const NAME_BYTES: usize = 128;
 
 pub(super) fn execute(at: &mut Target<'_>, op: JsonOp<'_>, out: &mut dyn ReplyWriter) -> Done {
     use JsonCommand::{
@@ -60,9 +72,17 @@ pub(super) fn execute_several(
 /// The number of values that a path matches in a stored value; 0 if the command would fail.
 pub(in crate::engine) fn document_matches(view: View<'_>, path: &[u8]) -> u64 {
     let Some(text) = view.get(0).filter(|_| view.kind() == Kind::Json) else { return 0 };
-    let found =
-        Path::parse(path).and_then(|it| Document::new(text, &Budget::default()).select(&it));
-    found.map_or(0, |found| found.len() as u64)
+    let (Ok(path), budget) = (Path::parse(path), Budget::default()) else { return 0 };
+    Document::new(text, &budget).select(&path).map_or(0, |matches| matches.len() as u64)
+}
+
+/// A budget whose memory is reserved until it is dropped.
+pub(super) fn budget(mut working: Working) -> Budget {
+    Budget::reserving(move |bytes| working.add(bytes).is_ok())
+}
+
+fn new_budget(at: &Target<'_>) -> Result<Budget, Full> {
+    at.working(0).map(budget)
 }
 
 /// Why a command on a document failed. Nothing was changed or written.
@@ -116,7 +136,17 @@ impl From<&'static str> for Failure {
 
 impl From<json::Error> for Failure {
     fn from(error: json::Error) -> Failure {
-        Failure::Text(format!("ERR {error}"))
+        match error {
+            json::Error::OutOfMemory => Full.into(),
+            json::Error::TooLong => errors::MANY_REPEATS.into(),
+            other => Failure::Text(format!("ERR {other}")),
+        }
+    }
+}
+
+impl From<Full> for Failure {
+    fn from(full: Full) -> Failure {
+        Failure::Refused(full.into())
     }
 }
 
@@ -146,42 +176,37 @@ fn write_number(number: Number, out: &mut dyn ReplyWriter) {
 
 /// The most text in a reply about documents of `stored` bytes. Paths can repeat any part of them.
 fn reply_bytes_max(stored: usize, out: &dyn ReplyWriter) -> usize {
-    stored + REPEATED_UNCHECKED_BYTES + out.repeated_bytes_max().min(VALUE_BYTES_MAX_RELAXED)
+    let added = (ADDED_REPLY_BYTES + ADDED_REPLY_TIMES * stored).min(VALUE_BYTES_MAX_RELAXED);
+    stored + REPEATED_UNCHECKED_BYTES + out.repeated_bytes_max().min(added)
 }
 
-/// Checks that a reply may have a result for each node, with the text of its value if `has_text`.
+/// Checks that a reply may have a result for each match, with the text of its value if `has_text`.
 fn check_reply(
     document: Document<'_>,
-    nodes: &[Node],
+    matches: &Matches<'_>,
     has_text: bool,
     out: &dyn ReplyWriter,
 ) -> Result<(), Failure> {
     let stored = document.text(document.root()).len();
-    let texts = nodes.iter().filter(|_| has_text).map(|node| document.text(*node).len());
+    let texts = if has_text { matches.text_bytes() } else { 0 };
     // A value takes two bytes or more, so all further matches are repeats.
-    let repeats = nodes.len().saturating_sub(stored / 2);
-    match texts.sum::<usize>() + repeats * DOCUMENT_RESULT_BYTES <= reply_bytes_max(stored, out) {
+    let repeats = matches.len().saturating_sub(stored / 2);
+    match texts + repeats * DOCUMENT_RESULT_BYTES <= reply_bytes_max(stored, out) {
         true => Ok(()),
         false => Err(errors::MANY_REPEATS.into()),
     }
 }
 
-/// Plans the changes that `edit` makes to a document, and also returns its result.
-fn plan<'d, T>(
-    document: Document<'d>,
-    bytes_max: usize,
-    edit: impl FnOnce(&mut Editor<'d>) -> Result<T, json::Error>,
-) -> Result<(Splices, T), json::Error> {
-    let mut editor = Editor::new(document, bytes_max);
-    let result = edit(&mut editor)?;
-    Ok((editor.finish()?, result))
+/// Reserves a reply of many values. Its buffer is copied whenever it grows.
+fn reserve_list(budget: &Budget, bytes: usize) -> Result<(), json::Error> {
+    budget.reserve(2 * bytes)
 }
 
 /// Applies the changes that were planned for the key's document.
-fn apply(at: &mut Target<'_>, splices: &Splices) -> Done {
+fn apply(at: &mut Target<'_>, splices: &Splices, budget: &Budget) -> Result<(), Failure> {
     let mut edits = Edits::new();
     if !splices.is_empty() {
-        edits.replace_text(splices.iter());
+        edits.replace_text(splices.iter(), |bytes| budget.reserve(bytes))?;
     }
-    at.change(Kind::Json, &edits)
+    Ok(at.change(Kind::Json, &edits)?)
 }

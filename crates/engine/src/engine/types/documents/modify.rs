@@ -1,7 +1,8 @@
 //! The commands that change or remove the values at a path.
 
 use super::{
-    Failure, NO_KEY, apply, check_reply, integer, plan, with_dollar, write_len, write_number,
+    Failure, NO_KEY, apply, check_reply, integer, new_budget, reserve_list, with_dollar, write_len,
+    write_number,
 };
 use crate::engine::execute::Target;
 use crabcache_protocol::command::Args;
@@ -10,6 +11,9 @@ use crabcache_protocol::command::types::json::{JsonCommand, JsonOp};
 use json::{Arithmetic, Budget, Document, Editor, Node, Number, Path, Type, Value};
 use values::Kind;
 
+/// About the most by which a result in a reply is longer than its text.
+const RESULT_HEAD_BYTES: usize = 6;
+
 /// JSON.DEL and JSON.CLEAR.
 pub(super) fn remove(
     at: &mut Target<'_>,
@@ -17,19 +21,19 @@ pub(super) fn remove(
     out: &mut dyn ReplyWriter,
 ) -> Result<(), Failure> {
     let (path, is_delete) = (Path::parse(op.path().0)?, op.command == JsonCommand::Delete);
-    let (bytes_max, budget) = (at.store.value_bytes_max(), Budget::default());
+    let (bytes_max, budget) = (at.store.value_bytes_max(), new_budget(at)?);
     let count = match at.look(Kind::Json)?.get(0) {
         None if is_delete => 0,
         None => return Err(NO_KEY.into()),
         Some(_) if is_delete && path.is_root() => usize::from(at.remove()),
         Some(text) => {
             let document = Document::new(text, &budget);
-            let nodes = document.select(&path)?;
-            let (splices, count) = plan(document, bytes_max, |editor| match is_delete {
-                true => editor.delete(&nodes),
-                false => editor.clear(&nodes),
+            let matches = document.select(&path)?;
+            let (splices, count) = Editor::plan(document, bytes_max, |editor| match is_delete {
+                true => editor.delete(&matches),
+                false => editor.clear(&matches),
             })?;
-            apply(at, &splices).map(|()| count)?
+            apply(at, &splices, &budget).map(|()| count)?
         }
     };
     write_len(count, out);
@@ -46,20 +50,25 @@ enum Action {
     Trim(i64, i64),
 }
 
-/// The result for one value.
-enum Outcome {
-    Len(usize),
-    Boolean(bool),
-    Number(Number),
-    /// The text of an element, unless the array was empty.
-    Popped(Option<Vec<u8>>),
-}
+/// The results of a command are kept as text until the document has changed, which takes far less
+/// memory than a table. Each is a number or a removed element, and ends with a line break. It is
+/// empty for a value of another type, and this for an array without elements.
+const NO_ELEMENT: &[u8] = b"-";
 
 impl Action {
     /// Parses the arguments after the path.
-    fn parse(command: JsonCommand, args: Args<'_>, bytes_max: usize) -> Result<Action, Failure> {
-        let value = |text: &[u8]| Value::parse(text, bytes_max);
-        let values = |args: Args<'_>| args.iter().map(value).collect::<Result<Vec<_>, _>>();
+    fn parse(
+        command: JsonCommand,
+        args: Args<'_>,
+        bytes_max: usize,
+        budget: &Budget,
+    ) -> Result<Action, Failure> {
+        let value = |text: &[u8]| Value::parse_within(text, bytes_max, budget);
+        let values = |args: Args<'_>| {
+            budget.reserve(args.len() * size_of::<Value>())?;
+            let mut values = Vec::with_capacity(args.len());
+            args.iter().try_for_each(|text| value(text).map(|it| values.push(it))).map(|()| values)
+        };
         let calculate = |how| {
             let by = Number::of(value(args.get(0))?.text()).ok_or("ERR bad input number")?;
             Ok::<_, Failure>(Action::Calculate(how, by))
@@ -70,8 +79,8 @@ impl Action {
             JsonCommand::Multiply => calculate(Arithmetic::Multiply)?,
             JsonCommand::Power => calculate(Arithmetic::Power)?,
             JsonCommand::StringAppend => {
-                let (string, budget) = (value(args.get(0))?, Budget::default());
-                let document = Document::new(string.text(), &budget);
+                let string = value(args.get(0))?;
+                let document = Document::within(string.text(), budget);
                 match document.type_of(document.root()) {
                     Type::String => Action::Append(string),
                     other => return Err(Failure::wrong_type(Type::String, other)),
@@ -96,27 +105,39 @@ impl Action {
         }
     }
 
-    /// Changes a value, unless it has another type.
+    /// Changes a value and reports its result. Returns `false` if it has another type.
     fn perform(
         &self,
         editor: &mut Editor<'_>,
         document: Document<'_>,
         node: Node,
-    ) -> Result<Option<Outcome>, json::Error> {
+    ) -> Result<bool, json::Error> {
         let found = document.type_of(node);
         if self.wanted() != if found == Type::Integer { Type::Number } else { found } {
-            return Ok(None);
+            return Ok(false);
         }
-        Ok(Some(match *self {
-            Action::Toggle => Outcome::Boolean(editor.toggle(node)?),
-            Action::Calculate(how, by) => Outcome::Number(editor.calculate(node, how, by)?),
-            Action::Append(ref string) => Outcome::Len(editor.append(node, string)?),
-            Action::Insert(index, ref values) => Outcome::Len(editor.insert(node, index, values)?),
+        let len = |len: usize| Number::Integer(len as i64);
+        let result = match *self {
+            Action::Toggle => Number::Integer(editor.toggle(node)?.into()),
+            Action::Calculate(how, by) => editor.calculate(node, how, by)?,
+            Action::Append(ref string) => len(editor.append(node, string)?),
+            Action::Insert(index, ref values) => len(editor.insert(node, index, values)?),
+            Action::Trim(start, stop) => len(editor.trim(node, start, stop)?),
             Action::Pop(index) => {
-                Outcome::Popped(editor.pop(node, index)?.map(|it| document.text(it).to_vec()))
+                let element = editor.pop(node, index)?;
+                editor.report(element.map_or(NO_ELEMENT, |it| document.text(it)))?;
+                return Ok(true);
             }
-            Action::Trim(start, stop) => Outcome::Len(editor.trim(node, start, stop)?),
-        }))
+        };
+        result.with_text(|text| editor.report(text)).map(|()| true)
+    }
+
+    fn write_result(&self, result: &[u8], out: &mut dyn ReplyWriter) {
+        match (self, result) {
+            (_, b"" | NO_ELEMENT) => out.null(),
+            (Action::Pop(_), element) => out.bulk(element),
+            _ => write_number(Number::of(result).expect("the action has reported a number"), out),
+        }
     }
 }
 
@@ -127,68 +148,54 @@ pub(super) fn modify(
     out: &mut dyn ReplyWriter,
 ) -> Result<(), Failure> {
     let ((path, rest), bytes_max, budget) =
-        (op.path(), at.store.value_bytes_max(), Budget::default());
-    let action = Action::parse(op.command, rest, bytes_max)?;
+        (op.path(), at.store.value_bytes_max(), new_budget(at)?);
+    let action = Action::parse(op.command, rest, bytes_max, &budget)?;
     let document = Document::new(at.look(Kind::Json)?.get(0).ok_or(NO_KEY)?, &budget);
-    let nodes = document.select(&Path::parse(path)?)?;
-    check_reply(document, &nodes, matches!(action, Action::Pop(_)), out)?;
-    let (splices, outcomes) = plan(document, bytes_max, |editor| {
-        let each = nodes.iter().map(|node| action.perform(editor, document, *node));
-        each.collect::<Result<Vec<_>, _>>()
-    })?;
+    let parsed = Path::parse(path)?;
+    let matches = document.select(&parsed)?;
+    check_reply(document, &matches, matches!(action, Action::Pop(_)), out)?;
     // Numbers are returned as JSON text in RESP2, and always as a list in RESP3.
     let is_number = matches!(action, Action::Calculate(..));
-    if !Path::is_legacy(path) || is_number && out.is_resp3() {
-        apply(at, &splices)?;
-        match is_number && !out.is_resp3() {
-            true => out.bulk(&numbers_as_json(&outcomes)),
-            false => write_list(&outcomes, out),
-        }
+    let is_list = !Path::is_legacy(path) || is_number && out.is_resp3();
+    let is_json = is_list && is_number && !out.is_resp3();
+    let [start, missing, end] = if is_json { ["[", "null", ","] } else { ["", "", "\n"] };
+    let (mut splices, ()) = Editor::plan(document, bytes_max, |editor| {
+        editor.report(start.as_bytes())?;
+        editor.each(&matches, |editor, node| {
+            if !action.perform(editor, document, node)? {
+                editor.report(missing.as_bytes())?;
+            }
+            editor.report(end.as_bytes())
+        })
+    })?;
+    let (mut results, count) = (splices.take_results(), matches.len());
+    if is_json {
+        results.pop_if(|last| *last == b',');
+        results.push(b']');
+        budget.reserve(results.len())?;
+        apply(at, &splices, &budget)?;
+        out.bulk(&results);
         return Ok(());
     }
-    let Some(last) = outcomes.into_iter().flatten().next_back() else {
+    let mut each = results.split(|byte| *byte == b'\n');
+    if is_list {
+        reserve_list(&budget, results.len() + count * RESULT_HEAD_BYTES)?;
+        apply(at, &splices, &budget)?;
+        out.array(count);
+        each.take(count).for_each(|result| action.write_result(result, out));
+        return Ok(());
+    }
+    let Some(last) = each.rfind(|result| !result.is_empty()) else {
         let is_as_given = op.command == JsonCommand::ArrayAppend;
         let named = if is_as_given { path.to_vec() } else { with_dollar(path) };
         return Err(Failure::missing(&named, Some(action.wanted())));
     };
-    apply(at, &splices)?;
-    match last {
-        Outcome::Boolean(value) => out.bulk(value.to_string().as_bytes()),
-        Outcome::Number(number) => {
-            let mut text = Vec::new();
-            number.write(&mut text);
-            out.bulk(&text);
-        }
-        other => write_outcome(Some(&other), out),
+    budget.reserve(last.len())?;
+    apply(at, &splices, &budget)?;
+    match action {
+        Action::Toggle => out.bulk(if last == b"1" { b"true" } else { b"false" }),
+        Action::Calculate(..) => out.bulk(last),
+        _ => action.write_result(last, out),
     }
     Ok(())
-}
-
-fn numbers_as_json(outcomes: &[Option<Outcome>]) -> Vec<u8> {
-    let mut text = vec![b'['];
-    for outcome in outcomes {
-        match outcome {
-            Some(Outcome::Number(number)) => number.write(&mut text),
-            _ => text.extend_from_slice(b"null"),
-        }
-        text.push(b',');
-    }
-    text.pop_if(|last| *last == b',');
-    text.push(b']');
-    text
-}
-
-fn write_list(outcomes: &[Option<Outcome>], out: &mut dyn ReplyWriter) {
-    out.array(outcomes.len());
-    outcomes.iter().for_each(|outcome| write_outcome(outcome.as_ref(), out));
-}
-
-fn write_outcome(outcome: Option<&Outcome>, out: &mut dyn ReplyWriter) {
-    match outcome {
-        Some(Outcome::Len(len)) => write_len(*len, out),
-        Some(Outcome::Boolean(value)) => out.integer((*value).into()),
-        Some(Outcome::Number(number)) => write_number(*number, out),
-        Some(Outcome::Popped(Some(text))) => out.bulk(text),
-        Some(Outcome::Popped(None)) | None => out.null(),
-    }
 }

@@ -1,16 +1,15 @@
 //! JSON.SET, JSON.MERGE and JSON.MSET, which store whole documents or values at a path.
 
-use super::{Failure, apply, plan};
+use super::{Failure, NAME_BYTES, apply, new_budget};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
 use crate::engine::types::lookup::NameMap;
 use crate::engine::types::{Done, Refusal};
-use crate::limits::RESTORE_MEMORY_MIN;
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::types::json::{JsonCommand, JsonOp};
 use crabcache_protocol::command::{Args, SetCondition};
-use json::{Budget, Document, Path, Splices, Value};
-use values::{Collection, Edits, Kind};
+use json::{Budget, Document, Editor, Path, Splices, Value};
+use values::{Collection, Edits, Kind, adoption_bytes};
 
 /// A value and where to store it.
 struct Assignment {
@@ -29,8 +28,13 @@ enum Plan {
 }
 
 impl Assignment {
-    fn new(path: &[u8], value: &[u8], bytes_max: usize) -> Result<Assignment, Failure> {
-        let (path, value) = (Path::parse(path)?, Value::parse(value, bytes_max)?);
+    fn new(
+        path: &[u8],
+        value: &[u8],
+        bytes_max: usize,
+        budget: &Budget,
+    ) -> Result<Assignment, Failure> {
+        let (path, value) = (Path::parse(path)?, Value::parse_within(value, bytes_max, budget)?);
         Ok(Assignment { path, value, condition: SetCondition::Always, is_merge: false })
     }
 
@@ -45,16 +49,13 @@ impl Assignment {
             (Some(document), _) if *is_merge || !path.is_root() => document,
             _ => return Ok(Plan::Whole),
         };
-        let nodes = if *condition == SetCondition::IfAbsent {
-            Vec::new()
-        } else {
-            document.select(path)?
-        };
-        let (splices, is_set) = plan(document, bytes_max, |editor| match nodes[..] {
-            [] if *condition == SetCondition::IfPresent => Ok(false),
-            [] => editor.create(path, value),
-            _ if *is_merge => editor.merge(&nodes, value).map(|()| true),
-            _ => editor.set(&nodes, value).map(|()| true),
+        let matches = (*condition != SetCondition::IfAbsent).then(|| document.select(path));
+        let matches = matches.transpose()?.filter(|matches| !matches.is_empty());
+        let (splices, is_set) = Editor::plan(document, bytes_max, |editor| match &matches {
+            None if *condition == SetCondition::IfPresent => Ok(false),
+            None => editor.create(path, value),
+            Some(matches) if *is_merge => editor.merge(matches, value).map(|()| true),
+            Some(matches) => editor.set(matches, value).map(|()| true),
         })?;
         Ok(if is_set { Plan::Part(splices) } else { Plan::Nothing })
     }
@@ -67,21 +68,26 @@ pub(super) fn set(
     out: &mut dyn ReplyWriter,
 ) -> Result<(), Failure> {
     let (condition, bytes_max) = (condition(op.args.from(2))?, at.store.value_bytes_max());
-    let is_merge = op.command == JsonCommand::Merge;
-    let assignment = Assignment::new(op.args.get(0), op.args.get(1), bytes_max)?;
+    let (is_merge, budget) = (op.command == JsonCommand::Merge, new_budget(at)?);
+    let assignment = Assignment::new(op.args.get(0), op.args.get(1), bytes_max, &budget)?;
     let assignment = Assignment { condition, is_merge, ..assignment };
-    let (old, budget) = (at.look(Kind::Json)?.get(0), Budget::default());
-    let plan = assignment.plan(old.map(|text| Document::new(text, &budget)), bytes_max)?;
-    match &plan {
-        Plan::Nothing => {}
-        Plan::Whole => put(at, assignment.value.text())?,
-        Plan::Part(splices) => apply(at, splices)?,
+    let old = at.look(Kind::Json)?.get(0).map(|text| Document::new(text, &budget));
+    match assignment.plan(old, bytes_max)? {
+        Plan::Nothing => {
+            out.null();
+            return Ok(());
+        }
+        Plan::Whole => {
+            let text = assignment.value.into_text();
+            budget.reserve(adoption_bytes(text.len(), text.capacity()))?;
+            let document = Collection::document(text);
+            // From here on, the document counts as data.
+            drop(budget);
+            put(at, document)?;
+        }
+        Plan::Part(splices) => apply(at, &splices, &budget)?,
     }
-    if matches!(plan, Plan::Nothing) {
-        out.null()
-    } else {
-        out.simple("OK")
-    }
+    out.simple("OK");
     Ok(())
 }
 
@@ -101,16 +107,18 @@ fn condition(options: Args<'_>) -> Result<SetCondition, &'static str> {
 }
 
 /// Stores a whole document. The key keeps its deadline.
-fn put(at: &mut Target<'_>, text: &[u8]) -> Done {
+fn put(at: &mut Target<'_>, document: Collection) -> Done {
     let deadline = at.peek().and_then(|item| item.deadline);
-    let document = Collection::document(text, at.store.elements_seed());
     Ok(at.store.put_collection(at.key, document, deadline, at.now)?)
 }
 
 /// What JSON.MSET will do to one key.
+#[derive(Clone)]
 struct Pending {
-    /// The position of the key in the command.
+    /// The first position of the key in the command.
     index: usize,
+    /// The length of the stored document.
+    stored_len: usize,
     /// The document after the assignments so far, if it has changed and is still needed.
     text: Option<Vec<u8>>,
     /// The changes of the stored document, unless that is replaced.
@@ -118,10 +126,30 @@ struct Pending {
 }
 
 impl Pending {
-    fn write(&self, at: &mut Target<'_>) -> Done {
-        match (&self.edits, &self.text) {
-            (Some(edits), _) => at.change(Kind::Json, edits),
-            (None, text) => put(at, text.as_deref().unwrap_or_default()),
+    fn edit_bytes(&self) -> usize {
+        self.edits.as_ref().map_or(0, Edits::allocated_bytes)
+    }
+
+    /// The memory that it takes until it is written.
+    fn bytes(&self) -> usize {
+        let bytes = |text: &Vec<u8>| text.capacity() + adoption_bytes(text.len(), text.capacity());
+        self.edit_bytes() + self.text.as_ref().map_or(0, bytes)
+    }
+
+    /// Only the first key of a command can still refuse it. There was space for about all of them.
+    fn write(self, mut at: Target<'_>, is_first: bool) -> Done {
+        let Pending { text, edits, .. } = self;
+        let new = edits.ok_or_else(|| Collection::document(text.unwrap_or_default()));
+        let write = |at: &mut Target<'_>| match &new {
+            Ok(edits) => at.change(Kind::Json, edits),
+            Err(document) => put(at, document.clone()),
+        };
+        match write(&mut at) {
+            Err(Refusal::Full) if !is_first => {
+                let Target { store, key, now, access } = at;
+                store.moving_in(|store| write(&mut Target { store, key, now, access }))
+            }
+            result => result,
         }
     }
 }
@@ -135,17 +163,16 @@ pub(super) fn set_several(
 ) -> Result<(), Failure> {
     let (all, bytes) = plan_several(locked, triples)?;
     let Target { store, key, now, .. } = locked.at(0);
-    store.make_room_to_grow(key, bytes, now).map_err(Refusal::from)?;
-    for (done, pending) in all.iter().enumerate() {
-        let mut at = locked.at(pending.index);
-        match pending.write(&mut at) {
-            // It is too late to refuse, and there was room for about this much.
-            Err(Refusal::Full) if done > 0 => {
-                let Target { store, key, now, access } = at;
-                store.moving_in(|store| pending.write(&mut Target { store, key, now, access }))?;
-            }
-            result => result?,
-        }
+    // Whole documents now count as data. Editing a later key must not lack memory for a copy.
+    let edit_bytes = all.iter().map(Pending::edit_bytes).sum();
+    let edited = all.iter().skip(1).filter(|pending| pending.edits.is_some());
+    let copy_bytes = edited.map(|it| it.stored_len + it.edit_bytes()).max().unwrap_or(0);
+    let _edits = store.working(edit_bytes, now)?;
+    drop(store.working(copy_bytes, now)?);
+    store.make_room_to_grow(key, bytes, now)?;
+    for (done, pending) in all.into_iter().enumerate() {
+        let at = locked.at(pending.index);
+        pending.write(at, done == 0)?;
     }
     out.simple("OK");
     Ok(())
@@ -156,48 +183,47 @@ fn plan_several(
     locked: &mut Locked<'_, '_>,
     triples: Args<'_>,
 ) -> Result<(Vec<Pending>, u64), Failure> {
-    let (bytes_max, budget) = (locked.at(0).store.value_bytes_max(), Budget::default());
-    let (mut by_key, mut bytes, mut held) = (NameMap::<'_, Pending>::default(), 0, 0);
+    let (bytes_max, budget) = (locked.at(0).store.value_bytes_max(), new_budget(&locked.at(0))?);
+    let (mut bytes, mut held) = (0, locked.len() * (NAME_BYTES + size_of::<Pending>()));
+    budget.reserve(held)?;
     let last: NameMap<'_, usize> = triples.iter().step_by(3).zip(0..).collect();
+    // Each key is at its last position.
+    let mut by_key: Vec<Option<Pending>> = vec![None; locked.len()];
     for index in 0..locked.len() {
         let [name, path, value] = [0, 1, 2].map(|word| triples.get(3 * index + word));
-        let (assignment, at) = (Assignment::new(path, value, bytes_max)?, locked.at(index));
-        let unchanged = || Pending { index, text: None, edits: Some(Edits::new()) };
-        let pending = by_key.entry(name).or_insert_with(unchanged);
-        let old = pending.text.as_deref().or(at.look(Kind::Json)?.get(0));
+        let (assignment, at) =
+            (Assignment::new(path, value, bytes_max, &budget)?, locked.at(index));
+        let stored = at.look(Kind::Json)?.get(0);
+        let (stored_len, edits) = (stored.map_or(0, <[u8]>::len), Some(Edits::new()));
+        let pending =
+            by_key[last[name]].get_or_insert(Pending { index, stored_len, text: None, edits });
+        held -= pending.bytes();
         // Naming a key again allows no more work on it.
-        let stored = old.filter(|_| pending.index == index).map_or(0, <[u8]>::len);
-        budget.grant(stored + value.len());
-        let document = old.map(|text| Document::within(text, &budget));
-        let (text, added) = match assignment.plan(document, bytes_max)? {
-            Plan::Nothing => continue,
-            Plan::Whole => {
-                pending.edits = None;
-                (Some(assignment.value.text().to_vec()), name.len() + assignment.value.text().len())
+        budget.grant(if pending.index == index { stored_len } else { 0 } + value.len());
+        let old = pending.text.as_deref().or(stored).map(|text| Document::within(text, &budget));
+        match (assignment.plan(old, bytes_max)?, old) {
+            (Plan::Whole, _) => {
+                bytes += name.len() + assignment.value.text().len();
+                (pending.text, pending.edits) = (Some(assignment.value.into_text()), None);
             }
-            Plan::Part(splices) => {
-                pending.edits.iter_mut().for_each(|edits| edits.replace_text(splices.iter()));
-                let added = splices.iter().map(|(_, new)| new.len()).sum();
-                let old = old.unwrap_or_default();
+            (Plan::Part(splices), Some(old)) => {
+                bytes += splices.iter().map(|(_, new)| new.len()).sum::<usize>();
+                if let Some(edits) = &mut pending.edits {
+                    edits.replace_text(splices.iter(), |bytes| budget.reserve(bytes))?;
+                }
                 // The edits of a repeated key must not add up to a record of any size.
-                pending.edits.take_if(|it| pending.index < index && it.bytes().len() > old.len());
+                let old_len = old.text(old.root()).len();
+                pending.edits.take_if(|it| pending.index < index && it.bytes().len() > old_len);
                 let is_needed = pending.edits.is_none() || last[name] > index;
-                budget.copy(if is_needed { old.len() } else { 0 })?;
-                (is_needed.then(|| splices.apply(old)), added)
+                pending.text = is_needed.then(|| splices.apply(old)).transpose()?;
             }
-        };
-        let len = |text: &Option<Vec<u8>>| text.as_ref().map_or(0, Vec::len) as u64;
-        held = held + len(&text) - len(&pending.text);
-        pending.text = text;
-        bytes += added as u64;
-        // Paths with many matches multiply their values, and nothing counts this memory yet.
-        let used = held.max(bytes);
-        if used > RESTORE_MEMORY_MIN && used > at.store.memory_max() {
-            return Err(Refusal::Full.into());
+            (Plan::Nothing | Plan::Part(_), _) => {}
         }
+        held += pending.bytes();
+        budget.reserve_total(held)?;
     }
-    let mut all: Vec<Pending> = by_key.into_values().collect();
-    all.retain(|pending| pending.edits.as_ref().is_none_or(|edits| !edits.is_empty()));
+    let changes = |pending: &Pending| pending.edits.as_ref().is_none_or(|edits| !edits.is_empty());
+    let mut all: Vec<Pending> = by_key.into_iter().filter_map(|it| it.filter(changes)).collect();
     all.sort_unstable_by_key(|pending| pending.index);
-    Ok((all, bytes))
+    Ok((all, bytes as u64))
 }
