@@ -56,7 +56,10 @@ fn payloads_equal_those_of_redisbloom() {
 
 /// Stores a filter with several layers and a large one, and returns their payloads.
 fn fill(server: &mut Connection) -> [Vec<u8>; 2] {
-    server.run(["BF.RESERVE small 0.01 1", "BF.RESERVE large 0.01 4000000 NONSCALING"]);
+    // The record of this transaction must keep the first filter of a key that gets a second one.
+    server.run(["MULTI", "BF.RESERVE {large}k 0.01 4000000 NONSCALING", "RENAME {large}k large"]);
+    server.run(["BF.RESERVE {large}k 0.01 200000", "DEL {large}k", "EXEC"]);
+    server.run(["BF.RESERVE small 0.01 1"]);
     server.run(["BF.MADD small a b c d", "BF.MADD large a b c d"]);
     payloads(server)
 }
@@ -139,7 +142,7 @@ fn transaction_is_refused_as_a_whole_if_its_layers_do_not_fit() {
         ("BF.RESERVE k 0.01 2 EXPANSION 20000000;BF.ADD k a", true),
         ("BF.INSERT k CAPACITY 40000000 ITEMS b", true),
         ("BF.ADD k c", false),
-        ("BF.RESERVE copied 0.01 14000000", false),
+        ("BF.RESERVE half 0.01 14000000", true),
         ("BF.ADD small a;COPY small k;BF.ADD k c", false),
         ("BF.ADD small a;RENAMENX small k;BF.ADD k c", false),
         ("RENAME k new;BF.ADD new c", false),
@@ -150,7 +153,7 @@ fn transaction_is_refused_as_a_whole_if_its_layers_do_not_fit() {
         let reply = format!("{:?}", client.run_all(&commands).pop());
         assert_eq!(!reply.contains("OOM"), fits, "{lines}: {reply}");
     }
-    check(&mut client, "GET runs", "$1¶2¶");
+    check(&mut client, "GET runs", "$1¶3¶");
 }
 
 #[test]

@@ -4,9 +4,10 @@
 
 use super::store::LentLarge;
 use crate::limits::LARGE_EXPORT_BYTES;
+use bytes::Bytes;
 use crabcache_protocol::command::Time;
 use crabcache_protocol::command::effect::Effect;
-use values::{Edits, Kind, View};
+use values::{Edits, Kind, Large, View};
 
 /// A large collection as it was at one moment, and how much of it is described.
 #[derive(Clone, Debug)]
@@ -40,6 +41,16 @@ impl Export {
         self.cursor.is_some()
     }
 
+    /// The packed run of a document or filter, without a copy.
+    pub(super) fn shared_run(&self) -> Option<Bytes> {
+        self.large.run().map(|_| Bytes::from_owner(SharedRun(self.large.clone())))
+    }
+
+    /// The effect that makes the collection from its packed run.
+    pub(super) fn put<'a>(&'a self, run: &'a [u8]) -> Effect<'a> {
+        Effect::Put { kind: self.large.kind(), key: &self.key, run, deadline: self.deadline }
+    }
+
     /// Memory of the collection.
     pub(super) fn bytes(&self) -> usize {
         self.large.bytes()
@@ -64,7 +75,19 @@ pub(super) fn export_small(
     deadline: Option<Time>,
     put: impl FnOnce(&Effect<'_>),
 ) {
-    let mut run = Vec::new();
-    view.write_run(&mut run);
-    put(&Effect::Put { kind: view.kind(), key, run: &run, deadline });
+    let mut copy = Vec::new();
+    let run = view.as_large().and_then(Large::run).unwrap_or_else(|| {
+        view.write_run(&mut copy);
+        &copy
+    });
+    put(&Effect::Put { kind: view.kind(), key, run, deadline });
+}
+
+/// Keeps a document or filter alive for those who read its packed run.
+struct SharedRun(LentLarge);
+
+impl AsRef<[u8]> for SharedRun {
+    fn as_ref(&self) -> &[u8] {
+        self.0.run().unwrap_or_default()
+    }
 }

@@ -324,14 +324,18 @@ impl<'a> Effect<'a> {
     /// Like [`Effect::encode`], but leaves out the bytes of the value, which are stored elsewhere.
     /// Returns the position in `out` where they belong.
     pub fn encode_around(&self, out: &mut Vec<u8>) -> usize {
-        let (Effect::Set { key, value, deadline } | Effect::SetWith { key, value, deadline, .. }) =
-            *self
+        let (Effect::Set { key, value, deadline }
+        | Effect::SetWith { key, value, deadline, .. }
+        | Effect::Put { key, run: value, deadline, .. }) = *self
         else {
             self.encode(out);
             return out.len();
         };
         match self {
             Effect::SetWith { metadata, .. } => put_metadata(out, metadata, deadline),
+            Effect::Put { kind, .. } => {
+                out.extend([PUT, *kind as u8 | if deadline.is_some() { UNTIL } else { 0 }]);
+            }
             _ => out.push(if deadline.is_some() { SET_UNTIL } else { SET }),
         }
         put_bytes(out, key);
@@ -343,7 +347,7 @@ impl<'a> Effect<'a> {
         at
     }
 
-    /// Number of bytes after the value in an effect that begins with this byte, for callers that
+    /// Number of bytes after the string in an effect that begins with this byte, for callers that
     /// store the value elsewhere.
     pub fn bytes_behind_value(first: u8) -> usize {
         if matches!(first, SET_UNTIL | SET_WITH_UNTIL) { size_of::<u64>() } else { 0 }
@@ -626,6 +630,8 @@ mod tests {
             if let Effect::Set { value, .. } | Effect::SetWith { value, .. } = e {
                 assert_eq!(around.len() - at, Effect::bytes_behind_value(around[0]));
                 around.splice(at..at, value.iter().copied());
+            } else if let Effect::Put { run, .. } = e {
+                around.splice(at..at, run.iter().copied());
             }
             assert_eq!(around, whole);
         }

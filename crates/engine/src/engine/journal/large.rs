@@ -28,16 +28,23 @@ impl Journal {
             return;
         }
         let fits = export.encoded_bytes_max().is_some_and(|bytes| bytes <= RECORD_BYTES_MAX);
-        match origin {
-            Some(Origin { key: from, is_move }) => {
+        match (origin.filter(|it| !self.may_supersede(it.key.bytes)), export.shared_run()) {
+            (Some(Origin { key: from, is_move }), _) => {
                 let copy = Effect::Copy { key: &export.key, from: from.bytes, is_move };
                 self.record(local, &copy, Scope::Log);
             }
-            None if self.mode == Mode::Count => drop(self.next_header(local, Kind::Effects)),
+            _ if self.mode == Mode::Count => drop(self.next_header(local, Kind::Effects)),
+            // Like a large string, a document or filter is recorded by reference.
+            (None, Some(run)) => {
+                // The walks have received it above.
+                let is_walked = std::mem::take(&mut self.groups[local].walked);
+                self.record(local, &export.put(&run), Scope::Shared(position, &run));
+                self.groups[local].walked = is_walked;
+            }
             // In a cluster, the data thread may be the one that collects the log, and must not
             // spend its time on encoding.
-            None if self.apart || !fits => self.record_parts(local, export, Scope::Log),
-            None => self.in_one_frame(|journal| {
+            _ if self.apart || !fits => self.record_parts(local, export, Scope::Log),
+            _ => self.in_one_frame(|journal| {
                 let mut record = Deferred::new(journal.next_header(local, Kind::Effects), 0);
                 record.export = Some(Box::new(export));
                 journal.deferred_size.replace(Size::default(), record.size());
