@@ -89,7 +89,7 @@ impl Compactor {
             resident: self.resident.bytes(),
             accounted: engine.accounted_bytes(),
             heap_data: engine.heap_data_bytes(),
-            unavailable: other_overhead + engine.reserved_bytes(),
+            unavailable: other_overhead + engine.budget().requests() + engine.reserved_bytes(),
             turnover: engine.compactable_turnover_bytes(),
         };
         // Loading must not evict for the sake of its own buffers.
