@@ -7,6 +7,9 @@ pub(crate) const DIMENSIONS_MAX: usize = 32_768;
 /// The canonical text of one definition.
 pub(crate) const DEFINITION_BYTES_MAX: usize = 256 << 10;
 
+/// A longer word is handed to the index in its buffer, so that it is never in memory twice.
+pub(crate) const COPIED_TERM_BYTES_MAX: usize = 64 << 10;
+
 /// A query, including the text that its parameters insert.
 pub(crate) const QUERY_BYTES_MAX: usize = 1 << 20;
 /// The nesting of a query or an expression.

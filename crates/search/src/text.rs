@@ -1,7 +1,11 @@
 //! Turns text into terms, tags, numbers and points, for documents and queries alike.
 
+use std::borrow::Cow;
+
 pub(crate) use frostem::Algorithm as Language;
 use frostem::Stemmer;
+
+use crate::limits::COPIED_TERM_BYTES_MAX;
 
 /// The usual English stop words, sorted.
 const STOP_WORDS: [&[u8]; 33] = [
@@ -34,6 +38,7 @@ impl StopWords {
 }
 
 /// Whether a byte belongs to a word without being escaped.
+#[inline]
 pub(crate) fn is_word_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii()
 }
@@ -43,41 +48,61 @@ pub(crate) fn fold(text: &mut Vec<u8>) {
     text.make_ascii_lowercase();
     if !text.is_ascii()
         && let Ok(string) = str::from_utf8(text)
+        && string.chars().any(|it| !it.is_ascii() && it.to_lowercase().ne([it]))
     {
         // Each character is converted alone, so that a prefix stays a prefix.
-        *text = string.chars().flat_map(char::to_lowercase).collect::<String>().into_bytes();
+        let mut lower = String::with_capacity(string.len());
+        lower.extend(string.chars().flat_map(char::to_lowercase));
+        *text = lower.into_bytes();
     }
 }
 
 /// Visits the terms of a text in order: in lower case, unescaped, and without stop words.
-pub(crate) fn words(text: &[u8], stop_words: &StopWords, mut visit: impl FnMut(&[u8])) {
+pub(crate) fn words(mut text: &[u8], stop_words: &StopWords, mut visit: impl FnMut(Cow<'_, [u8]>)) {
     let mut term = Vec::new();
-    let mut bytes = text.iter().copied();
-    while bytes.len() > 0 {
-        term.clear();
-        while let Some(byte) = bytes.next() {
-            match byte {
-                b'\\' => term.extend(bytes.next()),
-                _ if is_word_byte(byte) => term.push(byte),
-                _ => break,
-            }
-        }
+    while !text.is_empty() {
+        take_word(&mut text, &mut term);
         fold(&mut term);
-        if !term.is_empty() && !stop_words.contains(&term) {
-            visit(&term);
+        if term.is_empty() || stop_words.contains(&term) {
+            continue;
         }
+        let is_long = term.len() > COPIED_TERM_BYTES_MAX;
+        visit(if is_long { Cow::Owned(std::mem::take(&mut term)) } else { Cow::Borrowed(&term) });
+    }
+}
+
+/// Removes the first word and the byte after it from a text, and unescapes the word into `term`.
+fn take_word(text: &mut &[u8], term: &mut Vec<u8>) {
+    let (mut len, mut has_escapes) = (0, false);
+    while let Some(&byte) = text.get(len) {
+        match byte {
+            b'\\' => (len, has_escapes) = (text.len().min(len + 2), true),
+            _ if is_word_byte(byte) => len += 1,
+            _ => break,
+        }
+    }
+    let word = &text[..len];
+    *text = text.get(len + 1..).unwrap_or_default();
+    term.clear();
+    if !has_escapes {
+        return term.extend_from_slice(word);
+    }
+    term.reserve(len);
+    let mut bytes = word.iter().copied();
+    while let Some(byte) = bytes.next() {
+        term.extend(if byte == b'\\' { bytes.next() } else { Some(byte) });
     }
 }
 
 /// The stem of a term, which may be the term itself.
-pub(crate) fn stem(term: &[u8], language: Language) -> Vec<u8> {
+pub(crate) fn stem(term: &[u8], language: Language) -> Cow<'_, [u8]> {
     match str::from_utf8(term) {
         Ok(word) if word.chars().nth(STEMMED_CHARS_MAX).is_none() => {
             let stem = Stemmer::new(language).stem(word);
             // Some stemmers remove a word that consists only of an ending.
-            if stem.is_empty() { term.to_vec() } else { stem.into_owned().into_bytes() }
+            if stem.is_empty() { term.into() } else { stem.into_owned().into_bytes().into() }
         }
-        _ => term.to_vec(),
+        _ => term.into(),
     }
 }
 
@@ -86,16 +111,16 @@ pub(crate) fn tags(
     value: &[u8],
     separator: Option<u8>,
     case_sensitive: bool,
-    mut visit: impl FnMut(&[u8]),
+    mut visit: impl FnMut(Cow<'_, [u8]>),
 ) {
     for tag in value.split(|&byte| Some(byte) == separator) {
         let tag = if separator.is_some() { tag.trim_ascii() } else { tag };
         if case_sensitive || tag.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
-            visit(tag);
+            visit(Cow::Borrowed(tag));
         } else {
             let mut tag = tag.to_vec();
             fold(&mut tag);
-            visit(&tag);
+            visit(Cow::Owned(tag));
         }
     }
 }

@@ -21,7 +21,7 @@ use cluster::message::Undone;
 use crabcache_common::clock;
 use crabcache_engine::engine::{Charge, Query, QueryStop};
 use parking_lot::Mutex;
-use search::{Operation, Partial, Request};
+use search::{Definition, Operation, Partial, Request};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -90,6 +90,21 @@ fn reason_to_wait(
 }
 
 impl NodeContext {
+    /// Parses the arguments that follow the name of the index. The charge counts the request before
+    /// it copies them.
+    pub(crate) fn parse_query(
+        &self,
+        operation: Operation,
+        definition: Arc<Definition>,
+        args: &[&[u8]],
+    ) -> Result<(Arc<Request>, Charge), String> {
+        let mut charge = self.buffers.charge();
+        self.charge_results(&mut charge, Request::argument_bytes(args))?;
+        let request = Request::parse(operation, definition, args).map_err(|it| it.to_string())?;
+        self.charge_results(&mut charge, request.bytes())?;
+        Ok((Arc::new(request), charge))
+    }
+
     /// Runs a query on groups that this node leads, or without a cluster on the whole database. The
     /// results are complete, and may be sent once the condition holds.
     pub(crate) async fn run_query(
@@ -128,6 +143,7 @@ impl NodeContext {
                 query.needs_whole_index =
                     build_steps < INFO_BUILD_STEPS_MAX && !pace.is_half_over();
             }
+            query.allow_growth(self.results_bytes_max());
             let step = self.lock(shard).map(|mut shard| query.step(&mut shard, clock::now()));
             query.measure(self, Query::bytes)?;
             if matches!(step, Some(Err(QueryStop::Refilled | QueryStop::NoIndex))) {

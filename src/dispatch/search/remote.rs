@@ -21,8 +21,7 @@ use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::session::{SearchOp, SessionOp};
 use crabcache_protocol::command::spec::{self, CommandId, Spec};
 use crabcache_protocol::resp::{Forwarding, Scope, Version, number, outcomes, split_command};
-use search::{Definition, Operation, Partial, PartialDecoder, Request};
-use std::sync::Arc;
+use search::{Definition, Operation, Partial, PartialDecoder};
 
 const NAME: &[u8] = b"FT.PART";
 /// Every part only reads, so it is forwarded and admitted like this command.
@@ -143,11 +142,9 @@ impl RemoteRequest<'_> {
             }
         };
         self.admit_query(node, spec, &definition)?;
-        let request = Request::parse(operation, definition, args).map_err(|it| it.to_string())?;
-        let mut request_charge = node.buffers.charge();
-        node.charge_results(&mut request_charge, request.bytes())?;
+        let (request, _charge) = node.parse_query(operation, definition, args)?;
         let mut pace = Pace::new(request.timeout_ms());
-        let query = (self.caller, &Arc::new(request));
+        let query = (self.caller, &request);
         let (results, condition) = node.run_query(query, self.groups, &mut pace).await?;
         Ok((encode_part(results, &mut pace).await?, condition))
     }

@@ -50,12 +50,11 @@ impl ClientQuery {
         args: &[&[u8]],
     ) -> Result<ClientQuery, String> {
         let (shared, state) = (server.shared.clone(), server.search.clone());
-        let request = Request::parse(operation, definition, args).map_err(|it| it.to_string())?;
-        let part = shared.views.is_on().then(|| query_part(call.spec, request.definition(), args));
-        let part_bytes = part.as_ref().map_or(0, |part| part.requests.len());
-        let mut _charge = shared.buffers.charge();
+        let (request, mut _charge) = shared.parse_query(operation, definition, args)?;
+        let part_bytes = if shared.views.is_on() { Request::argument_bytes(args) } else { 0 };
         shared.charge_results(&mut _charge, request.bytes() + part_bytes)?;
-        let (caller, request) = (session.caller(), Arc::new(request));
+        let part = shared.views.is_on().then(|| query_part(call.spec, request.definition(), args));
+        let caller = session.caller();
         Ok(ClientQuery { shared, state, caller, request, part, _charge })
     }
 

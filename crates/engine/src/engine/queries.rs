@@ -98,6 +98,11 @@ impl Query {
         shard.store.query_step(self, now)
     }
 
+    /// Lets its memory grow by this much. A step fails before it copies a larger document.
+    pub fn allow_growth(&mut self, bytes: usize) {
+        self.execution.allow_growth(bytes);
+    }
+
     /// The memory that it holds.
     pub fn bytes(&self) -> usize {
         self.execution.bytes()

@@ -233,6 +233,21 @@ fn indexes_count_against_the_memory_limit_and_return_their_memory() {
 }
 
 #[test]
+fn a_document_whose_new_terms_would_far_exceed_the_limit_is_refused() {
+    let engine = limited(Policy::NoEviction);
+    let indexes = Vec::from_iter((0..12).map(|number| format!("{number}{TAGS}")));
+    define(&engine, &Vec::from_iter(indexes.iter().map(String::as_str)));
+    upkeep(&engine, NOW);
+    let write = |count: u32| {
+        let tags = Vec::from_iter((0..count).map(|tag| format!("{tag:07}")));
+        command(&engine, &format!("hset {count} tags {}", tags.join(",")))
+    };
+    assert_ne!(write(25_000), ONE);
+    assert_eq!(index_bytes(&engine), 0);
+    assert_eq!(write(1000), ONE);
+}
+
+#[test]
 fn the_size_of_the_heap_data_is_known_without_maintenance() {
     const MIB: u64 = 1 << 20;
     let engine = Engine::new(&EngineOptions { shards: 1, ..EngineOptions::default() });

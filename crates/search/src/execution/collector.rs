@@ -103,7 +103,7 @@ impl Collector {
             }
             return self.offer(view, plan, candidate);
         }
-        match (self.rank(view, plan, candidate, cutoff), &mut self.shortlist) {
+        match (self.rank(view, plan, candidate, cutoff)?, &mut self.shortlist) {
             (None, _) => {}
             (Some(rank), Some(shortlist)) => shortlist.add(rank, location),
             (Some(rank), None) => self.load(view, plan, candidate, rank)?,
@@ -134,7 +134,7 @@ impl Collector {
         plan: &Plan<'_>,
         candidate: &Candidate<'_>,
     ) -> Result<(), Error> {
-        let rank = self.rank(view, plan, candidate, self.best.cutoff());
+        let rank = self.rank(view, plan, candidate, self.best.cutoff())?;
         rank.map_or(Ok(()), |rank| self.load(view, plan, candidate, rank))
     }
 
@@ -145,7 +145,7 @@ impl Collector {
         plan: &Plan<'_>,
         candidate: &Candidate<'_>,
         cutoff: Option<&Rank>,
-    ) -> Option<Rank> {
+    ) -> Result<Option<Rank>, Error> {
         let number = |it: Option<f64>| it.map_or(Value::Null, Value::Number);
         let (value, descending) = match view.request.order {
             Order::Key => (Value::Null, false),
@@ -156,17 +156,23 @@ impl Collector {
             Order::Field { field, descending } => {
                 let value = match view.index.field(field) {
                     FieldIndex::Numeric(it) => number(it.first.get(candidate.number).copied()),
-                    _ => view.read(candidate, |content| view.request.sort_value(field, content))?,
+                    _ => {
+                        let (request, bytes_max) = (view.request, view.bytes_left);
+                        match view.read(candidate, |it| request.sort_value(field, it, bytes_max)) {
+                            Some(value) => value?,
+                            None => return Ok(None),
+                        }
+                    }
                 };
                 (value, descending)
             }
         };
         view.spend(VISIT_WORK + value.bytes());
         if cutoff.is_some_and(|it| it.beats(&value, candidate.record)) {
-            return None;
+            return Ok(None);
         }
         view.spend(8 * VISIT_WORK);
-        Some(Rank { value, descending, key: candidate.record.key().into() })
+        Ok(Some(Rank { value, descending, key: candidate.record.key().into() }))
     }
 
     fn score(&self, view: &View<'_>, plan: &Plan<'_>, candidate: &Candidate<'_>) -> f64 {
@@ -184,8 +190,9 @@ impl Collector {
         let (request, score) = (view.request, self.score(view, plan, candidate));
         let distances: SmallVec<[_; 2]> =
             (0..request.probes.len()).map(|probe| view.distance(probe, candidate)).collect();
-        let row =
-            view.read(candidate, |content| request.row(&rank.key, score, &distances, content));
+        let row = view.read(candidate, |content| {
+            request.row(&rank.key, score, &distances, content, view.bytes_left)
+        });
         if let Some(row) = row.transpose()? {
             view.spend(READ_WORK + row.bytes());
             self.best.insert(rank, row);

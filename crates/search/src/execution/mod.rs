@@ -80,6 +80,11 @@ impl Execution {
         Execution { request, estimators, shards, bytes_max, phase, collector }
     }
 
+    /// Changes the memory that the results may take to this much more than they have now.
+    pub fn allow_growth(&mut self, bytes: usize) {
+        self.bytes_max = self.bytes().saturating_add(bytes);
+    }
+
     /// The shard that the next step needs, or `None` when the request is finished.
     pub fn next_shard(&self) -> Option<usize> {
         match &self.phase {
@@ -97,7 +102,8 @@ impl Execution {
     /// When the results take too much memory, or a row cannot be loaded.
     pub fn step(&mut self, index: &Index, shard: &dyn Shard) -> Result<(), Error> {
         let current = self.next_shard();
-        let view = View::new(&self.request, &self.estimators, index, shard);
+        let bytes_left = self.bytes_max.saturating_sub(self.bytes());
+        let view = View::new(&self.request, &self.estimators, index, shard, bytes_left);
         let mut planner = Planner::new(index);
         let plan = match self.phase {
             Phase::Drain | Phase::Finished => Plan::Nothing,

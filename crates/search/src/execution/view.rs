@@ -37,6 +37,8 @@ impl<'a> Candidate<'a> {
 pub(super) struct View<'a> {
     pub request: &'a Request,
     pub index: &'a Index,
+    /// The most memory that a row or a sort value may take.
+    pub bytes_left: usize,
     /// One for each probe of the request.
     estimators: &'a [Estimator],
     shard: &'a dyn Shard,
@@ -50,8 +52,17 @@ impl<'a> View<'a> {
         estimators: &'a [Estimator],
         index: &'a Index,
         shard: &'a dyn Shard,
+        bytes_left: usize,
     ) -> Self {
-        View { request, index, estimators, shard, now_ms: shard.now_ms(), work: Cell::new(0) }
+        View {
+            request,
+            index,
+            bytes_left,
+            estimators,
+            shard,
+            now_ms: shard.now_ms(),
+            work: Cell::new(0),
+        }
     }
 
     pub(super) fn spend(&self, work: usize) {

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use json::{Budget, Document, Node, Type};
 use smallvec::{SmallVec, smallvec};
 
+use super::limits::ENTRIES_MAX;
 use crate::schema::{Field, FieldKind};
 
 /// Read access to a stored hash.
@@ -31,6 +32,7 @@ pub(crate) type Values<'a> = SmallVec<[Cow<'a, [u8]>; 2]>;
 
 impl<'a> Content<'a> {
     /// Returns `None` if the field is missing. A null or an empty array is present without values.
+    /// Of more values than a document may have, only the first surplus one is returned.
     pub(crate) fn indexed_values(
         self,
         field: &Field,
@@ -47,16 +49,16 @@ impl<'a> Content<'a> {
         let nodes = document.select(path).map_err(|_| InvalidValue)?;
         let mut values = Values::new();
         let mut add = |node| {
-            values.extend(scalar(document, node, &field.kind)?);
+            if values.len() <= ENTRIES_MAX {
+                values.extend(scalar(document, node, &field.kind)?);
+            }
             Ok(())
         };
-        for &node in &nodes {
-            match (document.text(node), &field.kind) {
-                ([b'[', b'-' | b'0'..=b'9', ..], FieldKind::Vector(_)) => add(node)?,
-                ([b'[', ..], _) => document.children(node).try_for_each(&mut add)?,
-                _ => add(node)?,
-            }
-        }
+        nodes.try_for_each(|node| match (document.text(node), &field.kind) {
+            ([b'[', b'-' | b'0'..=b'9', ..], FieldKind::Vector(_)) => add(node),
+            ([b'[', ..], _) => document.children(node).try_for_each(&mut add),
+            _ => add(node),
+        })?;
         Ok((!nodes.is_empty()).then_some(values))
     }
 }

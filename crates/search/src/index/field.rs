@@ -115,7 +115,7 @@ impl Update<'_> {
         let mut sequence = TermList::new();
         for value in self.values {
             if value.is_empty() && self.field.index_empty {
-                sequence.push(terms.intern(b"", None));
+                sequence.push(terms.intern(Cow::Borrowed(b""), None));
             }
             text::words(value, &self.definition.stop_words, |word| {
                 sequence.push(terms.intern(word, is_stemmed.then_some(self.definition.language)));
@@ -236,9 +236,13 @@ impl FieldIndex {
             }
             FieldIndex::Vector(vectors, shape) => {
                 let source = update.definition.source();
-                match &update.parse(|value| vector::decode(shape, source, value))?[..] {
-                    [only] => vectors.set(document, only),
-                    _ => vectors.set(document, &[]),
+                let decode = |value: &[u8]| vector::decode(shape, source, value);
+                if let [only] = values {
+                    vectors.set(document, &decode(only).ok_or(InvalidValue)?);
+                } else {
+                    // Several vectors get no code, so each is dropped as soon as it is checked.
+                    update.parse(|value| decode(value).map(drop))?;
+                    vectors.set(document, &[]);
                 }
             }
         }

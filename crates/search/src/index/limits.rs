@@ -16,3 +16,9 @@ pub(super) const INDEXED_BYTES_MAX: usize = 256 << 20;
 /// A document with more words, tags and other values is left out, since indexing them holds the
 /// shard's lock and cannot be refused for lack of memory.
 pub(super) const ENTRIES_MAX: usize = 100_000;
+/// A write of up to this many bytes reserves memory only for the typical growth of an index.
+pub(super) const SMALL_WRITE_BYTES_MAX: usize = 4 << 10;
+/// The bytes of a document for each new term, if it consists of short IDs.
+pub(super) const NEW_TERM_VALUE_BYTES: usize = 8;
+/// The memory of such a term, including its part of the record and of temporary lists.
+pub(super) const NEW_TERM_BYTES: usize = 104;

@@ -33,7 +33,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use self::column::Slab;
 use self::directory::{Directory, Name};
 use self::field::Update;
-use self::limits::{ENTRIES_MAX, INDEXED_BYTES_MAX, SWEEP_BYTES_MAX, SWEEP_PAGES_MAX};
+use self::limits::{
+    ENTRIES_MAX, INDEXED_BYTES_MAX, NEW_TERM_BYTES, NEW_TERM_VALUE_BYTES, SMALL_WRITE_BYTES_MAX,
+    SWEEP_BYTES_MAX, SWEEP_PAGES_MAX,
+};
 use self::record::{Record, RecordBuilder};
 use crate::partial::Statistics;
 use crate::schema::{Definition, FieldId, FieldKind};
@@ -72,6 +75,10 @@ pub struct Index {
     /// The part of `record_bytes` that belongs to valid documents.
     valid_record_bytes: usize,
     field_bytes: usize,
+    /// The most TEXT and TAG fields that index the same value.
+    term_copies: usize,
+    /// The size of a document's vectors, which have no terms.
+    vector_value_bytes: usize,
 }
 
 impl std::fmt::Debug for Index {
@@ -83,6 +90,13 @@ impl std::fmt::Debug for Index {
 impl Index {
     /// Creates an empty index, which allocates nothing.
     pub fn new(definition: Arc<Definition>) -> Index {
+        let fields = || definition.fields.iter().filter(|field| field.has_terms());
+        let copies = fields().map(|a| fields().filter(|b| a.identifier == b.identifier).count());
+        let vectors = definition.fields.iter().map(|field| match field.kind {
+            FieldKind::Vector(shape) => shape.dimensions * shape.element.bytes(),
+            _ => 0,
+        });
+        let (term_copies, vector_value_bytes) = (copies.max().unwrap_or(0), vectors.sum());
         Index {
             definition,
             documents: Slab::default(),
@@ -94,6 +108,8 @@ impl Index {
             record_bytes: 0,
             valid_record_bytes: 0,
             field_bytes: 0,
+            term_copies,
+            vector_value_bytes,
         }
     }
 
@@ -299,7 +315,7 @@ impl Index {
         let (mut fixed, mut other_bytes, mut has_terms) = (64 + key_bytes, value_bytes, false);
         for field in self.definition.fields.iter().filter(|field| !field.no_index) {
             fixed += 48;
-            has_terms |= matches!(field.kind, FieldKind::Text { .. } | FieldKind::Tag { .. });
+            has_terms |= field.has_terms();
             if let FieldKind::Vector(shape) = field.kind {
                 fixed += shape.dimensions.min(value_bytes);
                 other_bytes = other_bytes.saturating_sub(shape.dimensions * shape.element.bytes());
@@ -307,6 +323,18 @@ impl Index {
         }
         // A known term takes about as much in the index as in the value.
         fixed + if has_terms { other_bytes } else { 0 }
+    }
+
+    /// What a large document may need beyond [`Index::estimate`] if all of its terms are new, and
+    /// if several fields index the same value.
+    pub fn excess_estimate(&self, value_bytes: usize) -> usize {
+        let value_bytes = value_bytes.saturating_sub(self.vector_value_bytes);
+        if value_bytes <= SMALL_WRITE_BYTES_MAX {
+            return 0;
+        }
+        let bytes = value_bytes.saturating_mul(self.term_copies).min(INDEXED_BYTES_MAX);
+        let terms = (bytes / NEW_TERM_VALUE_BYTES).min(ENTRIES_MAX);
+        terms * NEW_TERM_BYTES + bytes.saturating_sub(value_bytes)
     }
 
     /// The number of documents, including hidden, expired and invalid ones.

@@ -1,5 +1,7 @@
 //! The terms of one TEXT or TAG field, and the documents that have each of them.
 
+use std::borrow::Cow;
+
 use super::column::Slab;
 use super::directory::{Directory, Name};
 use super::heap;
@@ -73,20 +75,22 @@ impl Terms {
     }
 
     /// Finds or adds a term, which the caller must then pass to [`Terms::replace`].
-    pub(super) fn intern(&mut self, text: &[u8], stemming: Option<Language>) -> u32 {
-        if let Some(number) = self.find(text) {
+    pub(super) fn intern(&mut self, text: Cow<'_, [u8]>, stemming: Option<Language>) -> u32 {
+        if let Some(number) = self.find(&text) {
             return number;
         }
-        let stem = stemming.map(|language| text::stem(text, language));
-        let stem = stem.filter(|it| it != text).unwrap_or_default();
-        let spelling = [text, &stem].concat().into_boxed_slice();
+        let stem = stemming.map(|language| text::stem(&text, language));
+        let with_stem = stem.filter(|it| *it != text).map(|stem| [&*text, &*stem].concat());
+        let len = text.len();
+        let spelling = with_stem.unwrap_or_else(|| text.into_owned()).into_boxed_slice();
         self.term_bytes += heap::allocation(spelling.len());
-        let number = self.terms.add(Term { spelling, len: text.len(), postings: Postings::Empty });
+        let number = self.terms.add(Term { spelling, len, postings: Postings::Empty });
         let terms = &self.terms;
+        let (text, stem) = (terms[number].text(), terms[number].stem());
         self.by_hash.insert(Name::hashed(text), number, |it| terms[it].text());
         self.by_text.insert(Name::lexical(text), number, |it| terms[it].text());
         if !stem.is_empty() {
-            self.by_stem.insert(Name::hashed(&stem), number, |it| terms[it].stem());
+            self.by_stem.insert(Name::hashed(stem), number, |it| terms[it].stem());
         }
         number
     }

@@ -352,7 +352,8 @@ impl<'a> Parser<'a> {
         if self.context.stop_words.contains(&term) {
             return Ok(None);
         }
-        let stem = (!self.context.verbatim).then(|| text::stem(&term, self.context.language));
+        let stem =
+            (!self.context.verbatim).then(|| text::stem(&term, self.context.language).into_owned());
         Ok(Some(self.in_scope(TextPattern::Word { term, stem })))
     }
 
@@ -367,7 +368,7 @@ impl<'a> Parser<'a> {
         }
         text::words(text, self.context.stop_words, |term| {
             if terms.len() <= CONDITIONS_MAX {
-                terms.push(term.to_vec());
+                terms.push(term.into_owned());
             }
         });
         self.count_conditions(terms.len())?;

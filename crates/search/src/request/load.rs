@@ -106,18 +106,20 @@ impl Request {
         Ok(())
     }
 
-    /// Loads the row of a match, given its distance from each probe.
+    /// Loads the row of a match, given its distance from each probe. It fails before it has copied
+    /// more than `bytes_max` of the document.
     pub(crate) fn row(
         &self,
         key: &[u8],
         score: f64,
         distances: &[Option<f64>],
         content: Content<'_>,
+        bytes_max: usize,
     ) -> Result<Row, Error> {
         let distance = |probe: usize| distances.get(probe).copied().flatten();
         let distance_value = |probe| distance(probe).map_or(Value::Missing, Value::Number);
         let form = if self.operation == Operation::Search { Form::Printed } else { Form::Typed };
-        let reader = Reader::new(content, form);
+        let reader = Reader::new(content, form, bytes_max);
         let mut columns = Vec::with_capacity(self.projection.origins.len());
         for origin in &self.projection.origins {
             columns.push(match origin {
@@ -125,54 +127,68 @@ impl Request {
                 Origin::Score => Value::Number(score),
                 Origin::Distance(probe) => distance_value(*probe),
                 Origin::Field(field) => reader.field(&self.definition, *field)?,
-                Origin::Member(name) => reader.member(name, false),
+                Origin::Member(name) => reader.member(name, false)?,
                 Origin::Path(path) => reader.path(path)?,
                 Origin::Nothing => Value::Missing,
             });
         }
+        let other_content = self.other_content(&reader)?;
         Ok(Row {
             key: key.to_vec(),
             score,
             distance: self.knn.and_then(|knn| distance(knn.probe)).unwrap_or_default(),
             sort: match self.projection.sort {
-                Some(Order::Field { field, .. }) => self.sort_value(field, content),
+                Some(Order::Field { field, .. }) => {
+                    self.sort_value(field, content, reader.bytes_left.get())?
+                }
                 Some(Order::Distance { probe, .. }) => distance_value(probe),
                 _ => Value::Null,
             },
             columns,
-            content: self.other_content(content),
+            content: other_content,
         })
     }
 
     /// The whole document if it is wanted, apart from what a column of the same name replaces.
-    fn other_content(&self, content: Content<'_>) -> Vec<(Vec<u8>, Vec<u8>)> {
-        let mut pairs = Vec::new();
+    fn other_content(&self, reader: &Reader<'_>) -> Result<Vec<Pair>, Error> {
+        let (mut pairs, mut outcome) = (Vec::new(), Ok(()));
         let mut add = |name: &[u8], value: &[u8]| {
-            if self.projection.find(name).is_none() {
-                pairs.push((name.to_vec(), value.to_vec()));
+            if outcome.is_ok() && self.projection.find(name).is_none() {
+                let taken = reader.take(size_of::<Pair>() + name.len() + value.len());
+                outcome = taken.map(|()| pairs.push((name.to_vec(), value.to_vec())));
             }
         };
-        match content {
+        match reader.content {
             _ if !self.projection.everything => {}
             Content::Hash(hash) => hash.for_each(&mut add),
             Content::Json(text) => add(b"$", text),
         }
         pairs.shrink_to_fit();
-        pairs
+        outcome.map(|()| pairs)
     }
 
-    /// The value by which FT.SEARCH sorts a document: the first one that the field has.
-    pub(crate) fn sort_value(&self, id: FieldId, content: Content<'_>) -> Value {
+    /// The value by which FT.SEARCH sorts a document: the first one that the field has. It fails
+    /// only if that is longer than `bytes_max`.
+    pub(crate) fn sort_value(
+        &self,
+        id: FieldId,
+        content: Content<'_>,
+        bytes_max: usize,
+    ) -> Result<Value, Error> {
         let field = &self.definition.fields[id];
-        match Reader::new(content, Form::Sorted).field(&self.definition, id) {
+        match Reader::new(content, Form::Sorted, bytes_max).field(&self.definition, id) {
             Ok(Value::Text(mut text)) if field.sortable && !field.unf => {
                 text::fold(&mut text);
-                Value::Text(text)
+                Ok(Value::Text(text))
             }
-            value => value.map_or(Value::Null, Value::or_null),
+            Err(Error::OutOfMemory) => Err(Error::OutOfMemory),
+            value => Ok(value.map_or(Value::Null, Value::or_null)),
         }
     }
 }
+
+/// The name and the value of a part of a document.
+type Pair = (Vec<u8>, Vec<u8>);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
@@ -189,50 +205,63 @@ struct Reader<'a> {
     form: Form,
     budget: Budget,
     copied_bytes: Cell<usize>,
+    /// The memory that further copies may take.
+    bytes_left: Cell<usize>,
 }
 
 impl<'a> Reader<'a> {
-    fn new(content: Content<'a>, form: Form) -> Reader<'a> {
+    fn new(content: Content<'a>, form: Form, bytes_max: usize) -> Reader<'a> {
         let budget = Budget::default();
         if let Content::Json(text) = content {
             budget.grant(text.len());
         }
-        Reader { content, form, budget, copied_bytes: Cell::new(0) }
+        Reader {
+            content,
+            form,
+            budget,
+            copied_bytes: Cell::new(0),
+            bytes_left: Cell::new(bytes_max),
+        }
+    }
+
+    /// Counts a copy before it is made.
+    fn take(&self, bytes: usize) -> Result<(), Error> {
+        let left = self.bytes_left.get().checked_sub(bytes).ok_or(Error::OutOfMemory)?;
+        self.bytes_left.set(left);
+        Ok(())
     }
 
     fn field(&self, definition: &Definition, id: FieldId) -> Result<Value, Error> {
         let field = &definition.fields[id];
         match &field.path {
             Some(path) => self.path(path),
-            None => Ok(self.member(&field.identifier, field.kind == FieldKind::Numeric)),
+            None => self.member(&field.identifier, field.kind == FieldKind::Numeric),
         }
     }
 
-    fn member(&self, name: &[u8], is_numeric: bool) -> Value {
-        let Content::Hash(hash) = self.content else { return Value::Missing };
-        match hash.get(name) {
-            Some(text) if is_numeric => self.number(text),
-            Some(text) => Value::Text(text.to_vec()),
-            None => Value::Missing,
-        }
+    fn member(&self, name: &[u8], is_numeric: bool) -> Result<Value, Error> {
+        let Content::Hash(hash) = self.content else { return Ok(Value::Missing) };
+        let Some(text) = hash.get(name) else { return Ok(Value::Missing) };
+        self.take(text.len())?;
+        Ok(if is_numeric { self.number(text) } else { Value::Text(text.to_vec()) })
     }
 
     fn path(&self, path: &Path) -> Result<Value, Error> {
         let Content::Json(text) = self.content else { return Ok(Value::Missing) };
         let document = Document::within(text, &self.budget);
         let is_value = |&node: &json::Node| document.type_of(node) != Type::Null;
-        let first = document.select(path)?.into_iter().find_map(|node| {
-            match (self.form, document.type_of(node)) {
+        let first =
+            document.select(path)?.find_map(|node| match (self.form, document.type_of(node)) {
                 (Form::Sorted, Type::Array) => document.children(node).find(is_value),
                 (Form::Sorted, Type::Null) => None,
                 _ => Some(node),
-            }
-        });
+            });
         let Some(node) = first else { return Ok(Value::Missing) };
         self.copied_bytes.update(|bytes| bytes + document.text(node).len());
         let copies = self.copied_bytes.get().div_ceil(text.len().max(1));
         check_limit("the number of copies of a document in its row", copies, COPIES_MAX)?;
         let text = document.text(node);
+        self.take(text.len())?;
         Ok(match document.type_of(node) {
             Type::Null => Value::Null,
             Type::Boolean => (text == b"true").into(),

@@ -33,7 +33,7 @@ impl Request {
             output: Output::default(),
             timeout_ms: None,
             cursor: None,
-            bytes: args.iter().map(|word| size_of::<Vec<u8>>() + word.len()).sum(),
+            bytes: Request::argument_bytes(args),
         };
         let context = Context::new(&definition);
         let common = CommonOptions { context, scorer: Scorer::Bm25Std, timeout_ms: 0 };
@@ -45,6 +45,11 @@ impl Request {
         }
         request.bytes += request.output.stages.iter().map(Stage::bytes).sum::<usize>();
         Ok(request)
+    }
+
+    /// The part of [`Request::bytes`] that is known before parsing. The rest has fixed limits.
+    pub fn argument_bytes(args: &[&[u8]]) -> usize {
+        args.iter().map(|word| size_of::<Vec<u8>>() + word.len()).sum()
     }
 
     /// Has each node select its first `keep` rows in an order, and merges them in the same order.

@@ -70,8 +70,13 @@ fn partials(operation: Operation, args: &str) -> Result<(Arc<Request>, Vec<Parti
     let request =
         Request::parse(operation, Definition::parse(&words(SCHEMA))?.into(), &words(args))?;
     let partials = DOCUMENTS.map(|(key, score, text)| {
-        let row =
-            request.row(key.as_bytes(), score, &[Some(score)], Content::Json(text.as_bytes()));
+        let row = request.row(
+            key.as_bytes(),
+            score,
+            &[Some(score)],
+            Content::Json(text.as_bytes()),
+            usize::MAX,
+        );
         let mut partial = Partial { total: 1, ..Partial::default() };
         if request.keep > 0 {
             partial.rows.push(row.unwrap());
@@ -207,7 +212,7 @@ fn a_sample_has_distinct_rows_from_all_parts_of_its_group() {
         (partials(Operation::Aggregate, args).unwrap().0, Partial::default());
     for n in 0..2000 {
         let (key, text) = (format!("{n:04}"), format!(r#"{{"n":{n}}}"#));
-        let row = request.row(key.as_bytes(), 0.0, &[], Content::Json(text.as_bytes()));
+        let row = request.row(key.as_bytes(), 0.0, &[], Content::Json(text.as_bytes()), usize::MAX);
         partial.rows.push(row.unwrap());
     }
     let mut results = finish(Merge::new(request, vec![partial], usize::MAX)).unwrap();
@@ -290,5 +295,8 @@ fn row_cannot_multiply_its_document() {
     let args = (0..9).fold("* RETURN 27".to_owned(), |args, n| format!("{args} $ AS copy{n}"));
     let definition = Definition::parse(&words(SCHEMA)).unwrap().into();
     let request = Request::parse(Operation::Search, definition, &words(&args)).unwrap();
-    assert!(matches!(request.row(b"a", 0.0, &[], Content::Json(b"{}")), Err(Error::Limit(_, 8))));
+    assert!(matches!(
+        request.row(b"a", 0.0, &[], Content::Json(b"{}"), usize::MAX),
+        Err(Error::Limit(_, 8))
+    ));
 }

@@ -57,6 +57,13 @@ pub(crate) struct Field {
     pub suffix_trie: bool,
 }
 
+impl Field {
+    /// Whether its words or tags are indexed.
+    pub(crate) fn has_terms(&self) -> bool {
+        !self.no_index && matches!(self.kind, FieldKind::Text { .. } | FieldKind::Tag { .. })
+    }
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum FieldKind {
     Text { weight: f64, stem: bool },

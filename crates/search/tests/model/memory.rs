@@ -4,14 +4,15 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 use fastrand::Rng;
-use search::{Content, Index, IndexCursor};
+use search::{Content, Error, Index, IndexCursor};
 use values::Compactor;
 
 use crate::documents::Schema;
-use crate::node::{GROUPS, define};
+use crate::node::{GROUPS, Hash, Node, Stored, define};
 
 thread_local! {
     static ALLOCATED: Cell<usize> = const { Cell::new(0) };
+    static PEAK: Cell<usize> = const { Cell::new(0) };
     static FREED: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -22,6 +23,9 @@ struct Counting;
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATED.set(ALLOCATED.get().wrapping_add(layout.size().next_multiple_of(16)));
+        if ALLOCATED.get().wrapping_sub(PEAK.get()).cast_signed() > 0 {
+            PEAK.set(ALLOCATED.get());
+        }
         // SAFETY: the caller's guarantees are the same.
         unsafe { System.alloc(layout) }
     }
@@ -36,6 +40,14 @@ unsafe impl GlobalAlloc for Counting {
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
+
+/// The most memory that some work has taken at once.
+fn peak_bytes(work: impl FnOnce()) -> usize {
+    let before = ALLOCATED.get();
+    PEAK.set(before);
+    work();
+    PEAK.get().wrapping_sub(before)
+}
 
 #[test]
 fn bytes_equal_the_allocations_and_fall_with_removals() {
@@ -119,4 +131,55 @@ fn typical_record_is_small_and_near_the_estimate() {
     println!("{} bytes per document", index.bytes() / COUNT);
     assert!(index.bytes() < 450 * COUNT);
     assert!((index.bytes()..2 * index.bytes()).contains(&estimate), "{}", estimate / COUNT);
+}
+
+#[test]
+fn indexing_a_large_document_stays_within_the_estimates() {
+    const MIB: usize = 1 << 20;
+    let ids = Vec::from_iter((0..90_000).map(|id| format!("{id:07}"))).join(" ");
+    let vector = "$.v VECTOR FLAT 6 TYPE INT8 DIM 500 DISTANCE_METRIC L2";
+    let vectors = format!("[{}]", vec![format!("{:?}", [1; 500]); 1000].join(",")).replace(' ', "");
+    let cases = [
+        ("$.v TEXT NOSTEM", format!("\"{ids}\"")),
+        ("$.v TEXT", format!("\"{}\"", "Word".repeat(MIB))),
+        ("$.v AS a TEXT $.v AS b TAG", format!("\"{}\"", "Wörd".repeat(MIB))),
+        (vector, vectors),
+    ];
+    for (fields, value) in cases {
+        let mut index = Index::new(define(&format!("ON JSON SCHEMA {fields}")));
+        let text = format!(r#"{{"v":{value}}}"#);
+        let reserved = index.estimate(1, text.len()) + index.excess_estimate(text.len());
+        let peak = peak_bytes(|| _ = index.put(b"k", 0, None, Content::Json(text.as_bytes())));
+        assert!(index.valid_bytes() > 0, "{fields}");
+        assert!(peak < reserved + MIB / 4, "{fields}: {peak} instead of {reserved} bytes");
+        let copies = peak as f64 / (text.len() * fields.matches('$').count()) as f64;
+        assert!(fields.contains("NOSTEM") || copies < 1.1, "{fields}: {copies} copies per field");
+    }
+}
+
+#[test]
+fn the_values_of_a_huge_array_are_not_collected() {
+    let mut index = Index::new(define("ON JSON SCHEMA $.v NUMERIC"));
+    let text = format!(r#"{{"v":[{}1]}}"#, "1,".repeat(1_000_000));
+    let peak = peak_bytes(|| _ = index.put(b"k", 0, None, Content::Json(text.as_bytes())));
+    assert!(index.valid_bytes() == 0 && peak < 5 << 20, "{peak} bytes");
+}
+
+#[test]
+fn a_document_that_does_not_fit_into_the_results_is_not_copied() {
+    let large = "x".repeat(2 << 20);
+    let hash = Stored::Hash(Hash(vec![("v", large.clone().into_bytes())]));
+    let json = Stored::Json(format!(r#"{{"v":"{large}"}}"#));
+    for (schema, value) in [("SCHEMA v TEXT", hash), ("ON JSON SCHEMA $.v AS v TEXT", json)] {
+        let mut node = Node::new(schema);
+        node.put("key", 0, None, value);
+        node.bytes_max = 1 << 20;
+        for options in ["", "RETURN 1 v", "NOCONTENT SORTBY v"] {
+            let search =
+                || assert_eq!(node.search("*", options, b"", |_| {}), Err(Error::OutOfMemory));
+            let peak = peak_bytes(search);
+            assert!(peak < 1 << 20, "{schema}, {options}: {peak} bytes");
+        }
+        assert_eq!(node.search("*", "NOCONTENT", b"", |_| {}).expect("keys"), ["1", "key"]);
+    }
 }

@@ -64,7 +64,7 @@ impl Store {
     ) -> Result<(), Full> {
         let Some(mut build) = self.search.entries[at].build.take() else { return Ok(()) };
         self.settle_later(now);
-        let is_complete = self.advance(at, allowance, &mut build);
+        let is_complete = self.advance(at, allowance, &mut build, now);
         if is_complete != Ok(true) {
             self.search.entries[at].build = Some(build);
         }
@@ -72,11 +72,17 @@ impl Store {
     }
 
     /// Returns whether the build is complete.
-    fn advance(&mut self, at: usize, allowance: usize, build: &mut Build) -> Result<bool, Full> {
+    fn advance(
+        &mut self,
+        at: usize,
+        allowance: usize,
+        build: &mut Build,
+        now: Time,
+    ) -> Result<bool, Full> {
         let mut work = 0;
         while work < INDEX_BUILD_BYTES_MAX {
             if let Some(name) = build.listed.last() {
-                work += self.index_listed(at, allowance, name)? + INDEX_DOCUMENT_WORK_BYTES;
+                work += self.index_listed(at, allowance, name, now)? + INDEX_DOCUMENT_WORK_BYTES;
                 build.listed.pop();
             } else if build.next.0 < self.groups.len() {
                 work += (1 + self.list_next_keys(at, build)) * INDEX_NAME_WORK_BYTES;
@@ -101,7 +107,13 @@ impl Store {
     }
 
     /// Indexes a key unless it is gone or a write has indexed it, and returns the bytes read.
-    fn index_listed(&mut self, at: usize, allowance: usize, name: &[u8]) -> Result<usize, Full> {
+    fn index_listed(
+        &mut self,
+        at: usize,
+        allowance: usize,
+        name: &[u8],
+        now: Time,
+    ) -> Result<usize, Full> {
         let entry = &self.search.entries[at];
         if entry.index.contains(name) {
             return Ok(0);
@@ -109,9 +121,11 @@ impl Store {
         let key = self.key(name);
         let Some(bytes) = self.item_bytes(&key, Time(0)) else { return Ok(0) };
         let (serial, growth) = (entry.serial, entry.index.estimate(name.len(), bytes as usize));
+        let excess = self.working(entry.index.excess_estimate(bytes as usize), now);
         // Eviction has to keep up, so the build also pauses while the node owes too much.
         let growth = growth as u64;
-        let fits = self.acquire(growth) || self.is_within_overdraft(0) && self.is_repayable(growth);
+        let fits = excess.is_ok()
+            && (self.acquire(growth) || self.is_within_overdraft(0) && self.is_repayable(growth));
         if !fits && self.search.entries[at].index.valid_bytes() >= allowance {
             return Err(Full);
         }

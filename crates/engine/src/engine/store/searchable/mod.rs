@@ -147,11 +147,16 @@ impl Store {
         if bytes == 0 || self.replaying || self.keeps_field_values || self.unit.is_admitted() {
             return Ok(());
         }
-        let entries = self.search.entries.iter().filter(|it| it.applies_to(key.bytes, kind));
-        match entries.map(|it| it.index.estimate(key.bytes.len(), bytes as usize) as u64).sum() {
-            0 => Ok(()),
-            growth => self.make_room_to_grow(key, growth, now),
+        let (mut growth, mut excess) = (0, 0);
+        for entry in self.search.entries.iter().filter(|it| it.applies_to(key.bytes, kind)) {
+            growth += entry.index.estimate(key.bytes.len(), bytes as usize) as u64;
+            excess += entry.index.excess_estimate(bytes as usize);
         }
+        // The excess is rarely needed, so it may use the allowance beside the limit. What the hook
+        // really takes counts as data before the shard is unlocked.
+        let reserves = excess > 0 && !self.unlimited;
+        let _excess = reserves.then(|| self.working(excess, now)).transpose()?;
+        if growth == 0 { Ok(()) } else { self.make_room_to_grow(key, growth, now) }
     }
 
     /// Indexes a collection that was stored or changed. Timers take care of its expired fields.
