@@ -66,13 +66,13 @@ pub struct Budget {
 #[inline(always)]
 pub(super) fn budget(sample: &Sample) -> Budget {
     let Sample { limit, lowered, borrowed, tolerated_debt, .. } = *sample;
-    let mut left = limit - limit / DATA_PART_MIN;
-    let [client_state, fragmentation, overhead] =
-        [sample.client_state, sample.fragmentation, sample.overhead].map(|bytes| {
-            let counted = bytes.min(left);
-            left -= counted;
-            counted
-        });
+    let deductible = limit - limit / DATA_PART_MIN;
+    let Sample { mut client_state, mut fragmentation, mut overhead, .. } = *sample;
+    if client_state + fragmentation + overhead > deductible {
+        client_state = client_state.min(deductible);
+        fragmentation = fragmentation.min(deductible - client_state);
+        overhead = deductible - client_state - fragmentation;
+    }
     // Unsent replies can keep any amount of deleted values alive.
     let loose = match sample.loose {
         0 => 0,
@@ -83,7 +83,8 @@ pub(super) fn budget(sample: &Sample) -> Budget {
         let (allowance, most) = (transient_allowance(limit), limit / LOOSE_PART);
         let of_buffers = sample.buffers.saturating_sub(allowance);
         working = sample.transient.saturating_sub(allowance + of_buffers).min(most);
-        buffers = of_buffers.min(most - working).min(left.saturating_sub(loose + working));
+        let others = client_state + fragmentation + overhead + loose + working;
+        buffers = of_buffers.min(most - working).min(deductible.saturating_sub(others));
     }
     let standby_extra = if sample.is_standby { limit / STANDBY_EXTRA_PART } else { 0 };
     Budget {

@@ -4,6 +4,7 @@
 use super::room::SPARE_BLOCKS;
 use super::segments::Region;
 use super::{Full, Store};
+use crate::engine::Cause;
 use crate::engine::pool::{NO_LIMIT, Offer, Pool, signed};
 use crate::engine::share::Share;
 use crate::limits::{DEFERRED_EVICTION_PART, OVERDRAFT_PART, RESERVE_PART, TRACKING_FREE_PART};
@@ -71,6 +72,8 @@ pub(super) struct Account {
     largest_write: u64,
     /// Granted bytes that are kept for values about to be stored.
     reserved_bytes: u64,
+    /// Why the shard last had to free memory.
+    pub(super) shortage: Cause,
     /// The time of the last write that needed memory.
     now: Time,
     /// Since when maintenance has found a pinned database empty.
@@ -87,6 +90,7 @@ impl Account {
             overdrawn_bytes: 0,
             largest_write: 0,
             reserved_bytes: 0,
+            shortage: Cause::Limit,
             now,
             empty_since,
         }
@@ -156,6 +160,7 @@ impl Store {
         // At least a block if possible, so that growing collections seldom write to the counter.
         let mut amounts = [missing.max(self.block_bytes()), missing].into_iter();
         let Some(taken) = amounts.find(|bytes| self.share().take(*bytes)) else {
+            self.account.shortage = self.share().eviction_cause();
             return false;
         };
         self.granted_bytes = self.charged_bytes() + taken;

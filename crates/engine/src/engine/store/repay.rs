@@ -85,6 +85,7 @@ impl Store {
         if self.compact_step() {
             return true;
         }
+        self.account.shortage = self.share().eviction_cause();
         let mut has_worked = false;
         for _ in 0..SHRINK_STEPS {
             if self.surplus_bytes() >= wanted || self.segments.work().is_enough() {

@@ -246,7 +246,7 @@ impl Store {
         // Callers normally unlock the shard long before this.
         if eviction == Eviction::InTurn && self.is_overextended() && !self.share().is_below_share()
         {
-            self.free_at_length(bytes, Eviction::Forced(self.share().eviction_cause()), now);
+            self.free_at_length(bytes, Eviction::Forced(self.account.shortage), now);
         } else if self.overdraw(bytes).is_err() {
             self.free_at_length(bytes, eviction, now);
         }
@@ -334,7 +334,7 @@ impl Store {
         if is_due {
             let cause = match eviction {
                 Eviction::Forced(cause) => cause,
-                _ => self.share().eviction_cause(),
+                _ => self.account.shortage,
             };
             let expiries = self.counters.expiries;
             if self.evict_led(cause, now) || self.counters.expiries > expiries {
