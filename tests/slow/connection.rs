@@ -31,6 +31,21 @@ pub(crate) struct Usage {
     pub(crate) evictions: u64,
 }
 
+/// The command whose reply [`Usage::parse`] takes.
+pub(crate) const USAGE_REQUEST: [&str; 4] = ["INFO", "memory", "stats", "crabcache"];
+
+impl Usage {
+    pub(crate) fn parse(info: &str) -> Usage {
+        let field = |name| number_after(info, name).expect(name);
+        Usage {
+            bytes: field("used_memory:"),
+            loose_bytes: field("loose_bytes:"),
+            overhead_bytes: field("mem_counted_overhead:"),
+            evictions: field("evicted_keys:"),
+        }
+    }
+}
+
 /// Reads figures from INFO and STATS.
 pub(crate) trait Info {
     fn usage(&mut self) -> Usage;
@@ -40,14 +55,7 @@ pub(crate) trait Info {
 
 impl Info for Client {
     fn usage(&mut self) -> Usage {
-        let info = self.text(&["INFO", "memory", "stats", "crabcache"]);
-        let field = |name| number_after(&info, name).expect(name);
-        Usage {
-            bytes: field("used_memory:"),
-            loose_bytes: field("loose_bytes:"),
-            overhead_bytes: field("mem_counted_overhead:"),
-            evictions: field("evicted_keys:"),
-        }
+        Usage::parse(&self.text(&USAGE_REQUEST))
     }
 
     fn stored_keys(&mut self) -> u64 {

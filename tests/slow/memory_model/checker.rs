@@ -2,11 +2,12 @@
 
 use super::LIMIT;
 use super::data::{Depth, Key, Keyspace, Observed, Value};
+use super::report::{Causes, Report, added};
 use super::servers::{Port, Servers};
 use super::unit::Unit;
-use crate::connection::Info;
-use crate::connection::{Usage, is_oom, is_retryable};
+use crate::connection::{Info, is_oom, is_retryable};
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Debug;
 use testkit::eventually;
 use testkit::replies::Reply;
 
@@ -15,10 +16,15 @@ const FULL_BYTES: u64 = LIMIT / 10 * 9;
 /// Number of samples in which the cause of an eviction may lie. A node repays an overdraft in the
 /// background, and its replicas shrink when other nodes evict.
 const RECENT_SAMPLES: usize = 3;
-/// A primary evicts keys above this size for a node that their replicas have filled.
-const HUGE_KEY_BYTES: u64 = LIMIT / 64;
-/// The most such evictions between two samples that new data can hide.
-const HIDDEN_EVICTIONS_MAX: u64 = 3;
+/// A primary evicts keys above a 64th of the limit for a node that their replicas have filled. The
+/// elements of such a key have at least this size.
+const HUGE_KEY_BYTES: u64 = LIMIT / 64 / 2;
+/// Above this, a node tells the primaries of its replicas how much memory it has per group.
+const SHORT_BYTES: u64 = LIMIT / 8 * 7;
+/// Requests in flight may take this much beside the limit.
+const REQUESTS_BYTES: u64 = 16 << 20;
+/// The most copies of a value that a node holds in commands, replies, messages and working memory.
+const REQUEST_COPIES_MAX: u64 = 4;
 
 /// What a client knows about a unit after its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +45,24 @@ pub(super) struct Counts {
     pub(super) missing: u64,
 }
 
+/// The most memory that a node can have needed between two samples.
+#[derive(Clone, Copy, Debug)]
+struct Demand {
+    /// All of it, …
+    bytes: u64,
+    /// … and the part that the unit needed.
+    working_bytes: u64,
+}
+
+impl Demand {
+    /// Whether the unit's copies can exceed the allowance of requests, by enough to fill a node
+    /// that evicts `evictable` bytes.
+    fn is_full_with_requests(self, evictable: u64) -> bool {
+        let excess = (REQUEST_COPIES_MAX * self.working_bytes).saturating_sub(REQUESTS_BYTES);
+        excess > 0 && self.bytes + excess >= FULL_BYTES + evictable
+    }
+}
+
 pub(super) struct Checker {
     pub(super) servers: Servers,
     /// The expected data. It includes evicted keys until they are found missing.
@@ -47,14 +71,17 @@ pub(super) struct Checker {
     pub(super) counts: Counts,
     /// Whether groups may be changing nodes, or lack a replica.
     pub(super) is_disrupted: bool,
-    /// Whether a node that the checker no longer samples is handing over its groups.
-    pub(super) has_stopping_node: bool,
+    /// The evictions and refusals that the nodes have reported, by cause.
+    pub(super) causes: Causes,
+    /// A node that is handing over its groups, and may end at any moment.
+    stopping: Option<u16>,
     /// The primary of each slot when the disruption began, unless that node has stopped since.
+    /// Empty before the first disruption.
     steady_primaries: Vec<Option<u16>>,
-    /// The last usage of each node.
-    usage: BTreeMap<u16, Usage>,
-    /// The most memory that each node can have needed between its last few samples.
-    demand: BTreeMap<u16, VecDeque<u64>>,
+    /// The last report of each node.
+    reports: BTreeMap<u16, Report>,
+    /// The demands of each node between its last few samples, beginning with the latest.
+    demand: BTreeMap<u16, VecDeque<Demand>>,
 }
 
 impl Checker {
@@ -65,9 +92,10 @@ impl Checker {
             policy: "allkeys-tinylfu",
             counts: Counts::default(),
             is_disrupted: false,
-            has_stopping_node: false,
+            causes: Causes::new(),
+            stopping: None,
             steady_primaries: Vec::new(),
-            usage: BTreeMap::new(),
+            reports: BTreeMap::new(),
             demand: BTreeMap::new(),
         }
     }
@@ -100,10 +128,22 @@ impl Checker {
         self.steady_primaries = self.servers.primaries().map(Some).collect();
     }
 
-    /// Stops using a node, whose counters will start from zero.
+    /// Sends SIGTERM to a node, which is sampled for as long as it replies.
+    pub(super) fn stop_node(&mut self, node: u16) {
+        self.stop_using(node);
+        self.stopping = Some(node);
+        self.servers.nodes.signal(node, "TERM");
+    }
+
+    /// Stops using a node that has ended, and whose counters will start from zero.
     pub(super) fn forget_node(&mut self, node: u16) {
+        self.stop_using(node);
+        self.stopping = None;
+        self.reports.remove(&node);
+    }
+
+    fn stop_using(&mut self, node: u16) {
         self.servers.disconnect(node);
-        self.usage.remove(&node);
         if self.servers.factor > 1 {
             let led = self.steady_primaries.iter_mut().filter(|primary| **primary == Some(node));
             led.for_each(|primary| *primary = None);
@@ -127,18 +167,17 @@ impl Checker {
             Reply::Error(text) if text == "ERR no such key" => Outcome::Applied,
             Reply::Error(_) => panic!("{replies:?}: {unit:?}"),
             Reply::Array(parts) if parts.iter().any(|part| matches!(part, Reply::Error(_))) => {
-                panic!("half applied: {parts:?}: {unit:?}, {:?}", self.usage)
+                panic!("half applied: {parts:?}: {unit:?}, {:?}", self.reports)
             }
             _ => Outcome::Applied,
         };
         if self.servers.factor > 1 && !self.is_disrupted {
             assert_eq!(self.servers.at(port).number(&["WAIT", "1", "60000"]), 1);
         }
-        self.check_evictions(working_bytes, unit);
-        if let Some(error) = replies.iter().find(|reply| is_oom(reply)) {
-            self.counts.refused += 1;
-            self.check_refusal(unit, port, working_bytes, error);
-        }
+        let refusals = self.sample(working_bytes, unit);
+        let errors: Vec<_> = replies.iter().filter(|reply| is_oom(reply)).collect();
+        self.counts.refused += u64::from(!errors.is_empty());
+        self.check_refusals(unit, port, &errors, refusals);
         self.counts.applied += u64::from(outcome == Outcome::Applied);
         self.check_effect(unit, outcome, port);
     }
@@ -161,7 +200,7 @@ impl Checker {
                 !states.is_empty(),
                 "{outcome:?} at {port:?}: {unit:?}\nkeys {keys:?}\nfound {observed:?}\n\
                  expected {first:?}\n{:?}",
-                self.usage
+                self.reports
             );
             let absent = keys.iter().zip(&observed).filter(|(_, observed)| observed.is_none());
             for (key, _) in absent {
@@ -207,66 +246,114 @@ impl Checker {
         }
     }
 
-    /// Asserts that each node that has evicted since the last call was at least 90 % full, counting
-    /// `working_bytes` for the unit that ran, and deleted values that the log has yet to write.
-    fn check_evictions(&mut self, mut working_bytes: u64, cause: &dyn std::fmt::Debug) {
+    /// Reads the report of each node, and checks its evictions since the last call. Returns the
+    /// node and the cause of each new refusal, or no cause for a stopping node that has ended.
+    fn sample(&mut self, mut working_bytes: u64, unit: &dyn Debug) -> Vec<(u16, Option<String>)> {
         if self.is_disrupted {
             // Any value may have arrived on a node, or been evicted there, between two samples.
-            working_bytes += self
-                .data
-                .iter()
-                .map(|(key, value)| value.bytes() * key.kind.copies())
-                .max()
-                .unwrap_or(0);
+            working_bytes += self.value_sizes().max().unwrap_or(0);
         }
-        for (node, now) in self.servers.usage() {
-            assert!(now.overhead_bytes <= LIMIT / 4, "overhead displaces data: {now:?}");
-            let before = self.usage.insert(node, now).unwrap_or_default();
+        let mut refusals = Vec::new();
+        for node in self.servers.connected().into_iter().chain(self.stopping) {
+            let before = self.reports.remove(&node).unwrap_or_default();
+            let now = match self.stopping == Some(node) {
+                true => self.servers.try_report(node),
+                false => Some(self.servers.report(node)),
+            };
+            refusals.extend(now.is_none().then_some((node, None)));
+            let now = now.unwrap_or_else(|| before.clone());
+            assert!(now.usage.overhead_bytes <= LIMIT / 4, "overhead displaces data: {now:?}");
+            // Deleted values are loose until the log has written them.
+            let loose_bytes = before.usage.loose_bytes.max(now.usage.loose_bytes);
+            let bytes = before.usage.bytes.max(now.usage.bytes) + loose_bytes + working_bytes;
             let demand = self.demand.entry(node).or_default();
-            demand.push_front(
-                before.bytes.max(now.bytes)
-                    + before.loose_bytes.max(now.loose_bytes)
-                    + working_bytes,
-            );
+            demand.push_front(Demand { bytes, working_bytes });
             demand.truncate(RECENT_SAMPLES);
-            let evictions = now.evictions - before.evictions;
-            self.counts.evictions += evictions;
-            let huge_keys = before.bytes.saturating_sub(now.bytes) / HUGE_KEY_BYTES;
-            let allowed =
-                if self.servers.factor > 1 { huge_keys + HIDDEN_EVICTIONS_MAX } else { 0 };
-            assert!(
-                evictions <= allowed || demand.iter().any(|bytes| *bytes >= FULL_BYTES),
-                "node {node} evicted below 90 %: {before:?}, then {now:?}, {demand:?}: {cause:?}"
-            );
+            for (cause, count) in added(&before.evicted_for, &now.evicted_for) {
+                assert!(
+                    self.justifies_evictions(node, &cause, count),
+                    "node {node} evicted {count} keys for {cause}: {before:?}, then {now:?}, {:?}: \
+                     {unit:?}",
+                    self.demand
+                );
+                self.counts.evictions += count;
+                *self.causes.entry(format!("evicted for {cause}")).or_default() += count;
+            }
+            for (cause, count) in added(&before.refused_for, &now.refused_for) {
+                *self.causes.entry(format!("refused for {cause}")).or_default() += count;
+                refusals.extend(std::iter::repeat_n((node, Some(cause)), count as usize));
+            }
+            self.reports.insert(node, now);
+        }
+        refusals
+    }
+
+    fn value_sizes(&self) -> impl Iterator<Item = u64> {
+        self.data.iter().map(|(key, value)| value.bytes() * key.kind.copies())
+    }
+
+    /// Whether the model confirms the cause that a node reports for its latest evictions.
+    fn justifies_evictions(&self, node: u16, cause: &str, count: u64) -> bool {
+        let mut recent = self.demand[&node].iter();
+        match cause {
+            "limit" => recent.any(|demand| demand.bytes >= FULL_BYTES),
+            "requests" => recent.any(|demand| demand.is_full_with_requests(0)),
+            "replicas" => {
+                // The model still has the keys, except for one that the unit has just written.
+                let huge_keys = self.value_sizes().filter(|bytes| *bytes >= HUGE_KEY_BYTES).count();
+                self.servers.factor > 1
+                    && self.policy.starts_with("allkeys")
+                    && count <= huge_keys as u64 + 1
+            }
+            "unequal_node" => self.may_have_ceiling(node),
+            _ => false,
         }
     }
 
-    /// Asserts that a unit would have filled 90 % of a node that handled it, even after that node
-    /// had evicted all it may. A node cannot evict its replicas.
-    fn check_refusal(&mut self, unit: &Unit, port: Port, working_bytes: u64, error: &Reply) {
-        let mut nodes = vec![self.servers.holders(unit.keys()[0])[0], port.node()];
-        if self.is_disrupted {
+    /// Whether another node can be nearly full with less memory per group than this one. All have
+    /// the same limit, so that needs groups which have changed nodes.
+    fn may_have_ceiling(&self, node: u16) -> bool {
+        let others = self.demand.iter().filter(|(other, _)| **other != node);
+        !self.steady_primaries.is_empty()
+            && others.flat_map(|(_, recent)| recent).any(|demand| demand.bytes >= SHORT_BYTES)
+    }
+
+    /// Asserts that the nodes have reported a refusal for each error and no other, and that the
+    /// unit would have filled 90 % of each such node even after that had evicted all it may. A node
+    /// cannot evict its replicas.
+    fn check_refusals(
+        &mut self,
+        unit: &Unit,
+        port: Port,
+        errors: &[&Reply],
+        mut refusals: Vec<(u16, Option<String>)>,
+    ) {
+        // A node that has ended after its reply cannot report it. Its last sample must justify it.
+        if refusals.len() > errors.len() {
+            refusals.retain(|(_, cause)| cause.is_some());
+        }
+        assert_eq!(refusals.len(), errors.len(), "{errors:?} at {port:?}, {refusals:?}: {unit:?}");
+        if self.is_disrupted && !refusals.is_empty() {
             self.servers.refresh_slots();
-            nodes = self.servers.connected();
         }
-        // A node that stops keeps its data, but may evict only in the groups that it still leads.
-        let may_be_stopping =
-            self.has_stopping_node && self.steady_primaries[unit.keys()[0].slot()].is_none();
-        let mut sizes = Vec::new();
-        let is_justified = nodes.into_iter().any(|node| {
+        for (node, cause) in refusals {
+            let handlers = [self.servers.holders(unit.keys()[0])[0], port.node()];
             let (demand, evictable) = (self.demand[&node][0], self.evictable_bytes(node, unit));
-            sizes.push((node, demand, evictable));
-            demand >= FULL_BYTES + evictable
-        });
-        if !is_justified && may_be_stopping {
-            return println!("the node that is stopping may have refused a unit");
+            let is_full = demand.bytes >= FULL_BYTES + evictable;
+            let is_justified = match cause.as_deref() {
+                Some("limit") | None => is_full,
+                Some("replicas") => is_full && self.servers.factor > 1,
+                Some("requests") => demand.is_full_with_requests(evictable),
+                Some("unequal_node") => self.may_have_ceiling(node),
+                Some(_) => false,
+            };
+            assert!(
+                is_justified && (self.is_disrupted || handlers.contains(&node)),
+                "node {node} refused for {cause:?} with {demand:?}, and could evict {evictable} \
+                 bytes: {errors:?} at {port:?}: {unit:?}\n{:?}",
+                self.reports
+            );
         }
-        assert!(
-            is_justified,
-            "{error:?} at {port:?} for {working_bytes} bytes that fit: {unit:?}\n\
-             node, demand, evictable bytes: {sizes:?}\n{:?}",
-            self.usage
-        );
     }
 
     /// The size of the values that a node may evict for a unit.
@@ -328,7 +415,7 @@ impl Checker {
             }
             is_equal
         });
-        self.check_evictions(0, &"no unit");
+        assert_eq!(self.sample(0, &"no unit"), [], "refusals without a unit");
     }
 
     /// The keys for which a node is the holder of this rank; the primary has rank 0.

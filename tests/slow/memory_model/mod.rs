@@ -3,7 +3,8 @@
 //! and moves. It asserts that
 //!
 //! - no unit is half applied,
-//! - nothing is evicted or refused below 90 % of the limit,
+//! - each eviction and refusal is reported with a cause that the model confirms,
+//! - nothing is evicted or refused for the limit below 90 % of it,
 //! - overhead takes at most a quarter of the limit,
 //! - no unit is refused if eviction could make space for it, and
 //! - primaries and replicas have exactly the model's data, except for what the policy may evict.
@@ -17,6 +18,7 @@
 
 mod checker;
 mod data;
+mod report;
 mod servers;
 mod unit;
 mod workload;
@@ -121,7 +123,7 @@ impl Run {
         let is_reached = (0..FILLERS_MAX).any(|_| {
             let unit = self.filler_for([primary, replica]);
             self.checker.run(&unit, Port::Direct(primary));
-            self.checker.servers.usage()[&replica].bytes >= bytes
+            self.checker.servers.report(replica).usage.bytes >= bytes
         });
         assert!(is_reached, "node {replica} never uses {bytes} bytes");
     }
@@ -132,14 +134,12 @@ impl Run {
         self.checker.begin_disruption();
         match fault {
             Fault::Restart => {
-                self.checker.forget_node(node);
-                self.checker.servers.nodes.signal(node, "TERM");
+                self.checker.stop_node(node);
                 if self.count > 1 {
-                    self.checker.has_stopping_node = true;
                     self.run_units(UNITS_PER_FAULT);
-                    self.checker.has_stopping_node = false;
                 }
                 self.checker.servers.nodes.ended(node);
+                self.checker.forget_node(node);
                 self.start(node);
             }
             Fault::Crash => {
@@ -230,6 +230,7 @@ fn check(count: u16, faults: &[Fault]) {
         run.inject(fault);
         println!("{:?}, {} keys", run.checker.counts, run.checker.data.len());
     }
+    println!("{:?}", run.checker.causes);
     let counts = run.checker.counts;
     assert!(counts.evictions > 0 && counts.refused > 0 && counts.applied > counts.refused);
 }

@@ -2,9 +2,12 @@
 
 use super::LIMIT;
 use super::data::{Depth, Key, Observed};
-use crate::connection::{Info, Usage, Words, is_retryable};
+use super::report::Report;
+use crate::connection::{USAGE_REQUEST, Words, is_retryable};
 use cluster::slot::{SLOTS_PER_GROUP, Slot};
 use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::sync::LazyLock;
 use testkit::nodes::Nodes;
 use testkit::replies::Reply;
@@ -91,8 +94,19 @@ impl Servers {
         Port::Forwarding(self.connected()[0])
     }
 
-    pub(super) fn usage(&mut self) -> BTreeMap<u16, Usage> {
-        self.connections.iter_mut().map(|(node, [direct, _])| (*node, direct.usage())).collect()
+    /// The report of a node that is up.
+    pub(super) fn report(&mut self, node: u16) -> Report {
+        Report::parse(&self.at(Port::Direct(node)).text(&USAGE_REQUEST))
+    }
+
+    /// The report of a node that is stopping, unless it no longer replies.
+    pub(super) fn try_report(&self, node: u16) -> Option<Report> {
+        let mut stream = TcpStream::connect(("127.0.0.1", self.nodes.port(node))).ok()?;
+        stream.set_read_timeout(Some(testkit::PATIENCE)).ok()?;
+        stream.write_all(format!("{}\r\nQUIT\r\n", USAGE_REQUEST.join(" ")).as_bytes()).ok()?;
+        let mut replies = String::new();
+        stream.read_to_string(&mut replies).ok()?;
+        (replies.starts_with('$') && replies.ends_with("+OK\r\n")).then(|| Report::parse(&replies))
     }
 
     pub(super) fn holders(&self, key: Key) -> &[u16] {
