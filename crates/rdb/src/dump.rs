@@ -6,6 +6,7 @@ use crate::part::{Collector, Sink};
 use crate::value::Value;
 use crate::write::{VERSION_OLDEST, number_for, put_value, version_for};
 use crate::{Crc64, Error, VALUE_MEMORY_MAX, VERSION_MAX, VERSION_VALKEY, load as read, module};
+use std::io::Read;
 
 /// Version and checksum.
 const TAIL_BYTES: usize = 10;
@@ -125,15 +126,35 @@ pub fn load_within(payload: &[u8], memory_max: u64) -> Result<Value, Error> {
 /// Reads a payload and passes its value to `sink` part by part. No part, and no packed group of
 /// parts, may take more than `memory_max` bytes. After an error, the parts must be discarded.
 pub fn load_parts(payload: &[u8], memory_max: u64, sink: &mut Sink<'_>) -> Result<(), Error> {
+    load_parts_or_measure(payload, &mut { memory_max }, sink)
+}
+
+/// Like [`load_parts`]. If a string is too large, `memory_max` is raised by what it lacks, so that
+/// the caller can make space and try again.
+pub fn load_parts_or_measure(
+    payload: &[u8],
+    memory_max: &mut u64,
+    sink: &mut Sink<'_>,
+) -> Result<(), Error> {
     let (mut rest, version) = checked_body(payload)?;
-    let mut input = Input::new(&mut rest, memory_max);
+    let mut input = Input::new(&mut rest, *memory_max);
+    let done = read_value(&mut input, version, sink);
+    *memory_max = memory_max.saturating_add(input.missing_bytes);
+    done?;
+    if rest.is_empty() { Ok(()) } else { Err(Error::Data("there is data after the value")) }
+}
+
+fn read_value(
+    input: &mut Input<impl Read>,
+    version: u16,
+    sink: &mut Sink<'_>,
+) -> Result<(), Error> {
     let mut number = input.byte()?;
     if number == ATTACHED && version < VERSION_VALKEY {
-        module::skip_attached(&mut input)?;
+        module::skip_attached(input)?;
         number = input.byte()?;
     }
-    read::value(&mut input, number, version, sink)??;
-    if rest.is_empty() { Ok(()) } else { Err(Error::Data("there is data after the value")) }
+    read::value(input, number, version, sink)?
 }
 
 /// What stands before version and checksum, and the version, if both fit.

@@ -22,6 +22,8 @@ pub(crate) struct Input<R> {
     read: R,
     sum: Crc64,
     memory_left: u64,
+    /// By how much a string has exceeded that.
+    pub(crate) missing_bytes: u64,
     /// The first reason why the current value cannot be used, although it can be read to its end.
     defect: Option<Error>,
     /// The bytes read since [`Input::start_recording`].
@@ -30,7 +32,14 @@ pub(crate) struct Input<R> {
 
 impl<R: Read> Input<R> {
     pub(crate) fn new(read: R, memory_max: u64) -> Input<R> {
-        Input { read, sum: Crc64::default(), memory_left: memory_max, defect: None, recorded: None }
+        Input {
+            read,
+            sum: Crc64::default(),
+            memory_left: memory_max,
+            missing_bytes: 0,
+            defect: None,
+            recorded: None,
+        }
     }
 
     pub(crate) fn into_inner(self) -> R {
@@ -86,6 +95,7 @@ impl<R: Read> Input<R> {
 
     /// Counts memory before it is taken.
     fn take(&mut self, bytes: u64) -> Result<(), Error> {
+        self.missing_bytes = bytes.saturating_sub(self.memory_left);
         self.memory_left = self.memory_left.checked_sub(bytes).ok_or(Error::TooLarge)?;
         Ok(())
     }

@@ -9,6 +9,7 @@ mod aof;
 mod bloom;
 mod crc64;
 mod dump;
+mod dumper;
 mod error;
 mod file;
 mod functions;
@@ -27,8 +28,9 @@ pub use bloom::{Bloom, BloomLayer};
 pub use crc64::Crc64;
 pub use dump::{
     dump, dump_for, dump_with_edge_strings, has_field_deadlines, kind_of, load, load_parts,
-    load_within, may_have_edge_strings, may_have_producers,
+    load_parts_or_measure, load_within, may_have_edge_strings, may_have_producers,
 };
+pub use dumper::{Dumper, Shape};
 pub use error::Error;
 pub use file::{Item, Reader, Writer};
 pub use functions::{dump_functions, load_functions};

@@ -84,15 +84,24 @@ fn put_fields(out: &mut Vec<u8>, fields: &[Field], number: u8) {
     }
     put_number(out, fields.len() as u64);
     for field in fields {
-        if number == 24 {
-            put_number(out, field.deadline_ms.map_or(0, |deadline| deadline - earliest + 1));
-        }
-        put_string(out, &field.name);
-        put_string(out, &field.value);
-        if number == 22 {
-            let deadline = field.deadline_ms.map_or(u64::MAX, |deadline| deadline);
-            out.extend_from_slice(&deadline.to_le_bytes());
-        }
+        put_field(out, (&field.name, &field.value, field.deadline_ms), number, earliest);
+    }
+}
+
+/// Writes the name, value and deadline of a field of a hash.
+pub(crate) fn put_field(
+    out: &mut Vec<u8>,
+    (name, value, deadline_ms): (&[u8], &[u8], Option<u64>),
+    number: u8,
+    earliest: u64,
+) {
+    if number == 24 {
+        put_number(out, deadline_ms.map_or(0, |deadline| deadline - earliest + 1));
+    }
+    put_string(out, name);
+    put_string(out, value);
+    if number == 22 {
+        out.extend_from_slice(&deadline_ms.unwrap_or(u64::MAX).to_le_bytes());
     }
 }
 
