@@ -27,6 +27,7 @@ impl Preparer {
         })?;
         let handle = thread.thread().clone();
         engine.on_need(move || handle.unpark());
+        Engine::on_freed(crabcache_common::free_memory::return_now);
         // The engine may have needed memory before it could wake this thread.
         thread.thread().unpark();
         Ok(Preparer { thread: Some(thread), ending })

@@ -11,8 +11,12 @@ use super::execute::{Access, Held, Target};
 use super::guards::Guards;
 use super::long::{self, Rest};
 use super::store::Origin;
-use super::{Change, Duty, Engine, Full, Key, Prefetcher, Unserved, Waits, log, types};
-use crate::limits::PREFETCHED_KEYS_MIN;
+use super::working::HeldShards;
+use super::{
+    Change, Duty, Engine, Full, Key, Prefetcher, Store, Unserved, Waits, Working, log, types,
+};
+use crate::limits::commands::WORKING_PINNED_KEYS_MAX;
+use crate::limits::{PREFETCHED_KEYS_MIN, WORKING_STEP_BYTES};
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::types::SeveralOp;
 use crabcache_protocol::command::{KeysOp, Time};
@@ -280,9 +284,34 @@ impl<'e, 'k> Locked<'e, 'k> {
         Target { store: &mut shard.store, key, now, access }
     }
 
+    /// See [`Store::working`].
+    pub(super) fn working(&self, bytes: usize) -> Result<Working, Full> {
+        self.guards.first().ok_or(Full)?.store.working(bytes, self.when.now)
+    }
+
+    /// See [`Target::reserve`].
+    #[inline]
+    pub(super) fn reserve(&self, bytes: usize) -> Result<Option<Working>, Full> {
+        if bytes > WORKING_STEP_BYTES { self.working(bytes).map(Some) } else { Ok(None) }
+    }
+
     /// Number of keys for which `test` is true, evaluated in order.
     fn count(&mut self, mut test: impl FnMut(Target<'_>) -> bool) -> i64 {
         (0..self.len()).map(|i| i64::from(test(self.at(i)))).sum()
+    }
+}
+
+impl HeldShards for Locked<'_, '_> {
+    fn store(&mut self, shard: usize) -> Option<&mut Store> {
+        self.guards.get_mut(shard).map(|guard| guard.store())
+    }
+
+    fn visit_keys(&mut self, visit: &mut dyn FnMut(&mut Target<'_>)) {
+        (0..self.len().min(WORKING_PINNED_KEYS_MAX)).for_each(|i| visit(&mut self.at(i)));
+    }
+
+    fn first(&mut self) -> Target<'_> {
+        self.at(0)
     }
 }
 

@@ -6,7 +6,7 @@ use super::layout::ALL_SHARDS_MAX;
 use super::pool::{Offer, signed};
 use super::share::{Share, is_due};
 use super::store::{Debt, Source};
-use super::{Engine, ShardGuard};
+use super::{Engine, Store};
 use crate::limits::{OVERDRAFT_PART, ROOM_STEPS_MAX};
 use cluster::database::Database;
 use crabcache_protocol::command::Time;
@@ -32,6 +32,9 @@ struct Need<'a> {
 /// A shard that frees memory, with the index of its source.
 type Payer = (usize, usize);
 
+/// Calls its second argument on the shard with this index, unless that shard is not available.
+pub(super) type WithShard<'a> = dyn FnMut(usize, &mut dyn FnMut(&mut Store)) + 'a;
+
 impl Engine {
     /// Frees as much as was overdrawn, or less if that ends the debt. Shards that a long command
     /// holds are left out, so the caller may hold shards itself.
@@ -47,6 +50,12 @@ impl Engine {
     pub(super) fn repay_by_all_means(&self, borrower: Option<Database>, bytes: u64, now: Time) {
         let need = Need { borrower, bytes_max: bytes, goal: 0, sources: &ALL_SOURCES };
         self.reclaim(&mut Guards::default(), need, now);
+    }
+
+    /// Like [`Engine::repay_by_all_means`], for requests in flight.
+    pub(super) fn repay_transient(&self, bytes: u64, now: Time, with_shard: &mut WithShard<'_>) {
+        let need = Need { borrower: None, bytes_max: bytes, goal: 0, sources: &ALL_SOURCES };
+        self.reclaim_with(need, now, with_shard);
     }
 
     /// Repays what the shards of a long transaction have overdrawn, without unlocking them.
@@ -73,17 +82,24 @@ impl Engine {
     }
 
     /// Frees memory until the need is met. The caller has locked `held`.
-    fn reclaim(&self, held: &mut Guards<'_>, mut need: Need<'_>, now: Time) {
+    fn reclaim(&self, held: &mut Guards<'_>, need: Need<'_>, now: Time) {
+        self.reclaim_with(need, now, &mut |shard, step| {
+            if let Some(guard) = held.get_mut(shard) {
+                step(guard.store());
+            } else if let Some(mut guard) = self.try_lock(shard) {
+                step(guard.store());
+            }
+        });
+    }
+
+    /// Like [`Engine::reclaim`], with the caller's way to reach a shard.
+    fn reclaim_with(&self, mut need: Need<'_>, now: Time, with_shard: &mut WithShard<'_>) {
         // For each shard, the number of sources that it has exhausted.
         let mut exhausted = [0; ALL_SHARDS_MAX];
         for _ in 0..ROOM_STEPS_MAX {
             let Some(((shard, rank), wanted)) = self.next_step(need, &exhausted) else { return };
-            let source = need.sources[rank];
-            let step = |guard: &mut ShardGuard<'_>| guard.store().repay_step(wanted, source, now);
-            let done = match held.get_mut(shard) {
-                Some(guard) => Some(step(guard)),
-                None => self.try_lock(shard).map(|mut guard| step(&mut guard)),
-            };
+            let (source, mut done) = (need.sources[rank], None);
+            with_shard(shard, &mut |store| done = Some(store.repay_step(wanted, source, now)));
             match done {
                 None => exhausted[shard] = need.sources.len(),
                 Some(Some(returned)) => need.bytes_max = need.bytes_max.saturating_sub(returned),

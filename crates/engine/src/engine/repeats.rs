@@ -23,6 +23,9 @@ pub(super) struct Repeats {
 }
 
 impl Repeats {
+    /// The memory that it takes for each value.
+    pub(super) const VALUE_BYTES: usize = 24;
+
     /// The budget of a reply to `out`, for a command that processes `items` arguments or elements.
     pub(super) fn of_reply(out: &dyn ReplyWriter, items: usize) -> Repeats {
         Repeats::new(out.repeated_bytes_max(), items)

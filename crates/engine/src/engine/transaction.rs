@@ -10,18 +10,21 @@ pub use admission::Growth;
 pub use costs::{duplicated_len, padded_len};
 pub use forecast::ReplyLimit;
 
+use super::execute::Target;
 use super::guards::Guards;
-use super::keys::{Locked, When, execute_locked, hashed_keys, mset};
+use super::keys::{KeyList, Locked, When, execute_locked, hashed_keys, mset};
 use super::store::Unit;
+use super::types::{self, Refusal};
 use super::{
-    Duty, Engine, Key, Reservation, SHARDS_MAX, ShardGuard, Unserved, Watch, execute, log, space,
+    Charge, Duty, Engine, Full, Key, Reservation, SHARDS_MAX, ShardGuard, Unserved, Watch, execute,
+    log, space,
 };
 use crate::limits::{WORKING_BYTES_MIN, with_forecast_margin};
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
 use crabcache_protocol::command::reply::ReplyWriter;
-use crabcache_protocol::command::types::{SeveralOp, Take, WaitOp};
+use crabcache_protocol::command::types::{SeveralOp, Take, TypedOp, WaitOp};
 use crabcache_protocol::command::{Args, Command, KeyOp, KeysOp, SpaceOp, Stores, Time, Value};
 use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 
@@ -304,6 +307,16 @@ impl<'e> Transaction<'e> {
         self.engine.key(name)
     }
 
+    /// Makes space for `bytes` that a script takes beside the data, and returns how many it could
+    /// take without more eviction. `charge` counts only what the machine cannot spare, so that the
+    /// script keeps its headroom.
+    ///
+    /// # Errors
+    /// [`Full`] if the node cannot make that space.
+    pub fn reserve(&mut self, charge: &mut Option<Charge>, bytes: u64) -> Result<u64, Full> {
+        self.engine.reserve_within(&mut self.guards, charge, bytes, self.when.now)
+    }
+
     /// Whether any shard is locked.
     pub fn holds_shards(&self) -> bool {
         self.guards.len() > 0
@@ -361,9 +374,34 @@ impl<'e> Transaction<'e> {
         }
         let guard = self.guards.get_mut(shard).ok_or(Outside::Unlocked)?;
         guard.store().unit = self.unit;
-        execute::execute(guard.store(), key, op, self.when.now, self.when.access, out);
+        let When { now, access, .. } = self.when;
+        if let KeyOp::Typed(op) = op {
+            let at = &mut Target { store: guard.store(), key, now, access };
+            if let Err(refusal) = types::attempt(at, op, out) {
+                self.retry(key, op, refusal, out);
+                return Ok(());
+            }
+        } else {
+            execute::execute(guard.store(), key, op, now, access, out);
+        }
         end_command(guard, out);
         Ok(())
+    }
+
+    /// Handles the failure of a command on a collection, for which any locked shard may evict.
+    #[cold]
+    fn retry(
+        &mut self,
+        key: &Key<'_>,
+        op: &TypedOp<'_>,
+        refusal: Refusal,
+        out: &mut impl ReplyWriter,
+    ) {
+        let (keys, guards) = (KeyList::from_slice(&[*key]), std::mem::take(&mut self.guards));
+        let mut locked = Locked::lent(self.engine, keys, guards, self.when);
+        types::retry(&mut locked, refusal, out, |all, out| types::attempt(&mut all.at(0), op, out));
+        self.guards = locked.give_back();
+        self.guards.iter_mut().for_each(|shard| end_command(shard, out));
     }
 
     fn run_on_keys<W: ReplyWriter>(&mut self, op: &KeysOp<'_>, out: &mut W) -> Result<(), Outside> {

@@ -85,11 +85,14 @@ struct Table {
     back_in_a: Vec<u64>,
 }
 
+// A length is at most that of the shorter value.
+const _: () = assert!(LCS_CELLS_MAX.isqrt() <= u16::MAX as usize);
+
 impl Table {
     fn new(a: &[u8], b: &[u8]) -> Table {
-        let columns = b.len();
+        let columns = if a.is_empty() { 0 } else { b.len() };
         let mut back_in_a = vec![0u64; (a.len() * columns).div_ceil(64)];
-        let mut row = vec![0u32; columns + 1];
+        let mut row = vec![0u16; columns + 1];
         for (i, &x) in a.iter().enumerate() {
             // The lengths diagonally before this cell, and to its left.
             let (mut diagonal, mut left) = (0, 0);
@@ -106,7 +109,7 @@ impl Table {
                 row[j + 1] = left;
             }
         }
-        Table { len: row[columns], columns, back_in_a }
+        Table { len: row[columns].into(), columns, back_in_a }
     }
 
     /// The common sequences, the last one first, in the order in which Redis finds them.

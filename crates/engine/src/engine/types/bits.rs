@@ -2,9 +2,11 @@
 
 use super::vector::vectorised;
 use super::{Done, Refusal, bitwise};
-use crate::engine::Item;
 use crate::engine::execute::{Held, Target};
 use crate::engine::keys::Locked;
+use crate::engine::{Full, Item, Working};
+use crate::limits::WORKING_STEP_BYTES;
+use crate::limits::commands::{BIT_FIELD_CHANGE_BYTES, BIT_FIELD_RESULT_BYTES};
 use crabcache_protocol::command::Args;
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::types::{
@@ -80,6 +82,7 @@ impl Changed<'_> {
 
 /// BITFIELD.
 fn fields(at: &mut Target<'_>, words: Args<'_>, out: &mut dyn ReplyWriter) -> Done {
+    let mut working = at.working(0)?;
     let mut value = Changed { old: string(at.peek())?, new: BTreeMap::new() };
     if let Some(end) = written_end(words).filter(|end| *end > value.old.len()) {
         if end > at.store.value_bytes_max() {
@@ -91,6 +94,7 @@ fn fields(at: &mut Target<'_>, words: Args<'_>, out: &mut dyn ReplyWriter) -> Do
     let (mut overflow, mut replies, mut i) = (Overflow::Wrap, Vec::new(), 0);
     while let Ok((op, used)) = field_op(words.from(i)) {
         i += used;
+        let changed = value.new.len();
         match op {
             FieldOp::Overflow(how) => overflow = how,
             FieldOp::Get(field) => replies.push(Some(value.get(field))),
@@ -106,9 +110,12 @@ fn fields(at: &mut Target<'_>, words: Args<'_>, out: &mut dyn ReplyWriter) -> Do
                 replies.push(fitting(field, sum, overflow).inspect(|new| value.put(field, *new)));
             }
         }
+        working
+            .add(BIT_FIELD_RESULT_BYTES + (value.new.len() - changed) * BIT_FIELD_CHANGE_BYTES)?;
     }
-    let new = value.new;
-    if !new.is_empty() {
+    let (new, len) = (value.new, value.old.len());
+    if let Some((last, _)) = new.last_key_value() {
+        let _copy = reserve_copy(at, len, last + 1)?;
         at.patch(new.iter().map(|(at, byte)| (*at, std::slice::from_ref(byte))))?;
     }
     out.array(replies.len());
@@ -124,7 +131,8 @@ fn fields(at: &mut Target<'_>, words: Args<'_>, out: &mut dyn ReplyWriter) -> Do
 /// Sets a bit, and returns what it was.
 fn set(at: &mut Target<'_>, offset: u64, bit: bool) -> Result<bool, Refusal> {
     let (byte, mask) = ((offset / 8) as usize, 0x80 >> (offset % 8));
-    let old = string(at.peek())?.get(byte).copied();
+    let value = string(at.peek())?;
+    let (old, len) = (value.get(byte).copied(), value.len());
     if old.is_some_and(|old| (old & mask != 0) == bit) {
         return Ok(bit);
     }
@@ -132,8 +140,15 @@ fn set(at: &mut Target<'_>, offset: u64, bit: bool) -> Result<bool, Refusal> {
         return Err(Refusal::Other(errors::TOO_LONG));
     }
     let old = old.unwrap_or(0);
+    let _copy = reserve_copy(at, len, byte + 1)?;
     at.patch([(byte, &[if bit { old | mask } else { old & !mask }][..])])?;
     Ok(old & mask != 0)
+}
+
+/// Reserves memory for the copy that patching a string of `len` bytes up to `end` may need.
+fn reserve_copy(at: &mut Target<'_>, len: usize, end: usize) -> Result<Option<Working>, Full> {
+    let needs_copy = len > WORKING_STEP_BYTES && !at.store.can_patch_in_place(at.key, len.max(end));
+    at.reserve(if needs_copy { len } else { 0 })
 }
 
 /// The length that a string needs for the subcommands that write.
@@ -276,7 +291,10 @@ pub(super) fn execute_several(
         sources.push(locked.string(i).ok_or(Refusal::WrongType)?);
     }
     let len = sources.iter().map(|source| source.len()).max().unwrap_or(0);
+    // Once it is filled, the result counts by itself.
+    let working = locked.reserve(len)?;
     let result = Held::filled(locked.engine, len, |bytes| bitwise::combine(&sources, op, bytes))?;
+    drop(working);
     let mut to = locked.at(0);
     match len {
         0 => drop(to.remove()),

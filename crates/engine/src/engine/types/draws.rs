@@ -3,6 +3,7 @@
 
 use super::Done;
 use super::random::Dice;
+use super::reply::reply_bytes;
 use super::rows::{Row, Rows};
 use crate::engine::execute::Target;
 use crate::engine::repeats::Repeats;
@@ -26,7 +27,11 @@ impl Choice {
     }
 
     fn get<'v>(&self, view: View<'v>, i: usize) -> &'v [u8] {
-        view.get(self.live.as_ref().map_or(i, |live| live[i])).unwrap_or_default()
+        view.get(self.place(i)).unwrap_or_default()
+    }
+
+    fn place(&self, i: usize) -> usize {
+        self.live.as_ref().map_or(i, |live| live[i])
     }
 
     fn write_header(&self, count: usize, out: &mut dyn ReplyWriter) {
@@ -36,11 +41,15 @@ impl Choice {
         }
     }
 
-    fn write(&self, element: &[u8], out: &mut dyn ReplyWriter) {
+    fn begin_row(&self, out: &mut dyn ReplyWriter) {
         if self.row == Row::Field {
             out.pair();
         }
-        self.row.write(element, out);
+    }
+
+    fn write(&self, view: View<'_>, i: usize, out: &mut dyn ReplyWriter) {
+        self.begin_row(out);
+        self.row.write_at((view, self.place(i)), self.get(view, i), out);
     }
 
     /// Writes one step of `count` elements, which may be repeated. Returns how many are left.
@@ -48,7 +57,7 @@ impl Choice {
         let (len, mut done) = (self.len(view), 0);
         while done < count.min(LONG_STEP_ELEMENTS_MAX) && (done == 0 || out.room() > 0) {
             let i = self.dice.below(len);
-            self.write(self.get(view, i), out);
+            self.write(view, i, out);
             done += 1;
         }
         count - done
@@ -75,6 +84,7 @@ pub(super) fn write(
     mut choice: Choice,
     out: &mut dyn ReplyWriter,
 ) -> Done {
+    let mut working = at.working(0)?;
     let view = at.read(kind)?;
     let len = choice.len(view);
     let wanted = usize::try_from(count.unwrap_or(1).unsigned_abs()).unwrap_or(usize::MAX);
@@ -82,12 +92,17 @@ pub(super) fn write(
         None if len == 0 => out.null(),
         None => {
             let i = choice.dice.below(len);
-            choice.write(choice.get(view, i), out);
+            choice.write(view, i, out);
         }
         Some(count) if count >= 0 || len == 0 => {
-            let places = choice.dice.different(wanted, len);
-            choice.write_header(places.len(), out);
-            places.into_iter().for_each(|i| choice.write(choice.get(view, i), out));
+            let places = choice.dice.different(wanted, len, &mut working)?;
+            let elements = working.collect(places.into_iter().map(|i| choice.get(view, i)))?;
+            working.add(reply_bytes(elements.iter().copied(), choice.row.extra_bytes()))?;
+            choice.write_header(elements.len(), out);
+            for element in elements {
+                choice.begin_row(out);
+                choice.row.write(element, out);
+            }
         }
         Some(_) => {
             if out.buffering() != Buffering::Steps {

@@ -5,6 +5,8 @@ use super::hashes::{live, live_for, write_values};
 use super::lookup::NameMap;
 use crate::engine::execute::{Target, wanted};
 use crate::engine::listen::Names;
+use crate::engine::{Full, Working};
+use crate::limits::commands::CHANGED_FIELD_BYTES;
 use crabcache_protocol::command::Time;
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::FieldExpiry;
@@ -34,11 +36,20 @@ impl<'a> Draft<'a> {
     }
 
     /// Changes the deadline of a field, or deletes the field if the deadline has passed.
-    fn set_deadline(&mut self, field: Field<'a>, deadline: Option<u64>) {
+    fn set_deadline(
+        &mut self,
+        field: Field<'a>,
+        deadline: Option<u64>,
+        working: &mut Working,
+    ) -> Result<(), Full> {
         let new = Some(Field { deadline, ..field }).filter(|new| !new.is_expired(self.now.0));
         if self.changed.insert(field.name, new).is_none() {
+            // The edit has a copy of the field, and the hash has two while it is applied.
+            let bytes = field.name.len() + new.map_or(0, |new| new.value.len());
+            working.add(CHANGED_FIELD_BYTES + 2 * bytes)?;
             self.order.push(field.name);
         }
+        Ok(())
     }
 
     /// One edit for each field, however often it was named: an edit contains the whole value.
@@ -69,6 +80,7 @@ pub(super) fn expire(
     names: Args<'_>,
     out: &mut dyn ReplyWriter,
 ) -> Done {
+    let mut working = at.working(0)?;
     let (now, mut draft) = (at.now, Draft::new(at.look(Kind::Hash)?, at.now));
     let mut results = Vec::with_capacity(names.len());
     for name in names.iter() {
@@ -76,7 +88,7 @@ pub(super) fn expire(
             None => NO_FIELD,
             Some(field) if !wanted(condition, field.deadline.map(Time), Time(deadline)) => 0,
             Some(field) => {
-                draft.set_deadline(field, Some(deadline));
+                draft.set_deadline(field, Some(deadline), &mut working)?;
                 if deadline <= now.0 { 2 } else { 1 }
             }
         });
@@ -116,6 +128,7 @@ pub(super) fn ttl(
 
 /// HPERSIST. For each field: -2 if it is missing, -1 if it had no deadline, 1 if that was removed.
 pub(super) fn persist(at: &mut Target<'_>, names: Args<'_>, out: &mut dyn ReplyWriter) -> Done {
+    let mut working = at.working(0)?;
     let mut draft = Draft::new(at.look(Kind::Hash)?, at.now);
     let mut results = Vec::with_capacity(names.len());
     for name in names.iter() {
@@ -123,7 +136,7 @@ pub(super) fn persist(at: &mut Target<'_>, names: Args<'_>, out: &mut dyn ReplyW
             None => NO_FIELD,
             Some(Field { deadline: None, .. }) => -1,
             Some(field) => {
-                draft.set_deadline(field, None);
+                draft.set_deadline(field, None, &mut working)?;
                 1
             }
         });
@@ -142,6 +155,7 @@ pub(super) fn get_expire(
     out: &mut dyn ReplyWriter,
 ) -> Done {
     let now = at.now;
+    let mut working = at.working(0)?;
     let mut draft = Draft::new(at.read(Kind::Hash)?, now);
     let mut values = Vec::with_capacity(names.len());
     for name in names.iter() {
@@ -150,11 +164,13 @@ pub(super) fn get_expire(
         match (found, expiry) {
             (None, _) | (_, FieldExpiry::Keep) => {}
             (Some(Field { deadline: None, .. }), FieldExpiry::Clear) => {}
-            (Some(field), FieldExpiry::At(deadline)) => draft.set_deadline(field, Some(deadline)),
-            (Some(field), FieldExpiry::Clear) => draft.set_deadline(field, None),
+            (Some(field), FieldExpiry::At(deadline)) => {
+                draft.set_deadline(field, Some(deadline), &mut working)?
+            }
+            (Some(field), FieldExpiry::Clear) => draft.set_deadline(field, None, &mut working)?,
         }
     }
-    write_values(&values, out)?;
+    write_values(&values, &mut working, out)?;
     let edits = draft.into_edits();
     let names: Names = match expiry {
         FieldExpiry::At(deadline) if deadline <= now.0 => &["hdel"],

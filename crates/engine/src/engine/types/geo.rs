@@ -2,10 +2,13 @@
 
 use super::globe::{Area, Position};
 use super::lookup::NameMap;
+use super::reply::reply_bytes;
 use super::sorted_several::collected;
 use super::{Done, Refusal};
+use crate::engine::Working;
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
+use crate::limits::commands::REPLY_NUMBER_BYTES;
 use crabcache_protocol::command::Args;
 use crabcache_protocol::command::parse::number::float;
 use crabcache_protocol::command::reply::{ReplyWriter, fixed_text};
@@ -47,8 +50,9 @@ pub(super) fn execute(at: &mut Target<'_>, op: &GeoOp<'_>, out: &mut dyn ReplyWr
         }
         GeoOp::Search(args) => {
             let Some(search) = args.parse() else { return Ok(()) };
-            let view = at.read(kind)?;
-            write(&search, &find(view, &search, args)?, out);
+            let mut working = at.working(0)?;
+            let found = find(at.read(kind)?, &search, args, &mut working)?;
+            write(&search, &found, &mut working, out)?;
         }
     }
     Ok(())
@@ -138,6 +142,7 @@ fn find<'a>(
     view: View<'a>,
     search: &Search<'_>,
     args: SearchArgs<'_>,
+    working: &mut Working,
 ) -> Result<Vec<Found<'a>>, Refusal> {
     let Some(area) = area(view, search, args)? else { return Ok(Vec::new()) };
     let candidates = area.cover().into_iter().flat_map(|scores| {
@@ -149,7 +154,9 @@ fn find<'a>(
         Some(Found { name: one.name, score: one.score, metres })
     });
     let enough = search.count.filter(|_| search.any).unwrap_or(usize::MAX);
-    let mut found: Vec<_> = inside.take(enough).collect();
+    let mut found = working.collect(inside.take(enough))?;
+    // A stable sort needs memory for half of the list.
+    working.add(search.is_descending.map_or(0, |_| size_of_val(&found[..]) / 2))?;
     match search.is_descending {
         Some(false) => found.sort_by(|a, b| a.metres.total_cmp(&b.metres)),
         Some(true) => found.sort_by(|a, b| b.metres.total_cmp(&a.metres)),
@@ -159,9 +166,16 @@ fn find<'a>(
     Ok(found)
 }
 
-fn write(search: &Search<'_>, found: &[Found<'_>], out: &mut dyn ReplyWriter) {
+fn write(
+    search: &Search<'_>,
+    found: &[Found<'_>],
+    working: &mut Working,
+    out: &mut dyn ReplyWriter,
+) -> Done {
     let more = [search.with_distance, search.with_hash, search.with_position];
     let more = more.into_iter().filter(|with| *with).count();
+    let numbers = more + usize::from(search.with_position);
+    working.add(reply_bytes(found.iter().map(|one| one.name), numbers * REPLY_NUMBER_BYTES))?;
     out.array(found.len());
     for one in found {
         if more > 0 {
@@ -178,6 +192,7 @@ fn write(search: &Search<'_>, found: &[Found<'_>], out: &mut dyn ReplyWriter) {
             write_position(Position::of_score(one.score), out);
         }
     }
+    Ok(())
 }
 
 /// GEOSEARCHSTORE, and GEORADIUS with STORE: the first key receives what is found in the second.
@@ -188,12 +203,14 @@ pub(super) fn store(
 ) -> Done {
     let Some(search) = args.parse() else { return Ok(()) };
     let (seed, view) = (locked.seed(), locked.look_all(1, Kind::Sorted)?[0]);
-    let found = find(view, &search, args)?;
+    let mut working = locked.working(0)?;
+    let found = find(view, &search, args, &mut working)?;
     let members = found.iter().map(|one| match search.stores_distance {
         true => (one.metres / search.unit, one.name),
         false => (one.score, one.name),
     });
-    let (len, result) = (found.len(), collected(seed, members));
+    let (len, result) = (found.len(), collected(seed, members, &mut working)?);
+    drop((found, working));
     locked.at(0).replace(result)?;
     out.integer(len as i64);
     Ok(())

@@ -2,9 +2,11 @@
 
 use super::draws::{self, Choice};
 use super::random::Dice;
+use super::reply::{is_huge, reply_bytes, write_huge};
 use super::rows::Row;
 use super::scan::scan;
 use super::{Done, Given, Refusal, fields};
+use crate::engine::Working;
 use crate::engine::execute::{Target, parse_integer};
 use crate::engine::repeats::Repeats;
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
@@ -30,11 +32,12 @@ pub(super) fn execute(at: &mut Target<'_>, op: &HashOp<'_>, out: &mut dyn ReplyW
             }
             out.integer(is_new.into());
         }
-        HashOp::Get(name) => write_value(live(at.read(kind)?, name, now), out),
+        HashOp::Get(name) => get(at, name, out)?,
         HashOp::GetSeveral(names) => {
+            let mut working = at.working(0)?;
             let view = at.read(kind)?;
             let values = names.iter().map(|name| live(view, name, now).map(|field| field.value));
-            write_values(&values.collect::<Vec<_>>(), out)?;
+            write_values(&values.collect::<Vec<_>>(), &mut working, out)?;
         }
         HashOp::GetAll { names, values } => get_all(at, (names, values), out)?,
         HashOp::Delete(names) => out.integer(delete(at, names)?),
@@ -49,13 +52,15 @@ pub(super) fn execute(at: &mut Target<'_>, op: &HashOp<'_>, out: &mut dyn ReplyW
         HashOp::Random { count, with_values, chance } => {
             let has_expired = at.remove_expired_fields()?;
             let view = at.look(kind)?;
+            let _working =
+                at.reserve(usize::from(has_expired) * 2 * size_of::<usize>() * view.len())?;
             let live = has_expired.then(|| live_places(view, now));
             let row = if with_values { Row::Field } else { Row::FieldName };
             draws::write(at, kind, count, Choice { row, dice: Dice::new(chance), live }, out)?;
         }
         HashOp::Scan(ref op) => {
             let row = if op.is_bare { Row::FieldName } else { Row::Field };
-            scan(at.read(kind)?, op, (row, now), out)?;
+            scan(at, kind, op, row, out)?;
         }
         HashOp::Expire { at: deadline, condition, fields } => {
             fields::expire(at, deadline, condition, fields, out)?;
@@ -96,14 +101,26 @@ fn is_write(op: &HashOp<'_>) -> bool {
     )
 }
 
+/// HGET.
+fn get(at: &mut Target<'_>, name: &[u8], out: &mut dyn ReplyWriter) -> Done {
+    let now = at.now;
+    match live(at.read(Kind::Hash)?, name, now) {
+        Some(field) if is_huge(field.value) => {
+            let name = name.to_vec();
+            write_huge(at, move |hash| hash.view().field(&name).map_or(&[], |it| it.value), out)?;
+        }
+        Some(field) => out.bulk(field.value),
+        None => out.null(),
+    }
+    Ok(())
+}
+
 /// HGETDEL. A field that is named again is already deleted.
 fn get_delete(at: &mut Target<'_>, names: Args<'_>, out: &mut dyn ReplyWriter) -> Done {
-    let (now, mut given) = (at.now, Given::default());
+    let (mut working, now, mut given) = (at.working(0)?, at.now, Given::default());
     let view = at.read(Kind::Hash)?;
-    out.array(names.len());
-    for name in names.iter() {
-        write_value(live(view, name, now).filter(|_| given.is_new(name)), out);
-    }
+    let value = |name| live(view, name, now).filter(|_| given.is_new(name)).map(|it| it.value);
+    write_values(&names.iter().map(value).collect::<Vec<_>>(), &mut working, out)?;
     delete(at, names).map(drop)
 }
 
@@ -142,16 +159,8 @@ fn put(at: &mut Target<'_>, mut edits: Edits, field: &Field<'_>) -> Done {
 
 /// Removes fields and returns how many there were.
 fn delete(at: &mut Target<'_>, names: Args<'_>) -> Result<i64, Refusal> {
-    let (view, mut edits, mut gone) = (at.look(Kind::Hash)?, Edits::new(), 0);
-    let mut given = Given::default();
-    for name in names.iter() {
-        if live_for(&mut edits, view, name, at.now).is_some() && given.is_new(name) {
-            edits.remove(name);
-            gone += 1;
-        }
-    }
-    at.change(Kind::Hash, &edits)?;
-    Ok(gone)
+    let now = at.now;
+    at.remove_named(Kind::Hash, names, |element| !field(element).is_expired(now.0))
 }
 
 /// HGETALL, HKEYS, HVALS.
@@ -227,22 +236,20 @@ pub(super) fn live_for<'a>(
 }
 
 /// Writes the values of fields that a command has named, perhaps many times each.
-pub(super) fn write_values(values: &[Option<&[u8]>], out: &mut dyn ReplyWriter) -> Done {
+pub(super) fn write_values(
+    values: &[Option<&[u8]>],
+    working: &mut Working,
+    out: &mut dyn ReplyWriter,
+) -> Done {
     let bytes = values.iter().map(|value| value.unwrap_or_default());
-    Repeats::of_reply(out, values.len()).check(bytes)?;
+    Repeats::of_reply(out, values.len()).check(bytes.clone())?;
+    working.add(reply_bytes(bytes, 0))?;
     out.array(values.len());
     values.iter().for_each(|value| match value {
         Some(value) => out.bulk(value),
         None => out.null(),
     });
     Ok(())
-}
-
-fn write_value(field: Option<Field<'_>>, out: &mut dyn ReplyWriter) {
-    match field {
-        Some(field) => out.bulk(field.value),
-        None => out.null(),
-    }
 }
 
 /// Number of fields that have not expired, and of all.

@@ -1,10 +1,14 @@
 //! Commands on lists.
 
+use super::needs::MOVED;
+use super::reply::{is_huge, reply_bytes, write_huge};
 use super::rows::Row;
 use super::{Done, Refusal};
+use crate::engine::Working;
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
 use crate::engine::listen::Names;
+use crate::limits::commands::REPLY_VALUE_BYTES;
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::types::{End, FindOp, ListsOp, SeveralLists};
 use smallvec::SmallVec;
@@ -27,7 +31,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &ListsOp<'_>, out: &mut dyn Reply
             at.change(Kind::List, &edits)?;
             out.integer((len + values.len()) as i64);
         }
-        ListsOp::Pop { end, count } => pop(at, end, count, out)?,
+        ListsOp::Pop { end, count } => pop(at, end, count, false, out)?,
         ListsOp::Len => out.integer(at.read(Kind::List)?.len() as i64),
         ListsOp::Range(start, end) => {
             let places = places(start, end, at.read(Kind::List)?.len());
@@ -36,8 +40,11 @@ pub(super) fn execute(at: &mut Target<'_>, op: &ListsOp<'_>, out: &mut dyn Reply
         }
         ListsOp::Index(place) => {
             let view = at.read(Kind::List)?;
-            match index(place, view.len()).and_then(|place| view.get(place)) {
-                Some(value) => out.bulk(value),
+            match index(place, view.len()).and_then(|place| Some((place, view.get(place)?))) {
+                Some((place, value)) if is_huge(value) => {
+                    write_huge(at, move |list| list.view().get(place).unwrap_or_default(), out)?;
+                }
+                Some((_, value)) => out.bulk(value),
                 None => out.null(),
             }
         }
@@ -71,7 +78,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &ListsOp<'_>, out: &mut dyn Reply
             0 => out.null(),
             _ => return Err(Refusal::Other(errors::NOT_AN_INTEGER)),
         },
-        ListsOp::Find(ref op) => find(at.read(Kind::List)?, op, out),
+        ListsOp::Find(ref op) => find(at.working(0)?, at.read(Kind::List)?, op, out)?,
     }
     Ok(())
 }
@@ -123,20 +130,19 @@ pub(super) fn pop_from(
     locked: &mut Locked<'_, '_>,
     i: usize,
     end: End,
-    count: u64,
+    count: Option<u64>,
     out: &mut dyn ReplyWriter,
 ) -> Done {
-    let name = locked.name(i);
-    out.array(2);
-    out.bulk(name);
-    pop(&mut locked.at(i), end, Some(count), out)
+    pop(&mut locked.at(i), end, count, true, out)
 }
 
-/// Removes elements from an end and writes them as an array, or the only one by itself.
-pub(super) fn pop(
+/// Removes elements from an end and writes them as an array, or the only one by itself. With
+/// `is_named`, the list has elements, and its name precedes them.
+fn pop(
     at: &mut Target<'_>,
     end: End,
     count: Option<u64>,
+    is_named: bool,
     out: &mut dyn ReplyWriter,
 ) -> Done {
     let view = at.look(Kind::List)?;
@@ -152,12 +158,20 @@ pub(super) fn pop(
     if !places.is_empty() {
         edits.cut(places.start as u64, places.len() as u64);
     }
+    let mut values = view.iter_from(places.start).take(places.len());
+    let only = if places.len() == 1 { values.next() } else { None };
+    let _working = at.reserve(reply_bytes(only.into_iter().chain(values), 0))?;
+    if is_named {
+        out.array(2);
+        out.bulk(at.key.bytes);
+    }
     if count.is_some() {
         out.array(places.len());
     }
-    match end {
-        End::Left => view.iter_from(0).take(places.len()).for_each(|value| out.bulk(value)),
-        End::Right => view.last(places.len()).for_each(|value| out.bulk(value)),
+    match (only, end) {
+        (Some(value), _) => out.bulk(value),
+        (None, End::Left) => view.iter().take(places.len()).for_each(|value| out.bulk(value)),
+        (None, End::Right) => view.last(places.len()).for_each(|value| out.bulk(value)),
     }
     // Removing needs no room, so it does not fail.
     at.change_as(popped(end), Kind::List, &edits)
@@ -187,26 +201,39 @@ fn trim(at: &mut Target<'_>, start: i64, end: i64, out: &mut dyn ReplyWriter) ->
 
 /// LREM.
 fn remove(at: &mut Target<'_>, count: i64, value: &[u8], out: &mut dyn ReplyWriter) -> Done {
+    let mut working = at.working(0)?;
     let (view, mut edits) = (at.look(Kind::List)?, Edits::new());
     let most = usize::try_from(count.unsigned_abs()).ok().filter(|count| *count > 0);
     let most = most.unwrap_or(usize::MAX);
-    let mut found: Vec<usize> = if count < 0 {
+    // Neighbours are removed together.
+    let mut runs: Vec<Range<usize>> = Vec::new();
+    let add = |place: usize| {
+        match runs.last_mut() {
+            Some(run) if run.end == place => run.end += 1,
+            Some(run) if run.start == place + 1 => run.start = place,
+            _ => working.push(&mut runs, place..place + 1)?,
+        }
+        Ok::<_, Refusal>(())
+    };
+    if count < 0 {
         let back = view.iter_back_from(view.len()).enumerate();
         let equal = back.filter(|(_, one)| *one == value).take(most);
-        equal.map(|(i, _)| view.len() - 1 - i).collect()
+        equal.map(|(i, _)| view.len() - 1 - i).try_for_each(add)?;
     } else {
         let equal = view.iter().enumerate().filter(|(_, one)| *one == value).take(most);
-        equal.map(|(place, _)| place).collect()
-    };
-    found.sort_unstable();
-    found.iter().rev().for_each(|place| edits.cut(*place as u64, 1));
+        equal.map(|(place, _)| place).try_for_each(add)?;
+        runs.reverse();
+    }
+    // The edits are about as long.
+    working.add(size_of_val(&runs[..]))?;
+    runs.iter().for_each(|run| edits.cut(run.start as u64, run.len() as u64));
     at.change(Kind::List, &edits)?;
-    out.integer(found.len() as i64);
+    out.integer(runs.iter().map(Range::len).sum::<usize>() as i64);
     Ok(())
 }
 
 /// LPOS.
-fn find(view: View<'_>, op: &FindOp<'_>, out: &mut dyn ReplyWriter) {
+fn find(mut working: Working, view: View<'_>, op: &FindOp<'_>, out: &mut dyn ReplyWriter) -> Done {
     let bounded = |most: u64| usize::try_from(most).ok().filter(|most| *most > 0);
     let compared = bounded(op.compared_max).unwrap_or(usize::MAX);
     let wanted = op.count.map_or(1, |count| bounded(count).unwrap_or(usize::MAX));
@@ -215,11 +242,12 @@ fn find(view: View<'_>, op: &FindOp<'_>, out: &mut dyn ReplyWriter) {
     let found: Vec<usize> = if op.rank < 0 {
         let back = view.iter_back_from(len).take(compared).enumerate();
         let equal = back.filter(|(_, one)| *one == value).skip(skipped).take(wanted);
-        equal.map(|(i, _)| len - 1 - i).collect()
+        working.collect(equal.map(|(i, _)| len - 1 - i))?
     } else {
         let equal = view.iter().take(compared).enumerate().filter(|(_, one)| *one == value);
-        equal.skip(skipped).take(wanted).map(|(place, _)| place).collect()
+        working.collect(equal.skip(skipped).take(wanted).map(|(place, _)| place))?
     };
+    working.add(found.len() * (REPLY_VALUE_BYTES + 4))?;
     match (op.count, found.first()) {
         (None, Some(place)) => out.integer(*place as i64),
         (None, None) => out.null(),
@@ -228,6 +256,7 @@ fn find(view: View<'_>, op: &FindOp<'_>, out: &mut dyn ReplyWriter) {
             found.iter().for_each(|place| out.integer(*place as i64));
         }
     }
+    Ok(())
 }
 
 /// Executes a command on several lists and writes its reply.
@@ -245,8 +274,11 @@ pub(super) fn execute_several(
             let views = locked.look_all(0, Kind::List)?;
             let (len, to_len) = (views[0].len(), views[1].len());
             let place = if from == End::Left { 0 } else { len.saturating_sub(1) };
-            let value = views[0].get(place).map(SmallVec::<[u8; 64]>::from_slice);
             drop(views);
+            let at = locked.at(0);
+            let value = at.look(Kind::List)?.get(place);
+            let _working = MOVED.reserve(&at, value.map_or(0, <[u8]>::len), 1)?;
+            let value = value.map(SmallVec::<[u8; 64]>::from_slice);
             let Some(value) = value else {
                 out.null();
                 return Ok(());
@@ -273,7 +305,7 @@ pub(super) fn execute_several(
         SeveralLists::Pop { end, count } => {
             for i in 0..locked.len() {
                 if !locked.at(i).look(Kind::List)?.is_empty() {
-                    return pop_from(locked, i, end, count, out);
+                    return pop_from(locked, i, end, Some(count), out);
                 }
             }
             out.null_array();

@@ -1,8 +1,10 @@
 //! Temporary tables of names, for commands that combine collections or are given many names.
 
+use crate::engine::{Full, Working};
+use crate::limits::commands::BUILT_ELEMENT_BYTES;
 use crate::limits::{LOOKUP_ELEMENTS_PER_SEARCH, LOOKUP_TABLE_ELEMENTS};
 use std::collections::{HashMap, HashSet};
-use values::{Kind, View, member};
+use values::{Collection, Kind, View, member};
 
 pub(super) type NameSet<'a> = HashSet<&'a [u8], NameHasher>;
 pub(super) type NameMap<'a, T> = HashMap<&'a [u8], T, NameHasher>;
@@ -10,6 +12,51 @@ pub(super) type NameMap<'a, T> = HashMap<&'a [u8], T, NameHasher>;
 /// Several times faster than the standard hasher. Its seed differs in each process, so that clients
 /// cannot choose names that collide. No result depends on the seed.
 pub(super) type NameHasher = rapidhash::quality::GlobalState;
+
+/// The memory of a hash table for `len` entries of `entry_bytes`.
+pub(super) fn table_bytes(len: usize, entry_bytes: usize) -> usize {
+    (len + len / 7 + 1).next_power_of_two() * (entry_bytes + 1)
+}
+
+/// Makes space for `more` names in a table whose memory `working` counts.
+#[inline]
+pub(super) fn reserve_names<T>(
+    table: &mut NameMap<'_, T>,
+    more: usize,
+    working: &mut Working,
+) -> Result<(), Full> {
+    if table.capacity() - table.len() < more {
+        working.add(table_bytes(table.len() + more, size_of::<(&[u8], T)>()))?;
+        table.reserve(more);
+    }
+    Ok(())
+}
+
+/// The memory that building a collection of `len` elements with `bytes` in all takes.
+pub(super) fn building_bytes(kind: Kind, len: usize, bytes: usize) -> usize {
+    // Each element has its length before it, and leaves are not full.
+    let stored = (bytes + 2 * len) / 8 * 9;
+    match kind {
+        Kind::List => stored,
+        Kind::Sorted => 2 * stored + len * BUILT_ELEMENT_BYTES,
+        _ => stored + len * BUILT_ELEMENT_BYTES,
+    }
+}
+
+/// Builds the collection that a command stores. That ends its reservation, since the store counts
+/// the result.
+pub(super) fn built(
+    kind: Kind,
+    elements: Vec<&[u8]>,
+    seed: u64,
+    mut working: Working,
+) -> Result<Collection, Full> {
+    let bytes = elements.iter().map(|element| element.len()).sum();
+    working.add(building_bytes(kind, elements.len(), bytes))?;
+    let new = Collection::from_elements(kind, &elements, seed);
+    drop(elements);
+    Ok(new)
+}
 
 /// An element of a list or set, or the member in one of a sorted set.
 pub(super) fn name<'a>(view: View<'_>, element: &'a [u8]) -> &'a [u8] {
@@ -82,25 +129,33 @@ pub(super) fn common<'a>(views: &[View<'a>], limit: usize) -> impl Iterator<Item
 
 /// The elements of `first` whose names are in none of `others`, in order. Each other input costs
 /// about its own length or that of `first`, whichever is less.
-pub(super) fn difference<'a>(first: View<'a>, others: &[View<'_>]) -> Vec<&'a [u8]> {
+pub(super) fn difference<'a>(
+    first: View<'a>,
+    others: &[View<'_>],
+    working: &mut Working,
+) -> Result<Vec<&'a [u8]>, Full> {
     let (larger, smaller): (Vec<View<'_>>, Vec<_>) =
         others.iter().partition(|other| other.len() >= first.len());
     let longest = smaller.iter().map(|other| other.len()).max().unwrap_or(0);
-    let mut excluded = NameSet::with_capacity_and_hasher(longest, NameHasher::new());
+    let mut excluded = NameMap::default();
+    reserve_names(&mut excluded, longest, working)?;
     for other in smaller {
-        excluded.extend(other.iter().map(|element| name(other, element)));
+        for element in other.iter() {
+            reserve_names(&mut excluded, 1, working)?;
+            excluded.insert(name(other, element), ());
+        }
     }
     let mut larger = Finder::all(larger, first.len());
     let is_alone = |element: &&[u8]| {
         let name = name(first, element);
-        !excluded.contains(name) && larger.iter_mut().all(|other| other.find(name).is_none())
+        !excluded.contains_key(name) && larger.iter_mut().all(|other| other.find(name).is_none())
     };
-    first.iter().filter(is_alone).collect()
+    working.collect(first.iter().filter(is_alone))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{common, difference, name};
+    use super::{Working, common, difference, name};
     use values::{Collection, Kind, score_bytes};
 
     /// The multiples of `step` below `end`.
@@ -120,7 +175,7 @@ mod tests {
             assert_eq!(common(&[set, sorted], usize::MAX).count(), both);
             assert_eq!(common(&[sorted, set, sorted], 4).count(), 4);
             for (first, other) in [(set, sorted), (sorted, set)] {
-                let alone = difference(first, &[other]);
+                let alone = difference(first, &[other], &mut Working::unlimited()).expect("memory");
                 assert_eq!(alone.len(), first.len() - both);
                 assert!(alone.iter().all(|element| other.find(name(first, element)).is_none()));
             }

@@ -13,9 +13,11 @@ mod globe;
 mod hashes;
 mod lists;
 mod lookup;
+mod needs;
 mod places;
 mod random;
 mod registers;
+mod reply;
 mod rows;
 mod scan;
 mod serialised;
@@ -38,7 +40,11 @@ use super::execute::Target;
 use super::keys::Locked;
 use super::listen::Names;
 use super::repeats::TooManyRepeats;
+use super::working::{self, HeldShards, NO_WORKING_MEMORY, Retry};
 use super::{Full, Item};
+use crate::limits::LONG_STEP_KEYS_MAX;
+use crate::limits::commands::COMBINED_KEY_BYTES;
+use crabcache_protocol::command::Args;
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::types::{SeveralOp, TypedOp};
 use lookup::NameSet;
@@ -46,9 +52,19 @@ use smallvec::SmallVec;
 use values::{Collection, Edits, Kind, View};
 
 /// Executes `op` and writes its reply.
-#[inline(never)]
+#[inline]
 pub(super) fn execute(at: &mut Target<'_>, op: &TypedOp<'_>, out: &mut dyn ReplyWriter) {
-    let done = match op {
+    if let Err(refusal) = attempt(at, op, out) {
+        retry(at, refusal, out, |at, out| attempt(at, op, out));
+    }
+}
+
+/// Executes `op` once, and writes its reply unless it fails.
+#[inline(never)]
+pub(super) fn attempt(at: &mut Target<'_>, op: &TypedOp<'_>, out: &mut dyn ReplyWriter) -> Done {
+    working::begin_command();
+    let _working = needs::reserve(at, op)?;
+    match op {
         TypedOp::Hash(op) => hashes::execute(at, op, out),
         TypedOp::Set(op) => sets::execute(at, op, out),
         TypedOp::List(op) => lists::execute(at, op, out),
@@ -61,10 +77,30 @@ pub(super) fn execute(at: &mut Target<'_>, op: &TypedOp<'_>, out: &mut dyn Reply
         TypedOp::Serialised(op) => serialised::execute(at, op, out),
         TypedOp::Json(op) => documents::execute(at, *op, out),
         TypedOp::Bloom(op) => bloom::execute(at, *op, out),
-    };
-    if let Err(refusal) = done {
-        out.error(refusal.text(|| at.store.out_of_memory()));
     }
+}
+
+/// Handles the failure of a command: executes it `again` while that may find the working memory
+/// that it lacked, and otherwise writes the error.
+#[cold]
+pub(super) fn retry<H: HeldShards>(
+    held: &mut H,
+    mut refusal: Refusal,
+    out: &mut dyn ReplyWriter,
+    mut again: impl FnMut(&mut H, &mut dyn ReplyWriter) -> Done,
+) {
+    let mut retry = Retry::default();
+    while refusal == Refusal::Full && working::was_refused() {
+        if !retry.prepare(held) {
+            held.first().store.count_refusal();
+            return out.error(NO_WORKING_MEMORY);
+        }
+        match again(held, out) {
+            Ok(()) => return,
+            Err(next) => refusal = next,
+        }
+    }
+    out.error(refusal.text(|| held.first().store.out_of_memory()));
 }
 
 /// Executes `op` on keys whose shards are locked, and writes its reply.
@@ -74,7 +110,24 @@ pub(super) fn execute_several(
     op: &SeveralOp<'_>,
     out: &mut dyn ReplyWriter,
 ) {
-    let done = match op {
+    if let Err(refusal) = attempt_several(locked, op, out) {
+        retry(locked, refusal, out, |locked, out| attempt_several(locked, op, out));
+    }
+}
+
+fn attempt_several(
+    locked: &mut Locked<'_, '_>,
+    op: &SeveralOp<'_>,
+    out: &mut dyn ReplyWriter,
+) -> Done {
+    working::begin_command();
+    let _working = match op {
+        SeveralOp::Sets(_) | SeveralOp::Sorted(_) | SeveralOp::Streams(_) => {
+            locked.reserve(locked.len() * COMBINED_KEY_BYTES)?
+        }
+        _ => None,
+    };
+    match op {
         SeveralOp::Sets(op) => sets::execute_several(locked, op, out),
         SeveralOp::Lists(op) => lists::execute_several(locked, op, out),
         SeveralOp::Sorted(op) => sorted_several::execute(locked, op, out),
@@ -85,9 +138,6 @@ pub(super) fn execute_several(
         SeveralOp::Sort(op) => sorting::sort(locked, op, out),
         SeveralOp::Streams(op) => streams::read(locked, op, out),
         SeveralOp::Json(op) => documents::execute_several(locked, *op, out),
-    };
-    if let Err(refusal) = done {
-        out.error(refusal.text(|| locked.at(0).store.out_of_memory()));
     }
 }
 
@@ -209,16 +259,37 @@ impl Target<'_> {
         if !self.store.may_have_expired_fields(self.key) {
             return Ok(false);
         }
-        let (view, mut edits) = (self.look(Kind::Hash)?, Edits::new());
-        let expired = view.expired(self.now.0, usize::MAX);
-        if self.store.follows_log(self.key.group()) {
-            return Ok(!expired.is_empty());
+        loop {
+            let (view, mut edits) = (self.look(Kind::Hash)?, Edits::new());
+            let expired = view.expired(self.now.0, LONG_STEP_KEYS_MAX);
+            if expired.is_empty() || self.store.follows_log(self.key.group()) {
+                return Ok(!expired.is_empty());
+            }
+            let count = expired.len();
+            expired.into_iter().for_each(|name| edits.remove(name));
+            self.change_as(&["hexpired"], Kind::Hash, &edits)?;
+            self.store.count_expired_fields(count);
         }
-        let count = expired.len();
-        expired.into_iter().for_each(|name| edits.remove(name));
-        self.change_as(&["hexpired"], Kind::Hash, &edits)?;
-        self.store.count_expired_fields(count);
-        Ok(false)
+    }
+
+    /// Removes the elements with these names that `is_live` accepts, and returns their number.
+    pub(super) fn remove_named(
+        &mut self,
+        kind: Kind,
+        names: Args<'_>,
+        is_live: impl Fn(&[u8]) -> bool,
+    ) -> Result<i64, Refusal> {
+        let (view, mut edits, mut found) = (self.look(kind)?, Edits::new(), 0);
+        let len = view.len();
+        for name in names.iter() {
+            if edits.find(view, name).is_some_and(&is_live) {
+                edits.remove(name);
+                found += 1;
+            }
+        }
+        self.change(kind, &edits)?;
+        // A name may be given twice.
+        Ok(if found > 1 { len - self.look(kind)?.len() } else { found } as i64)
     }
 
     /// Replaces whatever the key has by a collection without a deadline. An empty one deletes it.

@@ -2,10 +2,12 @@
 //! left keeps the collection as it was when the command was executed.
 
 use super::draws::Draws;
+use super::reply::{is_lent, lend};
 use super::streams::Entries;
 use crate::engine::execute::Target;
 use crate::engine::store::LentLarge;
 use crate::limits::LONG_STEP_ELEMENTS_MAX;
+use crate::limits::commands::{REPLY_NUMBER_BYTES, REPLY_VALUE_BYTES};
 use crabcache_protocol::command::Time;
 use crabcache_protocol::command::reply::ReplyWriter;
 use std::ops::Range;
@@ -59,22 +61,58 @@ struct ElementRange {
 
 impl Row {
     pub(super) fn write(self, element: &[u8], out: &mut dyn ReplyWriter) {
+        self.write_with(element, out, |bytes, out| out.bulk(bytes));
+    }
+
+    /// Like [`Row::write`], for the element at a place. A huge one is not copied.
+    #[inline]
+    pub(super) fn write_at(
+        self,
+        (view, place): (View<'_>, usize),
+        element: &[u8],
+        out: &mut dyn ReplyWriter,
+    ) {
+        match view.as_large() {
+            Some(large) if is_lent(element, out) => {
+                let whole = lend(large.clone(), move |it| it.view().get(place).unwrap_or_default());
+                self.write_with(&whole, out, |part, out| out.bulk_shared(&whole.slice_ref(part)));
+            }
+            _ => self.write(element, out),
+        }
+    }
+
+    #[inline]
+    fn write_with(
+        self,
+        element: &[u8],
+        out: &mut dyn ReplyWriter,
+        bulk: impl Fn(&[u8], &mut dyn ReplyWriter),
+    ) {
         match self {
-            Row::Element => out.bulk(element),
-            Row::FieldName => out.bulk(field(element).name),
-            Row::FieldValue => out.bulk(field(element).value),
+            Row::Element => bulk(element, out),
+            Row::FieldName => bulk(field(element).name, out),
+            Row::FieldValue => bulk(field(element).value, out),
             Row::Field => {
                 let field = field(element);
-                out.bulk(field.name);
-                out.bulk(field.value);
+                bulk(field.name, out);
+                bulk(field.value, out);
             }
-            Row::Member => out.bulk(member(element).name),
+            Row::Member => bulk(member(element).name, out),
             Row::Scored => {
                 let member = member(element);
                 out.pair();
-                out.bulk(member.name);
+                bulk(member.name, out);
                 out.double(member.score);
             }
+        }
+    }
+
+    /// What it takes in a reply beyond one value with the bytes of its element.
+    pub(super) fn extra_bytes(self) -> usize {
+        match self {
+            Row::Field => REPLY_VALUE_BYTES,
+            Row::Scored => REPLY_NUMBER_BYTES,
+            Row::Element | Row::FieldName | Row::FieldValue | Row::Member => 0,
         }
     }
 
@@ -99,7 +137,8 @@ fn write(
     let mut done = 0;
     let mut put = |element: &[u8]| {
         if row.is_live(element, now) {
-            row.write(element, out);
+            let place = if is_back { places.end - 1 - done } else { places.start + done };
+            row.write_at((view, place), element, out);
         }
         done += 1;
         done < LONG_STEP_ELEMENTS_MAX && out.room() > 0

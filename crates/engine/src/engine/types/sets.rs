@@ -1,16 +1,19 @@
 //! Commands on sets.
 
 use super::draws::{self, Choice};
-use super::lookup::{NameHasher, NameSet, common, difference, union_len};
+use super::lookup::{NameMap, built, common, difference, reserve_names, union_len};
+use super::needs::MOVED;
 use super::random::Dice;
+use super::reply::reply_bytes;
 use super::rows::Row;
 use super::scan::scan;
 use super::{Done, Given};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
+use crate::engine::{Full, Working};
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::{Combine, SetsOp, SeveralSets};
-use values::{Collection, Edits, Kind, View};
+use values::{Edits, Kind, View};
 
 /// Executes `op` and writes its reply.
 pub(super) fn execute(at: &mut Target<'_>, op: &SetsOp<'_>, out: &mut dyn ReplyWriter) -> Done {
@@ -27,18 +30,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &SetsOp<'_>, out: &mut dyn ReplyW
             at.change(Kind::Set, &edits)?;
             out.integer(new);
         }
-        SetsOp::Remove(members) => {
-            let (view, mut edits, mut gone) = (at.look(Kind::Set)?, Edits::new(), 0);
-            let mut given = Given::default();
-            for member in members.iter() {
-                if edits.find(view, member).is_some() && given.is_new(member) {
-                    edits.remove(member);
-                    gone += 1;
-                }
-            }
-            at.change(Kind::Set, &edits)?;
-            out.integer(gone);
-        }
+        SetsOp::Remove(members) => out.integer(at.remove_named(Kind::Set, members, |_| true)?),
         SetsOp::Members => {
             let len = at.read(Kind::Set)?.len();
             out.set(len);
@@ -58,30 +50,31 @@ pub(super) fn execute(at: &mut Target<'_>, op: &SetsOp<'_>, out: &mut dyn ReplyW
             let choice = Choice { row: Row::Element, dice: Dice::new(chance), live: None };
             draws::write(at, Kind::Set, count, choice, out)?;
         }
-        SetsOp::Scan(ref op) => {
-            let now = at.now;
-            scan(at.read(Kind::Set)?, op, (Row::Element, now), out)?;
-        }
+        SetsOp::Scan(ref op) => scan(at, Kind::Set, op, Row::Element, out)?,
     }
     Ok(())
 }
 
 /// SPOP.
 fn pop(at: &mut Target<'_>, count: Option<u64>, chance: u64, out: &mut dyn ReplyWriter) -> Done {
+    let mut working = at.working(0)?;
     let (view, mut edits) = (at.look(Kind::Set)?, Edits::new());
     let wanted = usize::try_from(count.unwrap_or(1)).unwrap_or(usize::MAX);
-    let places = Dice::new(chance).different(wanted, view.len());
-    let gone: Vec<Vec<u8>> =
-        places.iter().filter_map(|place| view.get(*place).map(<[u8]>::to_vec)).collect();
-    gone.iter().for_each(|member| edits.remove(member));
-    at.change(Kind::Set, &edits)?;
+    let places = Dice::new(chance).different(wanted, view.len(), &mut working)?;
+    let gone = working.collect(places.into_iter().filter_map(|place| view.get(place)))?;
+    // The reply, the edits and the log have a copy each.
+    working.add(3 * reply_bytes(gone.iter().copied(), 0))?;
     if count.is_some() {
         out.set(gone.len());
     } else if gone.is_empty() {
         out.null();
     }
-    gone.iter().for_each(|member| out.bulk(member));
-    Ok(())
+    for member in gone {
+        out.bulk(member);
+        edits.remove(member);
+    }
+    // Removing needs no room, so it does not fail.
+    at.change(Kind::Set, &edits)
 }
 
 /// Executes a command on several sets and writes its reply.
@@ -96,6 +89,7 @@ pub(super) fn execute_several(
                 out.integer(0);
                 return Ok(());
             }
+            let _working = MOVED.reserve(&locked.at(0), member.len(), 1)?;
             let views = locked.look_all(0, Kind::Set)?;
             let (mut gone, mut new) = (Edits::new(), Edits::new());
             let is_known = new.find(views[1], member).is_some();
@@ -118,16 +112,18 @@ pub(super) fn execute_several(
             out.integer(1);
         }
         SeveralSets::Combine { how, is_stored } => {
+            let mut working = locked.working(0)?;
             let views = locked.look_all(usize::from(is_stored), Kind::Set)?;
-            let members = combine(&views, how);
+            let members = combine(&views, how, &mut working)?;
             drop(views);
             if !is_stored {
+                working.add(reply_bytes(members.iter().copied(), 0))?;
                 out.set(members.len());
                 members.iter().for_each(|member| out.bulk(member));
                 return Ok(());
             }
-            let (result, len) =
-                (Collection::from_elements(Kind::Set, &members, locked.seed()), members.len());
+            let len = members.len();
+            let result = built(Kind::Set, members, locked.seed(), working)?;
             locked.at(0).replace(result)?;
             out.integer(len as i64);
         }
@@ -141,15 +137,25 @@ pub(super) fn execute_several(
 }
 
 /// The members of a combination.
-fn combine<'a>(views: &[View<'a>], how: Combine) -> Vec<&'a [u8]> {
-    let Some((first, others)) = views.split_first() else { return Vec::new() };
+fn combine<'a>(
+    views: &[View<'a>],
+    how: Combine,
+    working: &mut Working,
+) -> Result<Vec<&'a [u8]>, Full> {
+    let Some((first, others)) = views.split_first() else { return Ok(Vec::new()) };
     match how {
-        Combine::Inter => common(views, usize::MAX).collect(),
-        Combine::Diff => difference(*first, others),
+        Combine::Inter => working.collect(common(views, usize::MAX)),
+        Combine::Diff => difference(*first, others, working),
         Combine::Union => {
-            let mut seen = NameSet::with_capacity_and_hasher(union_len(views), NameHasher::new());
-            let all = views.iter().flat_map(|view| view.iter());
-            all.filter(|member| seen.insert(*member)).collect()
+            let (mut seen, mut members) = (NameMap::default(), Vec::new());
+            reserve_names(&mut seen, union_len(views), working)?;
+            for member in views.iter().flat_map(|view| view.iter()) {
+                reserve_names(&mut seen, 1, working)?;
+                if seen.insert(member, ()).is_none() {
+                    working.push(&mut members, member)?;
+                }
+            }
+            Ok(members)
         }
     }
 }

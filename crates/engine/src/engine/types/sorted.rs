@@ -4,11 +4,13 @@ use super::draws::{self, Choice};
 use super::lookup::NameMap;
 use super::places::{limited, places_between};
 use super::random::Dice;
+use super::reply::reply_bytes;
 use super::rows::Row;
 use super::scan::scan;
-use super::{Done, Given, Refusal};
+use super::{Done, Refusal};
 use crate::engine::execute::Target;
 use crate::engine::listen::Names;
+use crate::limits::commands::REPLY_NUMBER_BYTES;
 use crabcache_protocol::command::Args;
 use crabcache_protocol::command::parse::number::float;
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
@@ -27,18 +29,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &SortedOp<'_>, out: &mut dyn Repl
             at.change_as(&["zincr"], kind, &edits)?;
             out.double(new);
         }
-        SortedOp::Remove(names) => {
-            let (view, mut edits, mut gone) = (at.look(kind)?, Edits::new(), 0);
-            let mut given = Given::default();
-            for name in names.iter() {
-                if edits.find(view, name).is_some() && given.is_new(name) {
-                    edits.remove(name);
-                    gone += 1;
-                }
-            }
-            at.change(kind, &edits)?;
-            out.integer(gone);
-        }
+        SortedOp::Remove(names) => out.integer(at.remove_named(kind, names, |_| true)?),
         SortedOp::Len => out.integer(at.read(kind)?.len() as i64),
         SortedOp::Score(name) => write_score(at.read(kind)?.score(name), out),
         SortedOp::Scores(names) => {
@@ -72,9 +63,8 @@ pub(super) fn execute(at: &mut Target<'_>, op: &SortedOp<'_>, out: &mut dyn Repl
             draws::write(at, kind, count, choice, out)?;
         }
         SortedOp::Scan(ref op) => {
-            let now = at.now;
             let row = if op.is_bare { Row::Member } else { Row::Scored };
-            scan(at.read(kind)?, op, (row, now), out)?;
+            scan(at, kind, op, row, out)?;
         }
     }
     Ok(())
@@ -171,7 +161,7 @@ pub(super) enum Listed {
     Flat,
     /// Pairs in RESP3, flat in RESP2.
     Paired,
-    /// Pairs in both.
+    /// Pairs in both, behind the name of the key.
     Nested,
 }
 
@@ -191,10 +181,16 @@ pub(super) fn pop(
     let view = at.look(Kind::Sorted)?;
     let count = usize::try_from(count).unwrap_or(usize::MAX).min(view.len());
     let start = if is_max { view.len() - count } else { 0 };
+    let taken = view.iter_from(start).take(count);
+    let _working = at.reserve(reply_bytes(taken, REPLY_NUMBER_BYTES))?;
     match listed {
         Listed::Flat => out.array(2 * count),
         Listed::Paired => out.pairs(count),
-        Listed::Nested => out.array(count),
+        Listed::Nested => {
+            out.array(2);
+            out.bulk(at.key.bytes);
+            out.array(count);
+        }
     }
     let mut write = |element: &[u8]| {
         let member = member(element);

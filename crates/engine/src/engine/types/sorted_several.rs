@@ -1,9 +1,14 @@
 //! Commands on several sorted sets. Sets count as sorted sets whose scores are 1.
 
-use super::lookup::{Finder, NameHasher, NameMap, common, difference, name, union_len};
+use super::lookup::{
+    Finder, NameMap, building_bytes, built, common, difference, name, reserve_names, union_len,
+};
 use super::places::{limited, places_between};
+use super::reply::reply_bytes;
 use super::{Done, Refusal, sorted};
 use crate::engine::keys::Locked;
+use crate::engine::{Full, Working};
+use crate::limits::commands::REPLY_NUMBER_BYTES;
 use crabcache_protocol::command::Args;
 use crabcache_protocol::command::parse::number::float;
 use crabcache_protocol::command::reply::ReplyWriter;
@@ -21,19 +26,26 @@ pub(super) fn execute(
             let view = locked.look_all(1, Kind::Sorted)?[0];
             let places = limited(places_between(view, &op.between, op.is_back), op);
             let len = places.len();
-            let elements: Vec<&[u8]> = view.iter_from(places.start).take(len).collect();
-            let result = Collection::from_elements(Kind::Sorted, &elements, locked.seed());
+            let working = locked.working(len * size_of::<&[u8]>())?;
+            let mut elements = Vec::with_capacity(len);
+            elements.extend(view.iter_from(places.start).take(len));
+            let result = built(Kind::Sorted, elements, locked.seed(), working)?;
             locked.at(0).replace(result)?;
             out.integer(len as i64);
         }
         SeveralSorted::Combine { how, is_stored, weights, aggregate, with_scores } => {
             let views = inputs(locked, usize::from(is_stored))?;
-            let members = combine(&views, how, weights, aggregate);
+            let mut working = locked.working(0)?;
+            let members = combine(&views, how, weights, aggregate, &mut working)?;
             if !is_stored {
+                let more = if with_scores { REPLY_NUMBER_BYTES } else { 0 };
+                working.add(reply_bytes(members.iter().map(|member| member.1), more))?;
                 write(&members, with_scores, out);
                 return Ok(());
             }
-            let (len, result) = (members.len(), collected(locked.seed(), members.into_iter()));
+            let len = members.len();
+            let result = collected(locked.seed(), members.iter().copied(), &mut working)?;
+            drop((members, working));
             locked.at(0).replace(result)?;
             out.integer(len as i64);
         }
@@ -62,9 +74,6 @@ pub(super) fn pop_from(
     count: u64,
     out: &mut dyn ReplyWriter,
 ) -> Done {
-    let name = locked.name(i);
-    out.array(2);
-    out.bulk(name);
     sorted::pop(&mut locked.at(i), is_max, count, sorted::Listed::Nested, out)
 }
 
@@ -82,6 +91,9 @@ fn inputs<'l>(locked: &'l Locked<'_, '_>, from: usize) -> Result<Vec<View<'l>>, 
 fn score(view: View<'_>, element: &[u8]) -> f64 {
     if view.kind() == Kind::Set { 1.0 } else { member(element).score }
 }
+
+/// Members behind their scores.
+type Members<'a> = Vec<(f64, &'a [u8])>;
 
 /// An input of a union or an intersection.
 #[derive(Clone, Copy)]
@@ -108,15 +120,16 @@ fn combine<'a>(
     how: Combine,
     weights: Args<'_>,
     aggregate: Aggregate,
-) -> Vec<(f64, &'a [u8])> {
+    working: &mut Working,
+) -> Result<Members<'a>, Full> {
     let mut members = match how {
-        Combine::Union => union(&smallest_first(views, weights), aggregate),
-        Combine::Inter => intersection(&smallest_first(views, weights), aggregate),
-        Combine::Diff => only_in_first(views),
-    };
+        Combine::Union => union(&smallest_first(views, weights), aggregate, working),
+        Combine::Inter => intersection(&smallest_first(views, weights), aggregate, working),
+        Combine::Diff => only_in_first(views, working),
+    }?;
     // Adding zero turns -0 into 0, so that the two are equal.
     members.sort_unstable_by(|a, b| (a.0 + 0.0).total_cmp(&(b.0 + 0.0)).then_with(|| a.1.cmp(b.1)));
-    members
+    Ok(members)
 }
 
 /// The inputs in the order in which Redis adds their scores, which decides how sums are rounded.
@@ -128,26 +141,34 @@ fn smallest_first<'a>(views: &[View<'a>], weights: Args<'_>) -> Vec<Weighted<'a>
     inputs
 }
 
-fn union<'a>(inputs: &[Weighted<'a>], aggregate: Aggregate) -> Vec<(f64, &'a [u8])> {
-    let len = union_len(inputs.iter().map(|input| &input.view));
-    let mut indexes = NameMap::with_capacity_and_hasher(len, NameHasher::new());
-    let mut members: Vec<(f64, &'a [u8])> = Vec::with_capacity(len);
+fn union<'a>(
+    inputs: &[Weighted<'a>],
+    aggregate: Aggregate,
+    working: &mut Working,
+) -> Result<Members<'a>, Full> {
+    let (mut indexes, mut members) = (NameMap::default(), Members::new());
+    reserve_names(&mut indexes, union_len(inputs.iter().map(|input| &input.view)), working)?;
     for input in inputs {
         for element in input.view.iter() {
             let new = zero_if_nan(input.score(element, aggregate));
             let name = name(input.view, element);
+            reserve_names(&mut indexes, 1, working)?;
             let index = *indexes.entry(name).or_insert(members.len());
             match members.get_mut(index) {
                 Some((old, _)) => *old = joined(*old, new, aggregate),
-                None => members.push((new, name)),
+                None => working.push(&mut members, (new, name))?,
             }
         }
     }
-    members
+    Ok(members)
 }
 
-fn intersection<'a>(inputs: &[Weighted<'a>], aggregate: Aggregate) -> Vec<(f64, &'a [u8])> {
-    let Some((first, others)) = inputs.split_first() else { return Vec::new() };
+fn intersection<'a>(
+    inputs: &[Weighted<'a>],
+    aggregate: Aggregate,
+    working: &mut Working,
+) -> Result<Members<'a>, Full> {
+    let Some((first, others)) = inputs.split_first() else { return Ok(Vec::new()) };
     let mut finders = Finder::all(others.iter().map(|other| other.view), first.view.len());
     let common = |element: &'a [u8]| {
         let name = name(first.view, element);
@@ -157,13 +178,14 @@ fn intersection<'a>(inputs: &[Weighted<'a>], aggregate: Aggregate) -> Vec<(f64, 
         }
         Some((score, name))
     };
-    first.view.iter().filter_map(common).collect()
+    working.collect(first.view.iter().filter_map(common))
 }
 
-fn only_in_first<'a>(views: &[View<'a>]) -> Vec<(f64, &'a [u8])> {
-    let Some((&first, others)) = views.split_first() else { return Vec::new() };
-    let elements = difference(first, others).into_iter();
-    elements.map(|element| (score(first, element), name(first, element))).collect()
+fn only_in_first<'a>(views: &[View<'a>], working: &mut Working) -> Result<Members<'a>, Full> {
+    let Some((&first, others)) = views.split_first() else { return Ok(Vec::new()) };
+    let elements = difference(first, others, working)?.into_iter();
+    working.add(elements.len() * size_of::<(f64, &[u8])>())?;
+    Ok(elements.map(|element| (score(first, element), name(first, element))).collect())
 }
 
 fn zero_if_nan(score: f64) -> f64 {
@@ -199,10 +221,16 @@ fn write(members: &[(f64, &[u8])], with_scores: bool, out: &mut dyn ReplyWriter)
 /// A sorted set of these scores and members.
 pub(super) fn collected<'a>(
     seed: u64,
-    members: impl Iterator<Item = (f64, &'a [u8])>,
-) -> Collection {
+    members: impl ExactSizeIterator<Item = (f64, &'a [u8])> + Clone,
+    working: &mut Working,
+) -> Result<Collection, Full> {
+    let len = members.len();
+    let bytes = members.clone().map(|(score, name)| size_of_val(&score) + name.len()).sum();
+    // The edits and the list of their elements are needed beside the result.
+    working
+        .add(bytes + len * (4 + size_of::<&[u8]>()) + building_bytes(Kind::Sorted, len, bytes))?;
     let (mut result, mut edits) = (Collection::new(Kind::Sorted, seed), Edits::new());
     members.for_each(|(score, name)| edits.score(name, score));
     result.apply_all(edits.bytes(), Hint::default(), seed);
-    result
+    Ok(result)
 }

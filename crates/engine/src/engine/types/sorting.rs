@@ -1,16 +1,19 @@
 //! SORT. Patterns name other keys, for which all shards are locked.
 
-use super::lookup::name;
+use super::lookup::{built, name};
+use super::reply::reply_bytes;
 use super::{Done, Refusal};
+use crate::engine::Working;
 use crate::engine::keys::Locked;
 use crate::engine::repeats::Repeats;
 use crate::limits::commands::REPEATED_BYTES_STORED_MAX;
 use crabcache_protocol::command::parse::number::float;
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::SortOp;
+use crabcache_protocol::limits::KEY_BYTES_MAX;
 use std::cmp::Ordering;
 use std::ops::Range;
-use values::{Collection, Kind, View};
+use values::{Kind, View};
 
 /// An element with what it is sorted by.
 struct Sorted<'a> {
@@ -36,8 +39,11 @@ pub(super) fn sort(
         true => locked.at(1).store.memory_max().min(REPEATED_BYTES_STORED_MAX) as usize,
         false => out.repeated_bytes_max(),
     };
-    let rows = rows(locked, op, &selected(locked, op)?, repeated_max)?;
+    let mut working = locked.working(0)?;
+    let elements = selected(locked, op, &mut working)?;
+    let rows = rows(locked, op, elements, repeated_max, &mut working)?;
     if !op.is_stored {
+        working.add(reply_bytes(rows.iter().map(|row| row.unwrap_or_default()), 0))?;
         out.array(rows.len());
         rows.iter().for_each(|row| match row {
             Some(row) => out.bulk(row),
@@ -45,15 +51,21 @@ pub(super) fn sort(
         });
         return Ok(());
     }
-    let values: Vec<&[u8]> = rows.iter().map(|row| row.unwrap_or_default()).collect();
-    let (len, result) = (rows.len(), Collection::from_elements(Kind::List, &values, locked.seed()));
+    // This reuses the memory of the rows.
+    let values: Vec<&[u8]> = rows.into_iter().map(Option::unwrap_or_default).collect();
+    let len = values.len();
+    let result = built(Kind::List, values, locked.seed(), working)?;
     locked.at(1).replace(result)?;
     out.integer(len as i64);
     Ok(())
 }
 
 /// The elements within LIMIT, in the order of the result.
-fn selected<'l>(locked: &'l Locked<'_, '_>, op: &SortOp<'_>) -> Result<Vec<&'l [u8]>, Refusal> {
+fn selected<'l>(
+    locked: &'l Locked<'_, '_>,
+    op: &SortOp<'_>,
+    working: &mut Working,
+) -> Result<Vec<&'l [u8]>, Refusal> {
     let view = match locked.elements(0) {
         None => return Ok(Vec::new()),
         Some(Some(view)) if matches!(view.kind(), Kind::List | Kind::Set | Kind::Sorted) => view,
@@ -64,10 +76,15 @@ fn selected<'l>(locked: &'l Locked<'_, '_>, op: &SortOp<'_>) -> Result<Vec<&'l [
     let window = skip..skip + count;
     let is_sorted = op.by.is_none_or(|by| by.contains(&b'*'));
     if !is_sorted && view.kind() != Kind::Set {
+        working.add(count * size_of::<&[u8]>())?;
         return Ok(in_stored_order(view, window, op.is_descending));
     }
+    // A stable sort needs memory for half of the list.
+    let list_bytes = view.len() * size_of::<Sorted<'_>>() / 2 * 3;
+    working.add(list_bytes)?;
     let new = |element| Sorted { element: name(view, element), number: 0.0, text: None };
-    let mut list: Vec<_> = view.iter().map(new).collect();
+    let mut list = Vec::with_capacity(view.len());
+    list.extend(view.iter().map(new));
     if is_sorted {
         weigh(locked, op, &mut list)?;
     }
@@ -76,35 +93,43 @@ fn selected<'l>(locked: &'l Locked<'_, '_>, op: &SortOp<'_>) -> Result<Vec<&'l [
         let order = if is_sorted { compare(a, b, op) } else { a.element.cmp(b.element) };
         if op.is_descending { order.reverse() } else { order }
     });
+    working.remove(list_bytes);
+    working.add(count * size_of::<&[u8]>())?;
     Ok(list[window].iter().map(|one| one.element).collect())
 }
 
 /// Reads only these places of a list or sorted set, counted from the end if `is_back`.
 fn in_stored_order(view: View<'_>, places: Range<usize>, is_back: bool) -> Vec<&[u8]> {
     let (name, count) = (|element| name(view, element), places.len());
+    let mut elements = Vec::with_capacity(count);
     match is_back {
-        true => view.iter_back_from(view.len() - places.start).take(count).map(name).collect(),
-        false => view.iter_from(places.start).take(count).map(name).collect(),
+        true => {
+            elements.extend(view.iter_back_from(view.len() - places.start).take(count).map(name))
+        }
+        false => elements.extend(view.iter_from(places.start).take(count).map(name)),
     }
+    elements
 }
 
 /// The values of the result: the elements, or what the patterns of GET name for each.
 fn rows<'l>(
     locked: &'l Locked<'_, '_>,
     op: &SortOp<'_>,
-    elements: &[&'l [u8]],
+    elements: Vec<&'l [u8]>,
     repeated_max: usize,
+    working: &mut Working,
 ) -> Result<Vec<Option<&'l [u8]>>, Refusal> {
     let patterns: Vec<_> = op.gets().collect();
     if patterns.is_empty() {
-        return Ok(elements.iter().copied().map(Some).collect());
+        return Ok(elements.into_iter().map(Some).collect());
     }
     let (mut rows, mut repeats) = (Vec::new(), Repeats::new(repeated_max, elements.len()));
     for element in elements {
         for pattern in &patterns {
             let row = look_up(locked, pattern, element)?;
+            working.add(Repeats::VALUE_BYTES)?;
             repeats.add(row.unwrap_or_default())?;
-            rows.push(row);
+            working.push(&mut rows, row)?;
         }
     }
     Ok(rows)
@@ -150,6 +175,9 @@ fn look_up<'l>(
     let arrow = pattern[star..].windows(2).position(|two| two == b"->").map(|at| star + at);
     let field = arrow.map(|at| &pattern[at + 2..]).filter(|field| !field.is_empty());
     let end = if field.is_some() { arrow.unwrap_or(pattern.len()) } else { pattern.len() };
+    if end - 1 + element.len() > KEY_BYTES_MAX {
+        return Ok(None);
+    }
     let name = [&pattern[..star], element, &pattern[star + 1..end]].concat();
     locked.look_up(&name, field).ok_or(Refusal::Other(
         "ERR SORT with BY or GET patterns cannot run here: the transaction or script has not \

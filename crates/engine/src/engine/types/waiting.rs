@@ -32,20 +32,16 @@ pub(super) fn execute(locked: &mut Locked<'_, '_>, op: &WaitOp, out: &mut dyn Re
         Take::Move(from, to) => {
             lists::execute_several(locked, &SeveralLists::Move { from, to }, out)
         }
-        Take::Values(end, count) => lists::pop_from(locked, i, end, count, out),
+        Take::Values(end, count) => lists::pop_from(locked, i, end, Some(count), out),
         Take::Members(is_max, count) => sorted_several::pop_from(locked, i, is_max, count, out),
-        Take::Value(end) => {
-            let name = locked.name(i);
-            out.array(2);
-            out.bulk(name);
-            lists::pop(&mut locked.at(i), end, None, out)
-        }
+        Take::Value(end) => lists::pop_from(locked, i, end, None, out),
         Take::Member(is_max) => {
             let name = locked.name(i);
             let (mut at, mut edits) = (locked.at(i), Edits::new());
             let view = at.look(Kind::Sorted)?;
             let place = if is_max { view.len() - 1 } else { 0 };
             let member = member(view.get(place).unwrap_or_default());
+            let _working = at.reserve(member.name.len())?;
             out.array(3);
             out.bulk(name);
             out.bulk(member.name);

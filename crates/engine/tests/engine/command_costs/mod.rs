@@ -6,3 +6,4 @@ mod patches;
 mod patterns;
 mod records;
 mod short_effects;
+mod working_memory;

@@ -2,11 +2,13 @@
 //! it will when stored.
 
 use super::{is_live, streams};
-use crate::engine::types::bloom;
+use crate::engine::types::{bloom, documents};
+use crate::engine::{Full, Working};
+use crate::limits::commands::RESTORE_PART_BYTES_MIN;
 use crate::limits::{RESTORE_MEMORY_MAX, RESTORE_STEP_BYTES};
 use crabcache_protocol::command::Time;
 use rdb::{Error, Part};
-use values::{Collection, Edits, Field, Hint, Kind};
+use values::{Collection, Edits, Field, Hint, Kind, Large};
 
 /// The value of a payload.
 pub(super) enum Built {
@@ -16,15 +18,54 @@ pub(super) enum Built {
 }
 
 /// Reads a payload whose value may take `memory_max` bytes. Expired hash fields are left out.
-pub(super) fn build(payload: &[u8], memory_max: u64, seed: u64, now: Time) -> Result<Built, Error> {
-    let (built, edits) = (None, Edits::new());
-    let mut builder = Builder { built, edits, elements: 0, applied_bytes: 0, memory_max, seed };
-    rdb::load_parts(payload, memory_max, &mut |part| builder.add(part, now))?;
-    builder.apply()?;
-    builder.built.ok_or(Error::Data("the payload has no value"))
+///
+/// The length of its longest string is not known, so it begins again if it has reserved too little.
+pub(super) fn build(
+    payload: &[u8],
+    memory_max: u64,
+    seed: u64,
+    now: Time,
+    working: &mut Working,
+) -> Result<Built, Error> {
+    let mut part_bytes = RESTORE_PART_BYTES_MIN.min(memory_max);
+    loop {
+        // A string is copied as it grows, and then into the edits or the store.
+        working.remove(usize::MAX);
+        reserve(working, 2 * part_bytes as usize)?;
+        let mut builder = Builder {
+            built: None,
+            edits: Edits::new(),
+            elements: 0,
+            applied_bytes: 0,
+            memory_max,
+            seed,
+            working: &mut *working,
+        };
+        let (mut needed, mut has_failed) = (part_bytes, false);
+        let done = rdb::load_parts_or_measure(payload, &mut needed, &mut |part| {
+            builder.add(part, now).inspect_err(|_| has_failed = true)
+        });
+        if matches!(done, Err(Error::TooLarge))
+            && !has_failed
+            && needed <= memory_max
+            && part_bytes < memory_max
+        {
+            part_bytes = needed.max(part_bytes + part_bytes / 2).min(memory_max);
+            continue;
+        }
+        done?;
+        builder.apply()?;
+        return builder.built.ok_or(Error::Data("the payload has no value"));
+    }
 }
 
-struct Builder {
+fn reserve(working: &mut Working, bytes: usize) -> Result<(), Error> {
+    working.add(bytes).map_err(|Full| Error::TooLarge)
+}
+
+struct Builder<'w> {
+    /// Counts the value.
+    working: &'w mut Working,
     built: Option<Built>,
     /// Changes that are not applied yet.
     edits: Edits,
@@ -36,7 +77,7 @@ struct Builder {
     seed: u64,
 }
 
-impl Builder {
+impl Builder<'_> {
     fn add(&mut self, part: Part<'_>, now: Time) -> Result<(), Error> {
         let (edits, mut added) = (&mut self.edits, 1);
         let kind = match part {
@@ -46,17 +87,19 @@ impl Builder {
             }
             Part::Json(text) => {
                 let bytes_max = self.memory_max.try_into().unwrap_or(usize::MAX);
-                let value = json::Value::parse(&text, bytes_max).map_err(|error| match error {
-                    json::Error::TooLarge => Error::TooLarge,
+                let budget = documents::budget(self.working.sibling());
+                let value = json::Value::parse_within(&text, bytes_max, &budget);
+                let value = value.map_err(|error| match error {
+                    json::Error::TooLarge | json::Error::OutOfMemory => Error::TooLarge,
                     _ => Error::Data("the document is not valid JSON"),
                 })?;
-                self.built = Some(Built::Collection(Collection::document(value.text(), self.seed)));
+                self.built = Some(Built::Collection(Collection::document(value.into_text())));
                 self.elements = 1;
                 return Ok(());
             }
             Part::Bloom(filter) => {
                 let bytes = bloom::from_rdb(filter).ok_or(Error::Data("invalid Bloom filter"))?;
-                self.built = Some(Built::Collection(Collection::filter(&bytes)));
+                self.built = Some(Built::Collection(Collection::filter(bytes)));
                 self.elements = 1;
                 return Ok(());
             }
@@ -110,13 +153,19 @@ impl Builder {
         let Some(Built::Collection(collection)) = &mut self.built else { return Ok(()) };
         let kind = collection.view().kind();
         self.applied_bytes += self.edits.bytes().len() as u64;
+        let size = |collection: &Collection| collection.view().as_large().map_or(0, Large::bytes);
+        // A large sorted set has each member by score and by name.
+        let added = self.edits.bytes().len() * if kind == Kind::Sorted { 2 } else { 1 };
+        let expected = size(collection) + added;
+        reserve(self.working, added)?;
         collection.apply_all(self.edits.bytes(), Hint::default(), self.seed);
         self.edits.clear();
-        let view = collection.view();
-        let bytes = view.as_large().map_or(0, |large| large.bytes() as u64);
-        if bytes > self.memory_max || self.applied_bytes > RESTORE_MEMORY_MAX {
+        let (view, bytes) = (collection.view(), size(collection));
+        if bytes as u64 > self.memory_max || self.applied_bytes > RESTORE_MEMORY_MAX {
             return Err(Error::TooLarge);
         }
+        self.working.remove(expected.saturating_sub(bytes));
+        reserve(self.working, bytes.saturating_sub(expected))?;
         if kind != Kind::Stream && view.len() != self.elements {
             return Err(Error::Data("the collection has a duplicate element"));
         }
@@ -126,9 +175,13 @@ impl Builder {
 
 #[cfg(test)]
 mod tests {
-    use super::{Built, build};
+    use super::{Built, Working};
     use crabcache_protocol::command::Time;
     use rdb::{Error, Value, dump};
+
+    fn build(payload: &[u8], memory_max: u64, seed: u64, now: Time) -> Result<Built, Error> {
+        super::build(payload, memory_max, seed, now, &mut Working::unlimited())
+    }
 
     fn numbers(count: usize) -> Vec<Vec<u8>> {
         (0..count).map(|number| number.to_string().into_bytes()).collect()

@@ -4,21 +4,24 @@ mod build;
 mod streams;
 
 use super::{Done, Refusal, bloom};
-use crate::engine::Store;
 use crate::engine::execute::Target;
+use crate::engine::working::was_refused;
+use crate::engine::{Full, ItemValue, Store, Working};
+use crate::limits::commands::DUMPED_PART_BYTES;
 use crate::limits::{RESTORE_MEMORY_MAX, RESTORE_MEMORY_MIN};
 use build::{Built, build};
 use bytes::Bytes;
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::types::{RestoreOp, SerialisedOp};
 use crabcache_protocol::command::{Time, Value};
-use rdb::Error;
+use rdb::{Dumper, Error, Shape};
+use values::stream::Id;
 use values::{Field, Kind, Large, View};
 
 const BUSY: &str = "BUSYKEY Target key name already exists.";
 const BAD_CHECKSUM: &str = "ERR DUMP payload version or checksum are wrong";
 const BAD_DATA: &str = "ERR Bad data format";
-const NO_MEMORY: &str = "ERR not enough free memory to restore the value; raise memory.max_memory";
+const NO_MEMORY: &str = "OOM not enough free memory to restore the value; raise memory.max_memory";
 const TOO_LARGE: &str = "ERR the value is larger than 4 GiB, the limit of RESTORE";
 
 pub(super) fn execute(
@@ -33,48 +36,83 @@ pub(super) fn execute(
 }
 
 fn dump(at: &mut Target<'_>, out: &mut dyn ReplyWriter) -> Done {
-    let now = at.now;
-    let Some(item) = at.get() else {
-        out.null();
-        return Ok(());
+    let (mut working, now) = (at.working(0)?, at.now);
+    let payload = match at.get().map(|item| item.value) {
+        None => None,
+        Some(ItemValue::Elements(view)) => payload_of(view, now, &mut working)?,
+        Some(string) => {
+            let mut dumper = begin(Shape::String, string.bytes().len(), &mut working)?;
+            dumper.string(string.bytes());
+            Some(dumper.finish())
+        }
     };
-    let value = match item.value.elements() {
-        None => rdb::Value::String(item.value.bytes().to_vec()),
-        Some(view) => value_of(view, now),
-    };
-    match &value {
-        // All of its fields have expired.
-        rdb::Value::Hash(fields) if fields.is_empty() => out.null(),
-        _ => out.bulk_shared(&Bytes::from(rdb::dump(&value))),
+    match payload {
+        Some(payload) => out.bulk_shared(&Bytes::from(payload)),
+        None => out.null(),
     }
     Ok(())
 }
 
-fn value_of(view: View<'_>, now: Time) -> rdb::Value {
-    let elements = || view.iter().map(<[u8]>::to_vec).collect();
+fn begin(shape: Shape, bytes: usize, working: &mut Working) -> Result<Dumper, Full> {
+    working.add(bytes).map(|()| Dumper::new(shape, bytes))
+}
+
+/// The payload of a collection; `None` for a hash whose fields have all expired.
+fn payload_of(view: View<'_>, now: Time, working: &mut Working) -> Result<Option<Vec<u8>>, Full> {
+    let (len, bytes) = (view.len(), || view.iter().map(Dumper::string_bytes).sum());
+    let mut dumper;
     match view.kind() {
-        Kind::List => rdb::Value::List(elements()),
-        Kind::Set => rdb::Value::Set(elements()),
+        kind @ (Kind::List | Kind::Set) => {
+            let shape = if kind == Kind::List { Shape::List(len) } else { Shape::Set(len) };
+            dumper = begin(shape, bytes(), working)?;
+            view.iter().for_each(|element| dumper.string(element));
+        }
         Kind::Sorted => {
-            let members = view.members_from(0);
-            rdb::Value::Sorted(members.map(|one| (one.name.to_vec(), one.score)).collect())
+            dumper = begin(Shape::Sorted(len), bytes(), working)?;
+            view.members_from(0).for_each(|member| dumper.scored(member.name, member.score));
         }
         Kind::Hash => {
-            let live = view.fields().filter(|field| is_live(field.deadline, now));
-            let field = |field: Field<'_>| rdb::Field {
-                name: field.name.to_vec(),
-                value: field.value.to_vec(),
-                deadline_ms: field.deadline,
-            };
-            rdb::Value::Hash(live.map(field).collect())
+            let live = || view.fields().filter(|field| is_live(field.deadline, now));
+            let (mut len, mut bytes, mut earliest) = (0, 0, None);
+            for Field { name, value, deadline } in live() {
+                len += 1;
+                bytes += Dumper::string_bytes(name) + Dumper::string_bytes(value);
+                earliest = deadline.into_iter().chain(earliest).min();
+            }
+            if len == 0 {
+                return Ok(None);
+            }
+            bytes += earliest.map_or(0, |_| len * (1 + size_of::<u64>()));
+            dumper = begin(Shape::Hash(len, earliest), bytes, working)?;
+            live().for_each(|field| dumper.field(field.name, field.value, field.deadline));
         }
-        Kind::Json => rdb::Value::Json(view.get(0).unwrap_or_default().to_vec()),
-        Kind::Bloom => rdb::Value::Bloom(bloom::to_rdb(view.get(0).unwrap_or_default())),
-        Kind::Stream => {
-            let stream = view.as_large().and_then(Large::as_stream);
-            rdb::Value::Stream(stream.map(|it| streams::value_of(it, now)).unwrap_or_default())
+        Kind::Json | Kind::Bloom | Kind::Stream => {
+            return Ok(Some(rdb::dump(&copy_of(view, now, working)?)));
         }
     }
+    Ok(Some(dumper.finish()))
+}
+
+/// Copies a stream, document or filter, and reserves memory for its payload as well. That is copied
+/// once more as it grows.
+fn copy_of(view: View<'_>, now: Time, working: &mut Working) -> Result<rdb::Value, Full> {
+    if let Some(stream) = view.as_large().and_then(Large::as_stream) {
+        let entry_bytes = |entry: values::stream::Entry<'_>| {
+            let fields = entry.fields.iter().map(|(name, value)| name.len() + value.len());
+            fields.map(|len| len + DUMPED_PART_BYTES).sum::<usize>() + DUMPED_PART_BYTES / 2
+        };
+        let entries = stream.range(Id::MIN, Id::MAX).map(entry_bytes);
+        let pending = stream.groups().map(|(_, group)| group.pending_len() * DUMPED_PART_BYTES);
+        working.add(entries.chain(pending).sum::<usize>() + 3 * stream.bytes())?;
+        return Ok(rdb::Value::Stream(streams::value_of(stream, now)));
+    }
+    let bytes = view.get(0).unwrap_or_default();
+    working.add(3 * bytes.len())?;
+    Ok(match view.kind() {
+        Kind::Json => rdb::Value::Json(bytes.to_vec()),
+        Kind::Bloom => rdb::Value::Bloom(bloom::to_rdb(bytes)),
+        _ => rdb::Value::Stream(rdb::Stream::default()),
+    })
 }
 
 fn is_live(deadline: Option<u64>, now: Time) -> bool {
@@ -112,24 +150,31 @@ pub(in crate::engine) fn restored_layer(
 /// Builds the value of a payload for a forecast.
 fn preview(store: &mut Store, payload: &[u8], now: Time) -> Result<Built, Error> {
     let memory_max = store.memory_max().clamp(RESTORE_MEMORY_MIN, RESTORE_MEMORY_MAX);
-    build(payload, memory_max, store.elements_seed(), now)
+    let mut working = store.working(0, now).map_err(|Full| Error::TooLarge)?;
+    working.forbid_eviction();
+    build(payload, memory_max, store.elements_seed(), now, &mut working)
 }
 
 fn restore(at: &mut Target<'_>, op: &RestoreOp<'_>, out: &mut dyn ReplyWriter) -> Done {
     if !op.replace && at.peek().is_some() {
         return Err(Refusal::Other(BUSY));
     }
-    // While the payload is read, its value is not counted among the data.
+    let mut working = at.working(0)?;
     let memory_max = at.store.memory_max().clamp(RESTORE_MEMORY_MIN, RESTORE_MEMORY_MAX);
-    let built = build(op.payload, memory_max, at.store.elements_seed(), at.now);
+    let built = build(op.payload, memory_max, at.store.elements_seed(), at.now, &mut working);
     let built = built.map_err(|error| match error {
         Error::Version(_) | Error::Checksum => Refusal::Other(BAD_CHECKSUM),
+        Error::TooLarge if was_refused() => Refusal::Full,
         Error::TooLarge if memory_max < RESTORE_MEMORY_MAX => Refusal::Other(NO_MEMORY),
         Error::TooLarge => Refusal::Other(TOO_LARGE),
         Error::Data(_) | Error::Module(_) | Error::Type(_) | Error::Io(_) => {
             Refusal::Other(BAD_DATA)
         }
     })?;
+    // From here on the store counts the value. It copies a string.
+    let copied = if let Built::String(string) = &built { string.len() } else { 0 };
+    working.release(usize::MAX);
+    working.add(copied)?;
     let has_expired = op.deadline.is_some_and(|deadline| deadline <= at.now);
     match built {
         Built::String(string) => {

@@ -1,15 +1,17 @@
 //! XCLAIM and XAUTOCLAIM: pending entries change their consumer.
 
-use super::entries::{write_found, write_id};
+use super::entries::{entry_bytes, write_found, write_id};
 use super::groups::no_key_or_group;
 use super::{Outcome, look, report_consumer};
 use crate::engine::execute::Target;
 use crate::engine::repeats::Repeats;
+use crate::engine::{Full, Working};
+use crate::limits::commands::{DELIVERY_BYTES, REPLY_NUMBER_BYTES};
 use crabcache_protocol::command::Args;
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::streams::{AutoClaimOp, ClaimOp};
 use std::collections::BTreeMap;
-use values::stream::{Delivery, Group, Id, Stream};
+use values::stream::{Delivery, Entry, Group, Id, Stream};
 use values::{Edits, Kind};
 
 /// How many pending entries XAUTOCLAIM looks at for each that it may return.
@@ -28,6 +30,18 @@ impl Claims {
     /// Whether the reply has an entry more than once.
     fn has_repeats(&self) -> bool {
         self.claimed.len() > self.changed.values().flatten().count()
+    }
+
+    /// Reserves the memory of the reply, and of the list of its entries.
+    fn reserve_reply(
+        &self,
+        stream: &Stream,
+        just_id: bool,
+        working: &mut Working,
+    ) -> Result<(), Full> {
+        working.add(self.claimed.len() * (2 * size_of::<Entry<'_>>() + REPLY_NUMBER_BYTES))?;
+        let entries = self.claimed.iter().filter(|_| !just_id).filter_map(|id| stream.get(*id));
+        working.add(entries.map(|entry| entry_bytes(&entry)).sum())
     }
 
     /// Records all changes. The consumer is created if it is not there.
@@ -60,12 +74,14 @@ pub(super) fn claim(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWrit
     let found = stream.and_then(|stream| Some((stream, stream.group(names.0)?)));
     let (stream, group) = found.ok_or_else(|| no_key_or_group(at, names.0))?;
     let op = ClaimOp::parse(args, now)?;
-    let (claims, mut edits) = (claims(stream, group, &op, now), Edits::new());
+    let mut working = at.working(0)?;
+    let (claims, mut edits) = (claims(stream, group, &op, now, &mut working)?, Edits::new());
     if !op.just_id && claims.has_repeats() {
         let entries = claims.claimed.iter().filter_map(|id| stream.get(*id));
         let words = entries.flat_map(|entry| entry.fields.iter()).flat_map(<[_; 2]>::from);
         Repeats::of_reply(out, op.ids.len()).check(words)?;
     }
+    claims.reserve_reply(stream, op.just_id, &mut working)?;
     if op.last > group.last() {
         edits.group(names.0, op.last, group.read());
     }
@@ -76,11 +92,20 @@ pub(super) fn claim(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWrit
     Ok(())
 }
 
-fn claims(stream: &Stream, group: &Group, op: &ClaimOp, now: u64) -> Claims {
+fn claims(
+    stream: &Stream,
+    group: &Group,
+    op: &ClaimOp,
+    now: u64,
+    working: &mut Working,
+) -> Result<Claims, Full> {
     let mut claims = Claims::default();
     for id in &op.ids {
         let known = claims.changed.get(id).copied();
         let old = known.unwrap_or_else(|| group.pending(*id).map(|(delivery, _)| delivery));
+        if old.is_some() || op.force {
+            working.add(DELIVERY_BYTES)?;
+        }
         if stream.get(*id).is_none() {
             if old.is_some() {
                 claims.changed.insert(*id, None);
@@ -98,7 +123,7 @@ fn claims(stream: &Stream, group: &Group, op: &ClaimOp, now: u64) -> Claims {
         claims.changed.insert(*id, Some(Delivery { count, ..new }));
         claims.claimed.push(*id);
     }
-    claims
+    Ok(claims)
 }
 
 pub(super) fn auto_claim(
@@ -111,6 +136,7 @@ pub(super) fn auto_claim(
     let stream = look(at)?;
     let found = stream.and_then(|stream| Some((stream, stream.group(names.0)?)));
     let (stream, group) = found.ok_or_else(|| no_key_or_group(at, names.0))?;
+    let mut working = at.working(0)?;
     let (mut claims, mut deleted, mut looked) = (Claims::default(), Vec::new(), 0);
     let mut pending = group.pending_from(op.from).map(|(delivery, _)| delivery);
     while looked < op.count.saturating_mul(ATTEMPTS_FACTOR)
@@ -119,9 +145,11 @@ pub(super) fn auto_claim(
     {
         looked += 1;
         if stream.get(old.id).is_none() {
+            working.add(DELIVERY_BYTES)?;
             deleted.push(old.id);
             claims.changed.insert(old.id, None);
         } else if now.saturating_sub(old.time) >= op.idle_min {
+            working.add(DELIVERY_BYTES)?;
             let count = old.count.saturating_add(u64::from(!op.just_id));
             claims.changed.insert(old.id, Some(Delivery { time: now, count, ..old }));
             claims.claimed.push(old.id);
@@ -129,6 +157,7 @@ pub(super) fn auto_claim(
     }
     let next = pending.next().map_or(Id::MIN, |delivery| delivery.id);
     drop(pending);
+    claims.reserve_reply(stream, op.just_id, &mut working)?;
     let mut edits = Edits::new();
     claims.record(&mut edits, group, names, now);
     report_consumer(at, group.consumer(names.1).is_none());

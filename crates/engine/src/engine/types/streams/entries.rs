@@ -1,7 +1,9 @@
 //! Replies with entries. Long ones are written in steps: what is left keeps the streams as they
 //! were when the command was executed.
 
+use crate::engine::types::reply::{is_lent, lend, reply_bytes};
 use crate::limits::LONG_STEP_ELEMENTS_MAX;
+use crate::limits::commands::REPLY_NUMBER_BYTES;
 use crabcache_protocol::command::reply::ReplyWriter;
 use std::collections::VecDeque;
 use values::stream::{Entry, Id, Stream};
@@ -74,7 +76,7 @@ impl Selected {
         match &mut self.source {
             Source::Forward => {
                 for entry in stream.range(self.from, self.to).take(left) {
-                    write_entry(&entry, out);
+                    write_entry(stream, &entry, out);
                     if is_enough(entry.id, out.room()) {
                         break;
                     }
@@ -82,7 +84,7 @@ impl Selected {
             }
             Source::Back => {
                 for entry in stream.range_back(self.from, self.to).take(left) {
-                    write_entry(&entry, out);
+                    write_entry(stream, &entry, out);
                     if is_enough(entry.id, out.room()) {
                         break;
                     }
@@ -92,7 +94,7 @@ impl Selected {
                 let Some(group) = stream.group(group) else { return };
                 for delivery in group.pending_of(consumer, self.from).take(left) {
                     match stream.get(delivery.id) {
-                        Some(entry) => write_entry(&entry, out),
+                        Some(entry) => write_entry(stream, &entry, out),
                         None => {
                             out.array(2);
                             write_id(delivery.id, out);
@@ -176,28 +178,40 @@ pub(super) fn write_key(key: &[u8], selected: &Selected, out: &mut dyn ReplyWrit
     out.array(selected.len());
 }
 
-pub(super) fn write_entry(entry: &Entry<'_>, out: &mut dyn ReplyWriter) {
+/// What an entry takes in a reply.
+pub(super) fn entry_bytes(entry: &Entry<'_>) -> usize {
+    REPLY_NUMBER_BYTES + reply_bytes(entry.fields.iter().flat_map(<[_; 2]>::from), 0)
+}
+
+pub(super) fn write_entry(stream: &Stream, entry: &Entry<'_>, out: &mut dyn ReplyWriter) {
     out.array(2);
     write_id(entry.id, out);
-    write_fields(entry, out);
+    write_fields(stream, entry, out);
 }
 
 fn write_claimed(stream: &Stream, claimed: Claimed, out: &mut dyn ReplyWriter) {
     out.array(4);
     write_id(claimed.id, out);
     match stream.get(claimed.id) {
-        Some(entry) => write_fields(&entry, out),
+        Some(entry) => write_fields(stream, &entry, out),
         None => out.null_array(),
     }
     out.integer(claimed.idle as i64);
     out.integer(claimed.deliveries as i64);
 }
 
-fn write_fields(entry: &Entry<'_>, out: &mut dyn ReplyWriter) {
+fn write_fields(stream: &Stream, entry: &Entry<'_>, out: &mut dyn ReplyWriter) {
     out.array(2 * entry.fields.len());
-    for (name, value) in entry.fields.iter() {
+    let id = entry.id;
+    for (i, (name, value)) in entry.fields.iter().enumerate() {
         out.bulk(name);
-        out.bulk(value);
+        if is_lent(value, out) {
+            out.bulk_shared(&lend(stream.clone(), move |stream| {
+                stream.get(id).and_then(|it| it.fields.iter().nth(i)).map_or(&[], |it| it.1)
+            }));
+        } else {
+            out.bulk(value);
+        }
     }
 }
 
@@ -208,11 +222,11 @@ pub(super) fn write_found(
     just_id: bool,
     out: &mut dyn ReplyWriter,
 ) {
-    let entries = ids.iter().map(|id| stream.and_then(|stream| stream.get(*id)));
-    let entries: Vec<Entry<'_>> = entries.flatten().collect();
+    let Some(stream) = stream else { return out.array(0) };
+    let entries: Vec<Entry<'_>> = ids.iter().filter_map(|id| stream.get(*id)).collect();
     out.array(entries.len());
     for entry in entries {
-        if just_id { write_id(entry.id, out) } else { write_entry(&entry, out) }
+        if just_id { write_id(entry.id, out) } else { write_entry(stream, &entry, out) }
     }
 }
 

@@ -4,6 +4,9 @@ use super::entries::write_id;
 use super::{Failure, Outcome, change_if_any, get, look, unique};
 use crate::engine::execute::Target;
 use crate::engine::repeats::Repeats;
+use crate::engine::types::reply::reply_bytes;
+use crate::engine::{Full, Working};
+use crate::limits::commands::REPLY_NUMBER_BYTES;
 use crabcache_protocol::command::Args;
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::streams::{GroupOp, PendingOp, ids};
@@ -134,12 +137,18 @@ pub(super) fn pending(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWr
     get(at)?;
     let group = look(at)?.and_then(|stream| stream.group(name));
     let group = group.ok_or_else(|| no_key_or_group(at, name))?;
+    let mut working = at.working(0)?;
     match op {
-        None => summary(group, out),
+        None => {
+            let names = group.consumers().filter(|it| it.pending > 0).map(Consumer::name);
+            working.add(reply_bytes(names, REPLY_NUMBER_BYTES))?;
+            summary(group, out);
+        }
         Some(op) => {
-            let found = pending_in(group, &op, now);
+            let found = pending_in(group, &op, now, &mut working)?;
             let names = found.iter().map(|(_, consumer)| consumer.name());
-            Repeats::of_reply(out, found.len()).check(names)?;
+            Repeats::of_reply(out, found.len()).check(names.clone())?;
+            working.add(reply_bytes(names, 2 * REPLY_NUMBER_BYTES))?;
             out.array(found.len());
             for (delivery, consumer) in found {
                 out.array(4);
@@ -173,19 +182,24 @@ fn summary(group: &Group, out: &mut dyn ReplyWriter) {
     }
 }
 
-fn pending_in<'g>(group: &'g Group, op: &PendingOp<'_>, now: u64) -> Vec<(Delivery, &'g Consumer)> {
+fn pending_in<'g>(
+    group: &'g Group,
+    op: &PendingOp<'_>,
+    now: u64,
+    working: &mut Working,
+) -> Result<Vec<(Delivery, &'g Consumer)>, Full> {
     let is_wanted = |one: &Delivery| now.saturating_sub(one.time) >= op.idle_min;
     let count = usize::try_from(op.count).unwrap_or(usize::MAX);
     match op.consumer.map(|name| group.consumer(name)) {
-        Some(None) => Vec::new(),
+        Some(None) => Ok(Vec::new()),
         Some(Some(consumer)) => {
             let pending = group.pending_of(consumer.name(), op.from);
             let pending = pending.take_while(|one| one.id <= op.to).filter(is_wanted);
-            pending.take(count).map(|one| (one, consumer)).collect()
+            working.collect(pending.take(count).map(|one| (one, consumer)))
         }
         None => {
             let pending = group.pending_from(op.from).take_while(|(one, _)| one.id <= op.to);
-            pending.filter(|(one, _)| is_wanted(one)).take(count).collect()
+            working.collect(pending.filter(|(one, _)| is_wanted(one)).take(count))
         }
     }
 }

@@ -1,23 +1,26 @@
 //! XINFO.
 
-use super::entries::{write_entry, write_id};
+use super::entries::{entry_bytes, write_entry, write_id};
 use super::groups::no_group;
 use super::{Outcome, get, look};
 use crate::engine::execute::Target;
 use crate::engine::repeats::{Repeats, TooManyRepeats};
+use crate::engine::types::reply::reply_bytes;
 use crate::limits::PRODUCERS_EXAMINED_MAX;
+use crate::limits::commands::STREAM_INFO_BYTES;
 use crabcache_protocol::command::Args;
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::types::streams::full_count;
-use values::stream::{Entry, Group, Id, Idempotence, Stream};
+use values::stream::{Consumer, Entry, Group, Id, Idempotence, Stream};
 
 pub(super) fn stream(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
-    let now = at.now.0;
+    let (mut working, now) = (at.working(0)?, at.now.0);
     let stream = get(at)?.ok_or(errors::NO_SUCH_KEY)?;
     let full = full_count(args)?;
     let full = full.map(|count| if count == 0 { u64::MAX } else { count });
     if let Some(count) = full {
         check_consumer_names(stream, count, out)?;
+        working.add(full_bytes(stream, count))?;
     }
     let idempotence = idempotence_fields(stream, now);
     out.map(if full.is_some() { 9 } else { 10 } + idempotence.iter().flatten().count());
@@ -37,9 +40,9 @@ pub(super) fn stream(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWri
         None => {
             number("groups", stream.groups_len() as u64, out);
             out.bulk(b"first-entry");
-            entry_or_null(stream.range(Id::MIN, Id::MAX).next(), out);
+            entry_or_null(stream, stream.range(Id::MIN, Id::MAX).next(), out);
             out.bulk(b"last-entry");
-            entry_or_null(stream.range_back(Id::MIN, Id::MAX).next(), out);
+            entry_or_null(stream, stream.range_back(Id::MIN, Id::MAX).next(), out);
         }
     }
     // These come last, because some clients read the others by position.
@@ -67,9 +70,9 @@ fn number(name: &str, value: u64, out: &mut dyn ReplyWriter) {
     out.integer(value as i64);
 }
 
-fn entry_or_null(entry: Option<Entry<'_>>, out: &mut dyn ReplyWriter) {
+fn entry_or_null(stream: &Stream, entry: Option<Entry<'_>>, out: &mut dyn ReplyWriter) {
     match entry {
-        Some(entry) => write_entry(&entry, out),
+        Some(entry) => write_entry(stream, &entry, out),
         None => out.null(),
     }
 }
@@ -86,12 +89,26 @@ fn check_consumer_names(
     Repeats::of_reply(out, len).check(pending.map(|(_, consumer)| consumer.name()))
 }
 
+/// The size of what [`write_full`] writes.
+fn full_bytes(stream: &Stream, count: u64) -> usize {
+    let max = usize::try_from(count).unwrap_or(usize::MAX);
+    let entries = stream.range(Id::MIN, Id::MAX).take(max).map(|entry| entry_bytes(&entry));
+    let groups = stream.groups().map(|(name, group)| {
+        let pending = group.pending_from(Id::MIN).take(max).map(|(_, consumer)| consumer);
+        let names = pending.chain(group.consumers()).map(Consumer::name);
+        let of_consumers = group.consumers().map(|consumer| (consumer.pending as usize).min(max));
+        reply_bytes(names.chain([name]), STREAM_INFO_BYTES / 2)
+            + of_consumers.map(|len| len + 1).sum::<usize>() * STREAM_INFO_BYTES / 2
+    });
+    entries.chain(groups).sum()
+}
+
 /// The first entries, and all groups, each with its first pending entries.
 fn write_full(stream: &Stream, count: u64, out: &mut dyn ReplyWriter) {
     let max = usize::try_from(count).unwrap_or(usize::MAX);
     out.bulk(b"entries");
     out.array(stream.len().min(count) as usize);
-    stream.range(Id::MIN, Id::MAX).take(max).for_each(|entry| write_entry(&entry, out));
+    stream.range(Id::MIN, Id::MAX).take(max).for_each(|entry| write_entry(stream, &entry, out));
     out.bulk(b"groups");
     out.array(stream.groups_len());
     for (name, group) in stream.groups() {
@@ -150,7 +167,9 @@ fn write_progress(stream: &Stream, group: &Group, out: &mut dyn ReplyWriter) {
 }
 
 pub(super) fn groups(at: &mut Target<'_>, out: &mut dyn ReplyWriter) -> Outcome {
+    let mut working = at.working(0)?;
     let stream = get(at)?.ok_or(errors::NO_SUCH_KEY)?;
+    working.add(reply_bytes(stream.groups().map(|(name, _)| name), STREAM_INFO_BYTES))?;
     out.array(stream.groups_len());
     for (name, group) in stream.groups() {
         out.map(6);
@@ -168,6 +187,8 @@ pub(super) fn consumers(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn Reply
     get(at)?.ok_or(errors::NO_SUCH_KEY)?;
     let group = look(at)?.and_then(|stream| stream.group(name));
     let group = group.ok_or_else(|| no_group(at, name))?;
+    let names = group.consumers().map(Consumer::name);
+    let _working = at.reserve(reply_bytes(names, STREAM_INFO_BYTES / 2))?;
     out.array(group.consumers_len());
     for consumer in group.consumers() {
         out.map(4);

@@ -13,10 +13,10 @@ pub(in crate::engine) use entries::Entries;
 pub(super) use read::read;
 
 use super::{Done, Refusal};
-use crate::engine::Change;
 use crate::engine::execute::Target;
 use crate::engine::listen::Names;
 use crate::engine::repeats::TooManyRepeats;
+use crate::engine::{Change, Full};
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::types::streams::{
     AddOp, CountersOp, NewId, RangeOp, References, TrimOp,
@@ -74,6 +74,12 @@ enum Failure {
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Failure {
         Failure::Refusal(refusal)
+    }
+}
+
+impl From<Full> for Failure {
+    fn from(full: Full) -> Failure {
+        Failure::Refusal(full.into())
     }
 }
 
@@ -168,6 +174,7 @@ fn append(
             names = &["xadd", "xtrim"];
         }
     }
+    let _working = trim.map(|op| trim::reserve(at, &op, references)).transpose()?;
     producers::reclaiming(at, |at| at.change_as(names, Kind::Stream, &edits))?;
     if let Some(op) = trim {
         trim::trim_to(at, &op, references)?;

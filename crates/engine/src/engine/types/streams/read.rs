@@ -5,6 +5,8 @@ use super::{Done, Failure, Outcome, finish, look, of, report_consumer};
 use crate::engine::keys::Locked;
 use crate::engine::repeats::TooManyRepeats;
 use crate::engine::types::{Refusal, Rows, Waits};
+use crate::limits::LONG_STEP_ELEMENTS_MAX;
+use crate::limits::commands::DELIVERY_BYTES;
 use crabcache_protocol::command::Time;
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::SeveralStreams;
@@ -57,6 +59,11 @@ fn read_all(
         }
     }
     check_repeated_keys(locked, out.repeated_bytes_max())?;
+    let now = locked.at(0).now;
+    let bytes = starts.iter().map(|&(i, from)| {
+        stream(locked, i).ok().flatten().map_or(0, |stream| delivery_bytes(stream, op, from, now))
+    });
+    let _working = locked.reserve(bytes.sum())?;
     let mut lists = Vec::new();
     for (i, from) in starts {
         let selected = match op.group {
@@ -76,6 +83,28 @@ fn read_all(
         return Ok(());
     }
     write(locked, lists, out)
+}
+
+/// The memory that XREADGROUP needs to record what it delivers from a stream.
+fn delivery_bytes(stream: &Stream, op: &ReadOp<'_>, from: Start, Time(now): Time) -> usize {
+    let Some((name, consumer)) = op.group else { return 0 };
+    let Some(group) = stream.group(name) else { return 0 };
+    let most = if op.count == 0 { u64::MAX } else { op.count };
+    let unread = || group.last().next().map_or(0, |id| stream.count(id, Id::MAX, most)) as usize;
+    let mut idle = 0;
+    let entries = match from {
+        Start::IdleOrNew(idle_min) => {
+            let pending = group.pending_from(Id::MIN);
+            idle = pending.filter(|(one, _)| now.saturating_sub(one.time) >= idle_min).count();
+            (idle + unread()).min(most as usize)
+        }
+        Start::New if op.no_ack => 0,
+        _ if most <= LONG_STEP_ELEMENTS_MAX as u64 / 2 => most as usize,
+        Start::New => unread(),
+        Start::Behind(id) => group.pending_of(consumer, id).take(most as usize).count(),
+    };
+    // Several edits and the group itself have the names.
+    entries * DELIVERY_BYTES + idle * 2 * size_of::<Delivery>() + 6 * (name.len() + consumer.len())
 }
 
 /// Refuses a command that names a stream so often that its reply, or its changes to pending

@@ -1,7 +1,9 @@
 //! XTRIM, and the trimming of XADD.
 
 use super::{Failure, Outcome, look};
+use crate::engine::Working;
 use crate::engine::execute::Target;
+use crate::limits::commands::TRIMMED_ENTRY_BYTES;
 use crabcache_protocol::command::Args;
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::streams::{References, TrimOp};
@@ -13,8 +15,35 @@ const TRIM_BLOCKS_MAX: u64 = 100;
 
 pub(super) fn trim(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
     let (op, references) = TrimOp::parse(args)?;
+    let _working = reserve(at, &op, references)?;
     out.integer(trim_to(at, &op, references)? as i64);
     Ok(())
+}
+
+/// Reserves what [`trim_to`] needs for entries that it removes singly, because of pending ones.
+pub(super) fn reserve(
+    at: &Target<'_>,
+    op: &TrimOp,
+    references: References,
+) -> Result<Option<Working>, Failure> {
+    if matches!(references, References::Keep) {
+        return Ok(None);
+    }
+    let Some(stream) = look(at)? else { return Ok(None) };
+    let most = limit(at, op).filter(|limit| *limit > 0).unwrap_or(u64::MAX);
+    let excess = stream.excess(op.keep, None).min(most) as usize;
+    let mut pending = stream.groups().map(|(_, group)| group.pending_len());
+    let entries = match references {
+        References::Acknowledged => usize::from(pending.any(|len| len > 0)) * excess,
+        References::Delete | References::Keep => pending.map(|len| len.min(excess)).sum(),
+    };
+    Ok(at.reserve(entries * TRIMMED_ENTRY_BYTES)?)
+}
+
+/// The most entries that an approximate trimming removes; 0 for any number.
+fn limit(at: &Target<'_>, op: &TrimOp) -> Option<u64> {
+    let limit = op.limit.unwrap_or(TRIM_BLOCKS_MAX * at.store.stream_block_entries as u64);
+    op.is_approximate.then_some(limit)
 }
 
 /// Trims the stream, if there is one, and returns how many entries were removed.
@@ -23,8 +52,7 @@ pub(super) fn trim_to(
     op: &TrimOp,
     references: References,
 ) -> Result<u64, Failure> {
-    let limit = op.limit.unwrap_or(TRIM_BLOCKS_MAX * at.store.stream_block_entries as u64);
-    let limit = op.is_approximate.then_some(limit);
+    let limit = limit(at, op);
     let Some(stream) = look(at)? else { return Ok(0) };
     // DELREF and ACKED look at single entries, so `~` only limits their number.
     let most = limit.filter(|limit| *limit > 0).unwrap_or(u64::MAX);

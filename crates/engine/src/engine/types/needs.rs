@@ -1,0 +1,115 @@
+//! The working memory that commands on collections need for their arguments. What depends on the
+//! stored data is reserved where it is read.
+
+use crate::engine::execute::Target;
+use crate::engine::{Full, Working};
+use crate::limits::WORKING_STEP_BYTES;
+use crabcache_protocol::command::Args;
+use crabcache_protocol::command::types::{
+    GeoOp, HashOp, ListsOp, SetsOp, SortedOp, StreamCommand, StreamOp, TypedOp,
+};
+
+/// What a command takes for the words that it is given.
+#[derive(Clone, Copy)]
+pub(super) struct Cost {
+    /// Temporary copies of their bytes. The log makes one more of those that are copied at all.
+    copies: usize,
+    /// Copies that are stored.
+    stored: usize,
+    /// Bytes for each word in tables, lists and the reply.
+    word_bytes: usize,
+}
+
+const PUSHED: Cost = Cost { copies: 1, stored: 1, word_bytes: 4 };
+const MEMBERS: Cost = Cost { copies: 1, stored: 1, word_bytes: 112 };
+const FIELDS: Cost = Cost { copies: 1, stored: 1, word_bytes: 64 };
+/// A large sorted set has each member by score and by name.
+const SCORED: Cost = Cost { copies: 1, stored: 2, word_bytes: 96 };
+const REMOVED: Cost = Cost { copies: 1, stored: 0, word_bytes: 4 };
+const LOOKED_UP: Cost = Cost { copies: 0, stored: 0, word_bytes: 32 };
+const DESCRIBED: Cost = Cost { copies: 0, stored: 0, word_bytes: 64 };
+/// A change of a stream is encoded before it is added to the edits.
+const OF_STREAM: Cost = Cost { copies: 3, stored: 1, word_bytes: 8 };
+/// An element that is copied, removed, added elsewhere and returned.
+pub(super) const MOVED: Cost = Cost { copies: 3, stored: 1, word_bytes: 0 };
+
+/// Reserves what `op` needs for its arguments.
+#[inline]
+pub(super) fn reserve(at: &Target<'_>, op: &TypedOp<'_>) -> Result<Option<Working>, Full> {
+    use TypedOp::{Geo, Hash, List, Set, Sorted, Stream};
+    let all = |words: Args<'_>| (words.iter().map(<[u8]>::len).sum(), words.len());
+    let (cost, (bytes, words)) = match *op {
+        Hash(
+            HashOp::Set { pairs, .. }
+            | HashOp::SetNew(pairs)
+            | HashOp::SetExpire { pairs, .. }
+            | HashOp::SetExpireIf { pairs, .. },
+        ) => (FIELDS, all(pairs)),
+        Hash(HashOp::IncrBy(name, _) | HashOp::IncrByFloat(name, _)) => (FIELDS, (name.len(), 1)),
+        Hash(HashOp::Delete(names))
+        | Set(SetsOp::Remove(names))
+        | Sorted(SortedOp::Remove(names)) => (REMOVED, all(names)),
+        Hash(HashOp::GetDelete(names)) => (Cost { stored: 0, ..FIELDS }, all(names)),
+        Hash(
+            HashOp::GetSeveral(names)
+            | HashOp::Expire { fields: names, .. }
+            | HashOp::Ttl { fields: names, .. }
+            | HashOp::Persist(names)
+            | HashOp::GetExpire(_, names),
+        )
+        | Sorted(SortedOp::Scores(names))
+        | Geo(GeoOp::Hashes(names)) => (LOOKED_UP, (0, names.len())),
+        Geo(GeoOp::Positions(names)) => (DESCRIBED, (0, names.len())),
+        Set(SetsOp::Add(members)) => (MEMBERS, all(members)),
+        List(ListsOp::Push { values, .. } | ListsOp::Insert { words: values, .. }) => {
+            (PUSHED, all(values))
+        }
+        List(ListsOp::Set(_, value)) => (PUSHED, (value.len(), 1)),
+        Sorted(SortedOp::Add { pairs, .. }) | Geo(GeoOp::Add { places: pairs, .. }) => {
+            (SCORED, all(pairs))
+        }
+        Sorted(SortedOp::IncrBy(_, name)) => (SCORED, (name.len(), 1)),
+        Stream(StreamOp { command, args }) if has_ids(command) && args.len() > FEW_WORDS => {
+            (DESCRIBED, (0, args.len()))
+        }
+        Stream(StreamOp { args, .. }) => (OF_STREAM, all(args)),
+        _ => return Ok(None),
+    };
+    cost.reserve(at, bytes, words)
+}
+
+/// A command on a stream with more words than this is long because of its IDs.
+const FEW_WORDS: usize = 1024;
+
+fn has_ids(command: StreamCommand) -> bool {
+    use StreamCommand::{Acknowledge, AcknowledgeAndDelete, Claim, Delete, DeleteWith};
+    matches!(command, Acknowledge | AcknowledgeAndDelete | Claim | Delete | DeleteWith)
+}
+
+impl Cost {
+    /// Reserves what so many words of so many bytes in all need. It also evicts for the copies that
+    /// are stored, because they are made before the shard is unlocked and repays its debt.
+    #[inline]
+    pub(super) fn reserve(
+        self,
+        at: &Target<'_>,
+        bytes: usize,
+        words: usize,
+    ) -> Result<Option<Working>, Full> {
+        let stored = self.stored * bytes;
+        let unlogged = self.copies * bytes + stored + self.word_bytes * words;
+        if unlogged <= WORKING_STEP_BYTES {
+            return Ok(None);
+        }
+        let logged = if self.copies > 0 && at.store.is_recording() { bytes } else { 0 };
+        // The copies must not take the space of the data while the machine has memory to spare.
+        let bytes = (unlogged + logged).saturating_sub(at.headroom_bytes());
+        let stored = stored.min(bytes);
+        let mut working = at.working(bytes - stored)?;
+        if at.store.share().free() < stored as i64 {
+            working.add(stored)?;
+            working.release(stored);
+        }
+        Ok(Some(working))
+    }
+}
