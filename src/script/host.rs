@@ -4,11 +4,15 @@ use super::replies::Collector;
 use super::{Commands, ScriptRun};
 use crate::limits::{SCRIPT_BYTES_MAX, SCRIPT_COMMAND_BYTES_KEPT_MAX, SCRIPT_LOG_BYTES_MAX};
 use crabcache_common::clock;
+use crabcache_engine::engine::Charge;
 use crabcache_protocol::command::{Arg, Args};
 use crabcache_protocol::limits::VALUE_BYTES_MAX_RELAXED;
 use scripts::{Host, Reply};
 
 const TOO_LONG: &str = "OOM the command is too large to be called from a script";
+
+/// A Lua value may be in memory this many times, while it is passed to a command or returned.
+const VALUE_COPIES: u64 = 3;
 
 /// The host of one run.
 pub(super) struct RunHost<'t, 'e, C> {
@@ -26,6 +30,8 @@ pub(super) struct Scratch {
     words: Vec<Arg>,
     /// The last error of a command in this run; empty without one.
     last_error: Vec<u8>,
+    /// Counts the memory of the run.
+    charge: Option<Charge>,
 }
 
 impl Scratch {
@@ -39,6 +45,12 @@ impl Scratch {
     /// Whether a script's error is the one that its last failed command got.
     pub(super) fn repeats(&self, error: &[u8]) -> bool {
         !self.last_error.is_empty() && error.starts_with(&self.last_error)
+    }
+}
+
+impl<C> Drop for RunHost<'_, '_, C> {
+    fn drop(&mut self) {
+        self.scratch.charge = None;
     }
 }
 
@@ -75,6 +87,18 @@ impl<C: Commands> Host for RunHost<'_, '_, C> {
 
     fn extra_bytes(&mut self) -> usize {
         self.run.bytes_max() - SCRIPT_BYTES_MAX
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Option<usize> {
+        let bytes = self.run.arg_bytes.max(bytes as u64);
+        let (transaction, charge) = (&mut *self.run.transaction, &mut self.scratch.charge);
+        // Most values are never copied, so the script continues without space for that.
+        let mut amounts = (1..=VALUE_COPIES).rev().map(|copies| copies * bytes);
+        let space = amounts.find_map(|bytes| transaction.reserve(charge, bytes).ok())?;
+        let left = usize::try_from(space.saturating_sub(bytes)).unwrap_or(usize::MAX);
+        // A reply becomes Lua values, which are smaller.
+        self.scratch.collector.space_bytes = Some(left / 3 * 2);
+        Some(left)
     }
 
     fn permits(&mut self, args: &[&[u8]]) -> Option<bool> {

@@ -17,6 +17,8 @@ pub(super) struct Collector {
     bytes: usize,
     /// What the reply may take beyond [`SCRIPT_REPLY_BYTES_MAX`].
     extra_bytes: usize,
+    /// What the node has space for, if that is known.
+    pub(super) space_bytes: Option<usize>,
 }
 
 /// An aggregate that is not complete.
@@ -37,7 +39,7 @@ enum Kind {
 
 impl Collector {
     fn bytes_max(&self) -> usize {
-        SCRIPT_REPLY_BYTES_MAX + self.extra_bytes
+        (SCRIPT_REPLY_BYTES_MAX + self.extra_bytes).min(self.space_bytes.unwrap_or(usize::MAX))
     }
 
     /// The reply, after which another can be collected.

@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mlua::{Error, Lua, Result};
 
-use crate::limits::{GARBAGE_BYTES_MIN, MEMORY_CHECK_BYTES};
+use crate::Host;
+use crate::limits::{GARBAGE_BYTES_MIN, GARBAGE_STEP_PART, MEMORY_CHECK_BYTES, STEP_BYTES_MIN};
 
 /// The memory that a runtime may use during a run, in bytes.
 #[derive(Clone, Copy)]
@@ -25,6 +26,10 @@ pub(crate) struct Allowance {
 /// The memory limit of the current run.
 pub(crate) struct Budget {
     allowance: Cell<Allowance>,
+    /// Memory use at the start of the run.
+    begun: Cell<usize>,
+    /// What the host has space for beyond the last check.
+    step: Cell<usize>,
     /// Memory use at the last check.
     checked: Cell<usize>,
     /// Memory use above which garbage is collected.
@@ -39,6 +44,8 @@ impl Budget {
     pub(crate) fn new(total: Arc<AtomicUsize>) -> Self {
         Self {
             allowance: Cell::new(Allowance { limit: usize::MAX, overdraft: 0 }),
+            begun: Cell::new(0),
+            step: Cell::new(usize::MAX),
             checked: Cell::new(0),
             collect_above: Cell::new(usize::MAX),
             check_above: Cell::new(usize::MAX),
@@ -47,10 +54,22 @@ impl Budget {
     }
 
     /// Begins a run in a runtime that uses `used` bytes.
-    pub(crate) fn begin(&self, used: usize, allowance: Allowance) {
+    pub(crate) fn begin(&self, used: usize, allowance: Allowance, host: &mut dyn Host) {
         self.allowance.set(allowance);
+        self.begun.set(used);
+        self.checked.set(used);
+        // Without space, the run fails at its first large allocation.
+        self.reserve(host);
         self.plan_collection(used);
         self.plan_check(used);
+    }
+
+    /// Asks the host for the memory that was in use at the last check, and returns whether it has
+    /// that. The [ceiling](Budget::ceiling) may change.
+    pub(crate) fn reserve(&self, host: &mut dyn Host) -> bool {
+        let step = host.reserve(self.checked.get().saturating_sub(self.begun.get()));
+        self.step.set(step.unwrap_or(0).max(STEP_BYTES_MIN));
+        step.is_some()
     }
 
     /// Raises the limit of the current run.
@@ -63,7 +82,8 @@ impl Budget {
     /// The limit for the allocator.
     pub(crate) fn ceiling(&self) -> usize {
         let Allowance { limit, overdraft } = self.allowance.get();
-        limit.max(self.checked.get().min(limit) + overdraft)
+        let checked = self.checked.get();
+        limit.max(checked.min(limit) + overdraft).min(checked.saturating_add(self.step.get()))
     }
 
     /// Whether [`Budget::check`] has something to do.
@@ -101,7 +121,9 @@ impl Budget {
         self.collect_above.set(match limit.checked_sub(used) {
             Some(free) => {
                 // An extended limit is no reason to keep more garbage than there are values.
-                let garbage = (free / 2).min(used.max(overdraft));
+                // Nor should the host make space for garbage.
+                let spare = overdraft.min(self.step.get() / GARBAGE_STEP_PART);
+                let garbage = (free / 2).min(used.max(spare));
                 used + garbage.max(GARBAGE_BYTES_MIN.min(overdraft))
             }
             None => limit,

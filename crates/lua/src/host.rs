@@ -12,6 +12,13 @@ pub trait Host {
         0
     }
 
+    /// Makes space for a run whose values have grown by `bytes`, and returns how much it may
+    /// allocate before it asks again. With `None` it fails for lack of memory.
+    fn reserve(&mut self, bytes: usize) -> Option<usize> {
+        let _ = bytes;
+        Some(usize::MAX)
+    }
+
     /// Whether the script's user may run a command; `None` if there is no such command, or it has
     /// the wrong number of arguments.
     fn permits(&mut self, args: &[&[u8]]) -> Option<bool> {

@@ -7,6 +7,10 @@ pub const RUN_BYTES_MAX: usize = 64 << 20;
 
 /// Growth of a runtime after which it reports its memory and adjusts its allocator's limit.
 pub(crate) const MEMORY_CHECK_BYTES: usize = 1 << 20;
+/// What a run may allocate between two checks, however little space its host has.
+pub(crate) const STEP_BYTES_MIN: usize = 4 * MEMORY_CHECK_BYTES;
+/// Garbage may take this part of the space that the host has.
+pub(crate) const GARBAGE_STEP_PART: usize = 4;
 
 /// Most results of a function of `cmsgpack` or `struct`, as in Lua 5.1.
 pub(crate) const VALUES_MAX: usize = 8000;

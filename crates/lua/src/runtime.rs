@@ -294,7 +294,7 @@ impl Runtime {
         allowance: Allowance,
     ) -> Result<Reply, Failure> {
         self.state.reset(host.seed());
-        self.state.budget.begin(self.used_bytes(), allowance);
+        self.state.budget.begin(self.used_bytes(), allowance, host);
         self.state.extend(host.extra_bytes());
         let result = stack::run(&self.environment, &self.state, host, function, input);
         self.state.budget.gauge.set(self.used_bytes());

@@ -212,7 +212,8 @@ unsafe extern "C-unwind" fn interrupt(lua: *mut lua_State, phase: c_int) {
 #[cold]
 unsafe fn check_memory(thread: *mut lua_State, lua: &Lua, state: &State) {
     limit_allocator(lua, 0);
-    let is_exceeded = state.budget.check(lua).is_err();
+    let is_exceeded = state.budget.check(lua).is_err()
+        || with_host(|host| state.budget.reserve(host)) == Some(false);
     limit_allocator(lua, state.budget.ceiling());
     if is_exceeded {
         // SAFETY: the caller may raise errors, and this makes space for the message.
