@@ -9,6 +9,7 @@ use crate::worker::{Call, LoginError, Pause, Replies, Session};
 use crabcache_common::acl::{Context, DEFAULT_USER, Password, User, UserId, quoted};
 use crabcache_common::clock;
 use crabcache_protocol::command::Args;
+use crabcache_protocol::command::Value;
 use crabcache_protocol::command::parse::number;
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::session::ConnectionOp;
@@ -116,11 +117,13 @@ impl Server {
                 out.bulk(args.get(1));
             }
             (ConnectionOp::Ping, 1) => out.simple("PONG"),
-            (ConnectionOp::Ping, 2) => out.bulk(args.get(1)),
+            (ConnectionOp::Ping, 2) | (ConnectionOp::Echo, _) => match args.value(1) {
+                Value::Shared(bytes) => out.bulk_shared(bytes),
+                value => out.bulk(value.bytes()),
+            },
             (ConnectionOp::Ping, _) => {
                 out.error("ERR wrong number of arguments for 'ping' command")
             }
-            (ConnectionOp::Echo, _) => out.bulk(args.get(1)),
             (ConnectionOp::Hello, _) => return self.hello(call, session, out),
             (ConnectionOp::Auth, 2) if self.shared.acl.is_open() => out.error(NO_PASSWORD),
             (ConnectionOp::Auth, 2) => {

@@ -258,10 +258,12 @@ impl Server {
     ) {
         let mut subscriber = self.subscriber(session);
         let subscriber = &mut *subscriber;
+        // Each name gets a reply, so only the first error has the explanation.
+        let mut error = FULL;
         for name in names.iter() {
             match subscriber.add(kind, name) {
                 Ok(()) => confirm(verb(kind, true), Some(name), counted(subscriber, kind), out),
-                Err(_) => out.error(FULL),
+                Err(_) => out.error(std::mem::replace(&mut error, "ERR Too many subscriptions")),
             }
         }
         session.client.set_subscriber(is_subscribed(subscriber));
