@@ -22,6 +22,12 @@ impl Growth {
         Growth { process, idle, peak: 0 }
     }
 
+    /// Counts all memory of a process, and forgets its earlier peaks.
+    pub fn from_zero(process: u32) -> Growth {
+        std::fs::write(format!("/proc/{process}/clear_refs"), "5").expect("a process");
+        Growth { process, idle: 0, peak: 0 }
+    }
+
     /// The present growth.
     pub fn bytes(&self) -> u64 {
         status_bytes(self.process, "RssAnon:").saturating_sub(self.idle)

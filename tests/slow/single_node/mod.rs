@@ -3,6 +3,7 @@
 mod answers;
 mod atomicity;
 mod client_memory;
+mod command_memory;
 mod elastic;
 mod full_node;
 #[cfg(feature = "scripts")]
