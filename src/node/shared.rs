@@ -54,6 +54,7 @@ pub(super) fn share(
         Arc::new(Log::new(engine.clone(), config.wal.for_memory_limit(config.memory.max_bytes())))
     });
     let scripting = Scripting::default();
+    scripting.count_in(&engine);
     scripting.set_time_max(config.server.script_time);
     scripting.set_stops_writers(config.server.stop_writing_scripts);
     let node = NodeContext {

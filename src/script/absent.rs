@@ -45,6 +45,9 @@ impl Scripting {
         ScriptMemory::default()
     }
 
+    /// Nothing is compiled.
+    pub fn count_in(&self, _engine: &Arc<crabcache_engine::engine::Engine>) {}
+
     /// Has no effect.
     pub fn set_time_max(&self, _time: Duration) {}
 

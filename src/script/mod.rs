@@ -8,6 +8,8 @@ mod admin;
 #[cfg(feature = "scripts")]
 mod callbacks;
 #[cfg(feature = "scripts")]
+mod compiling;
+#[cfg(feature = "scripts")]
 mod edit;
 #[cfg(feature = "scripts")]
 mod host;

@@ -1,9 +1,11 @@
 //! What a node knows of scripts and functions. All workers share it.
 
 use super::ScriptMemory;
+use super::compiling::CompilerMemory;
 use super::libraries::Libraries;
 use super::running::Running;
 use crabcache_common::limits::SCRIPT_MS_MAX_DEFAULT;
+use crabcache_engine::engine::Engine;
 use crabcache_protocol::command::session::RunOp;
 use parking_lot::Mutex;
 use scripts::{Origin, Script, Scripts, Sha1};
@@ -25,6 +27,7 @@ pub struct Scripting {
     pub(super) function_runtime_bytes: Arc<AtomicUsize>,
     pub(super) libraries: Libraries,
     pub(super) running: Running,
+    pub(super) compiler_memory: CompilerMemory,
 }
 
 impl Default for Scripting {
@@ -37,6 +40,7 @@ impl Default for Scripting {
             function_runtime_bytes: Arc::default(),
             libraries: Libraries::default(),
             running: Running::new(Duration::from_millis(SCRIPT_MS_MAX_DEFAULT)),
+            compiler_memory: CompilerMemory::default(),
         }
     }
 }
@@ -48,6 +52,11 @@ impl Scripting {
     /// Why they cannot be read.
     pub fn keep_in(&self, folder: &Path) -> Result<(), String> {
         self.libraries.keep_in(folder)
+    }
+
+    /// Reserves the compiler's memory in this engine from now on.
+    pub fn count_in(&self, engine: &Arc<Engine>) {
+        self.compiler_memory.count_in(engine);
     }
 
     /// Changes how long a script may run before it counts as busy.
@@ -79,6 +88,7 @@ impl Scripting {
         {
             return Ok(script);
         }
+        let _reserved = self.compiler_memory.for_source(source)?;
         let script = Arc::new(Script::compile(source)?);
         self.known.lock().insert(script.clone(), origin);
         self.version.fetch_add(1, Ordering::Release);

@@ -25,6 +25,7 @@ impl Scripting {
     /// # Errors
     /// When the libraries do not allow it, or cannot be saved.
     pub fn change(&self, edit: &Edit) -> Result<Option<String>, String> {
+        let _reserved = self.compiler_memory.for_edit(edit)?;
         self.libraries.change(|libraries| edit.apply(libraries))
     }
 
@@ -39,6 +40,7 @@ impl Scripting {
         edit: &Edit,
     ) -> Result<(FunctionsChange, Option<String>), String> {
         let before = self.compiled(functions)?;
+        let _reserved = self.compiler_memory.for_edit(edit)?;
         let mut after = before.clone();
         let name =
             edit.apply(&mut after).or_else(|text| self.repeated(edit, &before).ok_or(text))?;

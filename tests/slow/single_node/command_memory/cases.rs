@@ -154,6 +154,7 @@ pub(super) const GROUPS: &[Group] = &[
         "+eval return(redis.call('sort','k','limit',0,1,'by','nosort')) 0",
         "eval redis.call('set','n',string.rep('x',5e7)) 0", "eval return[[BIG]] 0",
         "eval return(cjson.encode({string.rep('x',3e7)})) 0", "script load return{~3000000~1,~}",
+        "script load return{~500000~1,~}", "function load #!lua\tname=d\nreturn{~500000~1,~}",
         "script load return(1)\revalsha 930269f31393d0be681588b6ab08dccee7d6bb67 0 BIG",
         "evalsha_ro 930269f31393d0be681588b6ab08dccee7d6bb67 0 BIG", "script exists~260000~ %~",
         "function load #!lua\tname=big\nlocal\tt=[[BIG]]", "function restore BIG",
