@@ -226,9 +226,11 @@ pub(super) fn collected<'a>(
 ) -> Result<Collection, Full> {
     let len = members.len();
     let bytes = members.clone().map(|(score, name)| size_of_val(&score) + name.len()).sum();
-    // The edits and the list of their elements are needed beside the result.
-    working
-        .add(bytes + len * (4 + size_of::<&[u8]>()) + building_bytes(Kind::Sorted, len, bytes))?;
+    // The edits and the list of their elements are needed beside the result, and each member is
+    // copied once more while it is inserted.
+    let longest = members.clone().map(|(_, name)| name.len()).max().unwrap_or(0);
+    let edits = bytes + longest + len * (4 + size_of::<&[u8]>());
+    working.add(edits + building_bytes(Kind::Sorted, len, bytes))?;
     let (mut result, mut edits) = (Collection::new(Kind::Sorted, seed), Edits::new());
     members.for_each(|(score, name)| edits.score(name, score));
     result.apply_all(edits.bytes(), Hint::default(), seed);
