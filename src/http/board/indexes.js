@@ -12,7 +12,7 @@ const code = text => h('code', {}, said(text));
 
 async function loadIndexes() {
   const own = view;
-  if (!own.indexes || own.indexes.missing.length || own.indexes.indexes.some(isBuilding) || performance.now() - own.indexesAt > REPLY_AGE_MS_MAX) {
+  if (!own.indexes || own.indexes.indexes.some(isBuilding) || performance.now() - own.indexesAt > REPLY_AGE_MS_MAX) {
     Object.assign(own, { indexes: await ask('/v1/indexes'), indexesAt: performance.now() });
   }
   return own.indexes;

@@ -26,7 +26,7 @@ pub(super) struct KeysQuery {
     pub(super) groups: Vec<Group>,
     /// Where the first of them continues, in hash order.
     pub(super) position: u32,
-    /// The most keys to return.
+    /// The most keys to return, unless more have the position of the last one.
     pub(super) count: usize,
 }
 
@@ -79,7 +79,7 @@ impl Server {
     }
 
     fn fill_listing(&self, query: &KeysQuery, user: &User, out: &mut Listing) -> Result<(), Stop> {
-        let (mut glob, mut work) = (Glob::new(Some(&query.pattern)), 0);
+        let (mut glob, mut work, mut listed) = (Glob::new(Some(&query.pattern)), 0, None);
         while let Some(&group) = query.groups.get(out.finished)
             && work < BROWSE_WORK_BYTES_MAX
         {
@@ -93,7 +93,10 @@ impl Server {
                 {
                     let key = self.shared.engine.key_in(database, name);
                     out.position = key.position();
-                    if out.keys.len() >= query.count {
+                    // The cursor cannot point between two keys with the same position.
+                    let is_next =
+                        listed.replace((group, out.position)) != Some((group, out.position));
+                    if is_next && out.keys.len() >= query.count {
                         return Err(Stop::Full);
                     }
                     out.keys.extend(Some(self.listed_key(&key)?).filter(|it| it.found.exists));
