@@ -13,10 +13,15 @@ use crabcache_engine::engine::{Charge, MemoryClass};
 use crabcache_protocol::command::error_codes::PAUSED;
 
 impl Exchange {
-    /// Counts the memory that the commands of a course take until it ends.
+    /// Counts the memory that the commands of a course take until it ends, and makes space for
+    /// the message of long ones.
     pub fn charge_for(&self, course: &Course) -> Charge {
         let bytes = course.commands.requests.len() * FORWARD_REQUEST_COPIES;
-        self.server.node().engine.charges().counted(MemoryClass::Transfers, bytes)
+        let engine = &self.server.node().engine;
+        if bytes > FORWARD_FRAME_BYTES_MAX {
+            engine.make_room_for_transfer(bytes, clock::now());
+        }
+        engine.charges().counted(MemoryClass::Transfers, bytes)
     }
 
     /// Executes commands of one client, those on one group in order, until the next replies are
