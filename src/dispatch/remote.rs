@@ -188,7 +188,7 @@ impl RemoteRequest<'_> {
         Ok(RemoteReplies { replies, condition, wakeup: Wakeup::take(), nanos, is_slow: false })
     }
 
-    /// Makes space for a copy of long replies. If there is none while earlier replies are on their
+    /// Makes space for a copy of long replies. If there is none while other long ones are on their
     /// way, the sender of a request that only reads must repeat it.
     #[cold]
     fn make_room_for_replies(
@@ -203,7 +203,8 @@ impl RemoteRequest<'_> {
         if node.engine.reserve_transfer(bytes, now).is_ok() {
             return Ok(());
         }
-        if node.peer_bytes() > 0 && !self.is_transaction && words.commands().all(reads) {
+        let has_long_replies = node.peer_bytes() > FORWARD_FRAME_BYTES_MAX;
+        if has_long_replies && !self.is_transaction && words.commands().all(reads) {
             return Err(Undone::Paused);
         }
         node.engine.make_room_for_transfer(bytes, now);

@@ -213,8 +213,11 @@ impl ChannelClient {
 }
 
 impl ChannelHandler for Table {
-    fn on_event(&self, channel: &Channel, _: Driver) {
-        while self.untaken.bytes(MemoryClass::Transfers) < FORWARD_UNTAKEN_BYTES_MAX {
+    fn on_event(&self, channel: &Channel, driver: Driver) {
+        let has_space = || self.untaken.bytes(MemoryClass::Transfers) < FORWARD_UNTAKEN_BYTES_MAX;
+        // While a script blocks the worker, no request may time out whose reply has arrived.
+        let is_urgent = || matches!(driver, Driver::Standby) && self.has_old_request(channel);
+        while has_space() || is_urgent() {
             match channel.next() {
                 Ok(Some(reply)) => drop(self.deliver(channel.node(), reply)),
                 Ok(None) => return self.check_ages(channel),
@@ -228,6 +231,12 @@ impl ChannelHandler for Table {
 }
 
 impl Table {
+    /// Whether a request to the channel's node has used half of its time.
+    fn has_old_request(&self, channel: &Channel) -> bool {
+        let (now_ms, mut state) = (clock::boot_millis(), self.state.lock());
+        state.unanswered(channel.node()).any(|it| now_ms >= it.sent_ms + FORWARD_CALL_MS_MAX / 2)
+    }
+
     /// Passes a reply to its request; `None` if the request was abandoned.
     fn deliver(&self, node: NodeId, mut frame: Bytes) -> Option<()> {
         let (tag, bytes) = (frame.try_get_u64_le().ok()?, frame.len());

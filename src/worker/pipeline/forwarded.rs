@@ -9,7 +9,9 @@ use super::request::{ForwardRequest, Purpose};
 use super::{script_hashes, slow, tracked};
 use crate::audit::Via;
 use crate::dispatch::{Elsewhere, Plan, command_index, is_flush};
-use crate::limits::{FORWARD_FRAME_BYTES_MAX, FORWARD_VALUES_KEYS_MIN};
+use crate::limits::{
+    FORWARD_FRAME_BYTES_MAX, FORWARD_UNRESERVED_BYTES_MAX, FORWARD_VALUES_KEYS_MIN,
+};
 use crate::messages::Tracked;
 use crate::worker::Audited;
 use crate::worker::session::Session;
@@ -47,7 +49,7 @@ impl Batch<'_> {
             Elsewhere::Paused => return Some(Pause::Resume),
             Elsewhere::NoPrimary(_) if self.patient => return Some(Pause::Primary),
             Elsewhere::NoPrimary(text) => self.refuse(spec, text),
-            Elsewhere::Forward(_) if !self.make_room_to_forward(args) => {
+            Elsewhere::Forward(_) if !self.make_room_to_forward(spec, args) => {
                 self.refuse(spec, self.dispatch.engine.out_of_memory());
             }
             Elsewhere::Forward(scope) => {
@@ -79,12 +81,14 @@ impl Batch<'_> {
     }
 
     /// Makes space for the copy of a long command in a request, and returns whether there is some.
-    /// Its message later takes the place of the arguments.
+    /// Its message later takes the place of the arguments. A command that adds no data, such as
+    /// DEL, is forwarded in any case unless it is huge.
     #[inline]
-    fn make_room_to_forward(&self, args: Args<'_>) -> bool {
+    fn make_room_to_forward(&self, spec: &Spec, args: Args<'_>) -> bool {
         let bytes = args.iter().map(<[u8]>::len).sum();
         bytes <= FORWARD_FRAME_BYTES_MAX
             || self.dispatch.engine.reserve_transfer(bytes, self.dispatch.now).is_ok()
+            || !spec.flags.contains(Flag::DenyOom) && bytes <= FORWARD_UNRESERVED_BYTES_MAX
     }
 
     /// Counts a read that is forwarded or redirected, by its first key.
@@ -167,7 +171,7 @@ impl Batch<'_> {
         for (i, plan) in plans.iter().enumerate() {
             // The values of many keys are fetched in steps, apart from everything else.
             if commands.args(i).len() > FORWARD_VALUES_KEYS_MIN
-                || !self.make_room_to_forward(commands.args(i))
+                || plan.spec().is_none_or(|spec| !self.make_room_to_forward(spec, commands.args(i)))
             {
                 break;
             }
