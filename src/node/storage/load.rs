@@ -45,14 +45,16 @@ impl Storage {
         };
         let items = config.memory.items_bound();
         let overdraft = if policy.evicts_all() { 0 } else { engine.overdraft_bytes() };
-        let beyond = overdraft.saturating_add(engine.headroom_bytes());
         // A cache would fill that memory. Its state may still use the overdraft beyond `wide`.
         let extra = if policy.is_for_cache() { 0 } else { overdraft };
         let wide = bound.saturating_add(bound / limits::RECOVERY_SPARE_PART + extra);
         engine.set_limits(Some(wide), items);
         let usable =
             machine::memory_bytes().map_or(u64::MAX, |all| all - all / limits::RECOVERY_SPARE_PART);
-        engine.begin_loading(usable.saturating_sub(wide));
+        // No client takes memory yet, so the data may use more of the machine than a script.
+        let spare = usable.saturating_sub(wide);
+        let beyond = overdraft.saturating_add(spare.min(bound));
+        engine.begin_loading(spare);
         let recovered = self.recover(shared, clustered);
         engine.end_loading();
         // Unless the limit was changed meanwhile.

@@ -68,6 +68,26 @@ fn a_control_group_is_not_charged_for_what_was_deleted() {
 }
 
 #[test]
+fn a_queue_that_fills_three_quarters_of_a_small_container_loads_with_the_default_limit() {
+    let Some(group) = Cgroup::new("loading") else { return };
+    let directory = tempfile::tempdir().expect("a directory");
+    let directory = format!("data.dir={}", directory.path().display());
+    let (value, settings) = ("v".repeat(10_000), [directory.as_str(), "wal.policy=async"]);
+    let mut node = start_in(&group, &settings);
+    let push = [&["RPUSH", "jobs"][..], &[value.as_str(); 100]].concat();
+    let mut client = node.connect();
+    assert!((1..=90).all(|round| client.number(&push) == round * 100));
+    node.signal("TERM");
+    assert!(node.ended().success());
+
+    group.set_limit(128 * MIB);
+    let node = start_in(&group, &settings);
+    node.until("the queue is loaded", |client| client.info("loading") == 0);
+    assert_eq!(node.connect().number(&["LLEN", "jobs"]), 9000);
+    assert!(node.connect().info("maxmemory") < 90_000_000);
+}
+
+#[test]
 #[cfg(feature = "scripts")]
 fn a_transaction_in_a_small_container_returns_all_that_its_scripts_pop() {
     let Some(group) = Cgroup::new("pop") else { return };
