@@ -137,11 +137,11 @@ pub fn run_with(
     prepared: impl FnOnce(&Arc<Shared>, &[SocketAddr]),
 ) -> Result<(), NodeError> {
     let Environment { files, clustered, protocols } = environment;
-    huge_pages::opt_out();
     let claim = data_dir::choose(&mut config)?;
     let copy = modes::restore(&mut config)?;
     let workers = config.server.worker_count();
     let budget = files::divide(&mut config, clustered, workers)?;
+    huge_pages::opt_out();
     let Doors { by_worker, addresses, mut ports, announced, socket_files: _socket_files } =
         listen::open(&config, clustered, workers)?;
     let api = api::open(&config, &mut ports.entrances)?;

@@ -46,7 +46,7 @@ impl Scripting {
     }
 
     /// Nothing is compiled.
-    pub fn count_in(&self, _engine: &Arc<crabcache_engine::engine::Engine>) {}
+    pub fn count_in(&self, _engine: &Arc<Engine>) {}
 
     /// Has no effect.
     pub fn set_time_max(&self, _time: Duration) {}

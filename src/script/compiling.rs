@@ -12,7 +12,8 @@ const BYTES_PER_TOKEN: usize = 144;
 const SOURCE_COPIES: usize = 6;
 
 const NO_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'. Compiling this \
-    source needs more memory than the node can free for it: shorten it, or raise memory.max_memory.";
+    source needs more memory than the node can free for it: shorten it, or raise \
+    memory.max_memory.";
 
 /// The node whose memory the compiler uses. Without one, nothing is reserved.
 #[derive(Debug, Default)]
