@@ -1,6 +1,6 @@
 # Compiles a static binary in a container, and makes an image that contains only that binary.
 #   docker build -f docker/Dockerfile -t crabcache .
-ARG BASE_IMAGE=rust:1.95-bookworm
+ARG BASE_IMAGE=rust:1.100-bookworm
 
 # The files that .dockerignore selects. Tests inspect this stage, which needs no base image.
 FROM scratch AS source

@@ -52,7 +52,7 @@ services:
       context: ..
       dockerfile: docker/Dockerfile
       args:
-        BASE_IMAGE: ${CRABCACHE_BASE_IMAGE:-rust:1.95-bookworm}
+        BASE_IMAGE: ${CRABCACHE_BASE_IMAGE:-rust:1.100-bookworm}
         CRABCACHE_COMMIT: ${CRABCACHE_COMMIT:-}
         PROFILE: release
     command: ["cluster", "ca", "prepare", "--dir", "/pki", "--nodes", "4"]

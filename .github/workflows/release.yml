@@ -12,7 +12,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The job runs its own Docker daemon.
       options: --privileged --init --volume /var/lib/docker
     env:

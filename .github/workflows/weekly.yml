@@ -17,7 +17,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests create network namespaces and run their own Docker daemon.
       options: --privileged --init --volume /var/lib/docker
     env:

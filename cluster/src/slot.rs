@@ -146,8 +146,8 @@ fn has_open_brace(key: &[u8]) -> bool {
 #[inline]
 pub fn crc16(bytes: &[u8]) -> u16 {
     let mut crc = 0u16;
-    let mut chunks = bytes.chunks_exact(8);
-    for c in &mut chunks {
+    let (chunks, rest) = bytes.as_chunks::<8>();
+    for c in chunks {
         let hi = c[0] ^ (crc >> 8) as u8;
         let lo = c[1] ^ crc as u8;
         crc = TABLES[7][hi as usize]
@@ -159,7 +159,7 @@ pub fn crc16(bytes: &[u8]) -> u16 {
             ^ TABLES[1][c[6] as usize]
             ^ TABLES[0][c[7] as usize];
     }
-    for &b in chunks.remainder() {
+    for &b in rest {
         crc = (crc << 8) ^ TABLES[0][((crc >> 8) as u8 ^ b) as usize];
     }
     crc

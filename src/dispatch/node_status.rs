@@ -397,7 +397,7 @@ impl NodeStatus {
 
     fn set(&self, bit: u64, on: bool) {
         let next = |word: u64| Some(((word + STEP) & !bit) | if on { bit } else { 0 });
-        let _ = self.flags.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        let _ = self.flags.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
     }
 
     /// Accepts no more commands from now on.
@@ -412,7 +412,7 @@ impl NodeStatus {
             let is_new = stage == Shedding::Off || stage > NodeFlags(word).shedding();
             is_new.then_some(((word + STEP) & !SHEDDING) | (stage as u64) << SHEDDING_SHIFT)
         };
-        let _ = self.flags.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        let _ = self.flags.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
         self.resumed.notify_waiters();
     }
 
@@ -439,7 +439,7 @@ impl NodeStatus {
     fn publish(&self, state: &State) {
         let bit = if state.pause == PausedCommands::None && state.holds == 0 { 0 } else { PAUSED };
         let next = |word: u64| Some(((word + STEP) & !PAUSED) | bit);
-        let _ = self.flags.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        let _ = self.flags.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
         self.resumed.notify_waiters();
     }
 }

@@ -139,7 +139,7 @@ impl Dispatch<'_> {
         let groups = commands.clone().map(|(_, key, _)| key.group());
         let (node, when) = (self.node, self.when(writes));
         let _cause = Cause::new(self.caller.id, spec::by_id(EXEC), None).begin();
-        let watched: SmallVec<[_; 4]> = watches.iter().flat_map(Watch::groups).collect();
+        let watched: SmallVec<_, 4> = watches.iter().flat_map(Watch::groups).collect();
         let locked = groups.clone().chain(watched.iter().copied());
         let done = self.engine.transact_on(locked, when, |transaction| {
             if watches.iter().any(|watch| transaction.has_changed(watch)) {

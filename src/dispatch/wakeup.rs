@@ -86,7 +86,7 @@ pub(crate) struct WakeupBudget {
 
 /// The tokens that a blocked client holds.
 #[derive(Debug, Default)]
-pub(super) struct Wakers(Mutex<SmallVec<[Token; 1]>>);
+pub(super) struct Wakers(Mutex<SmallVec<Token, 1>>);
 
 impl Wakers {
     /// Adds the tokens of this thread. A client for which another has waited in vain gets none, so

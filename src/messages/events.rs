@@ -179,7 +179,7 @@ fn events(change: Change, cause: Cause) -> [Option<Event>; 2] {
     let own = written(cause.command);
     let deadline = (b'g', if cause.sets_deadline { "expire" } else { "persist" });
     match change {
-        Change::Added => [Some((b'n', "new")).filter(|_| !cause.command.is_empty()), None],
+        Change::Added => [(!cause.command.is_empty()).then_some((b'n', "new")), None],
         Change::Consumer => [Some((b't', "xgroup-createconsumer")), None],
         Change::Evicted => [Some((b'e', "evicted")), None],
         Change::Expired => [Some((b'x', "expired")), None],
@@ -192,7 +192,7 @@ fn events(change: Change, cause: Cause) -> [Option<Event>; 2] {
         Change::Value if is_about_deadlines(cause.command) => [Some(deadline), None],
         // A duplicate of an idempotent producer was only counted.
         Change::Groups if cause.command == "xadd" => [None, None],
-        Change::Value | Change::Groups => [own, Some(deadline).filter(|_| cause.sets_deadline)],
+        Change::Value | Change::Groups => [own, cause.sets_deadline.then_some(deadline)],
         Change::Deleted if cause.command.starts_with("rename") || cause.command == "move" => {
             [None, None]
         }

@@ -33,7 +33,7 @@ pub struct Runner {
 }
 
 /// Keys or arguments of a call.
-type Words<'a> = SmallVec<[&'a [u8]; 8]>;
+type Words<'a> = SmallVec<&'a [u8], 8>;
 
 /// What a call runs.
 enum Program {

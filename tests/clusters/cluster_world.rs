@@ -231,9 +231,12 @@ impl Value {
     pub fn field(&self, name: &str) -> &Value {
         let found = match self {
             Value::Map(pairs) => pairs.iter().find(|(k, _)| k.text() == name).map(|(_, v)| v),
-            Value::Array(list) => {
-                list.chunks_exact(2).find(|pair| pair[0].text() == name).map(|pair| &pair[1])
-            }
+            Value::Array(list) => list
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .find(|pair| pair[0].text() == name)
+                .map(|pair| &pair[1]),
             _ => None,
         };
         found.unwrap_or_else(|| panic!("no {name} in {self:?}"))

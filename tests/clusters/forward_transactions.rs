@@ -37,8 +37,8 @@ fn the_node_of_the_slot_executes_all_of_it() {
 #[test]
 fn only_a_cache_may_read_or_store_strings_of_several_slots() {
     let (world, _links) = linked(2);
-    for node in 0..2 {
-        let mut client = world.nodes[node].connect(1);
+    for node in &world.nodes {
+        let mut client = node.connect(1);
         client
             .send("MULTI\nMSET foo 1 bar 2\nEXPIRE foo 100\nSETEX bar 100 3\nPERSIST bar\nEXEC\n");
         client.expect(["+OK\r\n", &QUEUED.repeat(4), "*4\r\n+OK\r\n:1\r\n+OK\r\n:1\r\n"].concat());

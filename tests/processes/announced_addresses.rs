@@ -120,7 +120,7 @@ fn items(reply: &Reply) -> &[Reply] {
 
 /// A field of a map in RESP2.
 fn entry<'r>(map: &'r Reply, name: &str) -> &'r Reply {
-    let found = items(map).chunks_exact(2).find(|pair| text(&pair[0]) == name);
+    let found = items(map).as_chunks::<2>().0.iter().find(|pair| text(&pair[0]) == name);
     found.map_or(&Reply::Null, |pair| &pair[1])
 }
 

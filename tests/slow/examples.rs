@@ -57,17 +57,21 @@ pub(crate) fn works(words: &[&str]) -> bool {
     run(words).status.success()
 }
 
-/// The copies of redis-rs that were built for these tests.
-fn redis_rs() -> Vec<PathBuf> {
-    let folder = std::env::current_exe().expect("a program").with_file_name("");
-    let files = std::fs::read_dir(folder).expect("its folder").map(|file| file.expect("a file"));
-    let name = |path: &Path| path.file_name().map(|name| name.to_string_lossy().into_owned());
-    files
-        .map(|file| file.path())
-        .filter(|path| {
-            name(path).is_some_and(|name| name.starts_with("libredis-") && name.ends_with(".rlib"))
-        })
-        .collect()
+/// The options of `rustc` for each copy of redis-rs that was built for these tests.
+fn redis_rs() -> Vec<Vec<String>> {
+    let list = |folder: PathBuf| std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let units = list(testkit::build_directory()).flat_map(|package| list(package.path()));
+    let folders = Vec::from_iter(units.map(|unit| unit.path().join("out")));
+    let paths = Vec::from_iter(folders.iter().map(|it| format!("-Ldependency={}", it.display())));
+    let files = folders.into_iter().flat_map(list);
+    let files = files.filter(|file| file.file_name().to_string_lossy().starts_with("libredis-"));
+    let libraries =
+        files.map(|file| file.path()).filter(|it| it.extension() == Some("rlib".as_ref()));
+    let options = |library: PathBuf| {
+        let files = [library.with_extension("rmeta"), library];
+        [&paths[..], &files.map(|file| format!("--extern=redis={}", file.display()))].concat()
+    };
+    libraries.map(options).collect()
 }
 
 /// Runs an example in `dir`, unless its language or library is missing.
@@ -102,11 +106,10 @@ fn output(example: &Example, dir: &Path) -> Option<Output> {
             Some(run(&[&program]))
         }
         "rust" => {
-            let is_built = redis_rs().iter().any(|library| {
-                let (folder, library) = (library.with_file_name(""), library.display());
-                let (at, uses) = (format!("{}", folder.display()), format!("redis={library}"));
-                let words = ["rustc", "--edition=2024", &source, "-L", &at, "--extern", &uses];
-                works(&[&words[..], &["-o", &program]].concat())
+            let is_built = redis_rs().iter().any(|options| {
+                let mut words = vec!["rustc", "--edition=2024", &source, "-o", &program];
+                words.extend(options.iter().map(String::as_str));
+                works(&words)
             });
             assert!(is_built, "it does not compile");
             Some(run(&[&program]))

@@ -19,7 +19,7 @@ pub fn cached(arguments: TokenStream, item: TokenStream) -> TokenStream {
 
 fn expand(arguments: Tokens, item: Tokens) -> Result<Tokens> {
     let options = Options::parse(arguments)?;
-    let ItemFn { attrs, vis, sig, block } = syn::parse2(item)?;
+    let ItemFn { attrs, vis, sig, block, .. } = syn::parse2(item)?;
     let Some((result, value)) = result_types(&sig.output).filter(|_| sig.asyncness.is_some())
     else {
         return Err(Error::new_spanned(&sig, "expected an async function that returns a Result"));

@@ -37,7 +37,7 @@ pub(crate) fn system_time() -> SystemTime {
 /// Random bytes that differ between processes, even if the application seeds its own generators.
 pub(crate) fn token<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    if getrandom::getrandom(&mut bytes).is_err() {
+    if getrandom::fill(&mut bytes).is_err() {
         fastrand::fill(&mut bytes);
     }
     bytes

@@ -59,7 +59,7 @@ serde_codec! {
 #[cfg(feature = "postcard")]
 serde_codec! {
     /// Postcard. It stores no field names, so change the cache's `version` with the type.
-    Postcard, 3, postcard::to_allocvec, postcard::from_bytes
+    Postcard, 3, postcard::to_vec, postcard::from_bytes
 }
 
 /// The bytes of the value itself.

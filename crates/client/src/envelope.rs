@@ -20,7 +20,7 @@ const VALUE_WITH_OWN_TTL: [u8; 2] = [0xc7, 2];
 const TOKEN_BYTES: usize = 16;
 
 /// The hash of each tag's name, with the version that it had before the value was loaded.
-pub(crate) type Tags = SmallVec<[(u64, u64); 2]>;
+pub(crate) type Tags = SmallVec<(u64, u64), 2>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Header {

@@ -6,7 +6,7 @@ use std::fmt::{self, Display, Formatter, Write};
 const INLINE_BYTES: usize = 96;
 
 /// A key on the server. Most need no allocation.
-pub(crate) type Key = SmallVec<[u8; INLINE_BYTES]>;
+pub(crate) type Key = SmallVec<u8, INLINE_BYTES>;
 
 /// Space for one key, which reads borrow. Moving a key just after writing it made a near hit 7 %
 /// slower, and appending to a [`Key`] takes more instructions.

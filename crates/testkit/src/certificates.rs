@@ -12,6 +12,11 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::sync::Arc;
 
+fn provider() -> rustls::crypto::CryptoProvider {
+    #[allow(deprecated, reason = "the server uses ring too")]
+    rustls::crypto::ring::default_provider()
+}
+
 /// An authority with a directory of files: `ca.crt`, and `NAME.crt` and `NAME.key` for `server`,
 /// `app` and whatever else is issued.
 pub struct Pki {
@@ -23,7 +28,7 @@ impl Pki {
     /// Creates the authority and the files.
     #[allow(clippy::new_without_default, reason = "it writes files")]
     pub fn new() -> Pki {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = provider().install_default();
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "Test CA");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -80,7 +85,8 @@ impl Pki {
     ) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(self.issuer.der().clone()).expect("an authority");
-        let builder = ClientConfig::builder_with_protocol_versions(&[version]);
+        let builder = ClientConfig::builder_with_provider(Arc::new(provider()));
+        let builder = builder.with_protocol_versions(&[version]).expect("a supported version");
         let builder = builder.with_root_certificates(roots);
         let Some((owner, name)) = identity else { return Arc::new(builder.with_no_client_auth()) };
         let certificate = CertificateDer::from_pem_slice(&owner.read(&format!("{name}.crt")));

@@ -57,7 +57,8 @@ pub use length::{number, scaled, seed, shortened};
 pub use node::Node;
 pub use prerequisites::{python, require, require_program, require_some, variable};
 pub use process::{
-    Running, binary, compile_library, crabcache, raise_descriptor_limit, with_timeout,
+    Running, binary, build_directory, compile_library, crabcache, raise_descriptor_limit,
+    with_timeout,
 };
 pub use redis_server::Redis;
 pub use slots::Slots;

@@ -6,10 +6,14 @@ use std::process::{Child, Command, Stdio};
 
 /// The `crabcache` binary that was built with this test, also if cargo did not start the test.
 pub fn binary() -> PathBuf {
-    variable("CARGO_BIN_EXE_crabcache").map(PathBuf::from).unwrap_or_else(|| {
-        let test = std::env::current_exe().expect("the test executable");
-        test.parent().expect("the deps directory").with_file_name("crabcache")
-    })
+    let beside_packages = || build_directory().with_file_name("crabcache");
+    variable("CARGO_BIN_EXE_crabcache").map_or_else(beside_packages, PathBuf::from)
+}
+
+/// The directory in which Cargo keeps what it has compiled for this test, in `PACKAGE/HASH/out`.
+pub fn build_directory() -> PathBuf {
+    let test = std::env::current_exe().expect("the test executable");
+    test.ancestors().nth(4).expect("Cargo's build directory").into()
 }
 
 /// Keeps search queries from timing out on a busy machine.

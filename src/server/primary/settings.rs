@@ -41,7 +41,7 @@ impl Primary {
             if is_error(&reply) {
                 return reply;
             }
-            for pair in split_command(&reply).unwrap_or_default().chunks_exact(2) {
+            for pair in split_command(&reply).unwrap_or_default().as_chunks::<2>().0 {
                 if let Some((_, value)) = found.iter_mut().find(|it| it.0.as_bytes() == pair[0]) {
                     *value = String::from_utf8_lossy(pair[1]).into_owned();
                 }

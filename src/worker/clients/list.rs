@@ -147,7 +147,7 @@ impl Clients {
         clients_max: usize,
     ) -> Option<Entry> {
         let room = |n: usize| (n < clients_max.min(limits::CLIENTS_MAX)).then_some(n + 1);
-        self.count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, room).ok()?;
+        self.count.try_update(Ordering::Relaxed, Ordering::Relaxed, room).ok()?;
         let entry = self.new_entry(opening);
         self.by_worker[opening.worker].lock().insert(entry.client.id, entry.client.clone());
         Some(entry)

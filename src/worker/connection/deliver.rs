@@ -120,7 +120,7 @@ impl Connection {
         out: &mut Output,
         worker: &Worker,
     ) -> io::Result<bool> {
-        let (version, mut taken) = (self.state.session.version, SmallVec::<[Message; 8]>::new());
+        let (version, mut taken) = (self.state.session.version, SmallVec::<Message, 8>::new());
         let has_more = mail.take_while(|message| {
             message.write(version, out);
             taken.push(message);

@@ -51,7 +51,7 @@ fn elements(engine: &Engine, plans: &[Plan<'_>]) {
     };
     for run in plans.chunk_by(|a, b| hash(a) == hash(b)).filter(|run| run.len() >= BATCH_MIN) {
         let Plan::Key { shard, key, .. } = &run[0] else { continue };
-        let mut names = SmallVec::<[&[u8]; BATCH_COMMANDS_MAX]>::new();
+        let mut names = SmallVec::<&[u8], BATCH_COMMANDS_MAX>::new();
         names.extend(run.iter().filter_map(first_element));
         if names.len() >= BATCH_MIN
             && let Some(shard) = engine.peek(*shard)

@@ -30,13 +30,13 @@ pub(super) fn write_header<'a>(
     request: &mut Vec<u8>,
 ) {
     let hash = |args: Args<'a>| source_command(args.get(0)).and(args.iter().nth(1));
-    let mut hashes: SmallVec<[&[u8]; 4]> = commands.filter_map(hash).collect();
+    let mut hashes: SmallVec<&[u8], 4> = commands.filter_map(hash).collect();
     hashes.sort_unstable();
     hashes.dedup();
     hashes.retain(|hash| scripting.source(RunOp::EvalSha, hash).is_some());
     if !hashes.is_empty() {
         let mut digits = itoa::Buffer::new();
-        let mut words = SmallVec::<[&[u8]; 6]>::new();
+        let mut words = SmallVec::<&[u8], 6>::new();
         words.extend([BY_HASH, digits.format(clock::random_u64()).as_bytes()]);
         words.extend(hashes);
         write_command(words.iter().copied(), request);

@@ -16,7 +16,7 @@ pub(super) struct Wait<'a> {
     /// Positions of the IDs that stand for the end of a stream, and of their keys.
     pub(super) ends: Vec<(usize, usize)>,
     /// The keys that it waits for.
-    pub(super) names: SmallVec<[&'a [u8]; 2]>,
+    pub(super) names: SmallVec<&'a [u8], 2>,
     pub(super) wants: Wants,
 }
 

@@ -276,7 +276,7 @@ impl Router {
     #[inline]
     pub(super) fn earn_retry(&self) {
         if self.retry_debt.load(Relaxed) > 0 {
-            let _ = self.retry_debt.fetch_update(Relaxed, Relaxed, |debt| debt.checked_sub(1));
+            let _ = self.retry_debt.try_update(Relaxed, Relaxed, |debt| debt.checked_sub(1));
         }
     }
 
@@ -284,7 +284,7 @@ impl Router {
         let borrow = |debt| {
             (debt < RETRIES_SAVED_MAX * REQUESTS_PER_RETRY).then_some(debt + REQUESTS_PER_RETRY)
         };
-        self.retry_debt.fetch_update(Relaxed, Relaxed, borrow).is_ok()
+        self.retry_debt.try_update(Relaxed, Relaxed, borrow).is_ok()
     }
 
     /// Sends a read to one node, once.

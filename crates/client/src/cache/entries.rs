@@ -109,7 +109,7 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
 
     #[inline]
     pub(super) fn key(&self, key: &(impl Display + ?Sized)) -> Key {
-        Key::from_slice(KeyWriter::new().format(&self.namespace, key))
+        Key::from(KeyWriter::new().format(&self.namespace, key))
     }
 
     /// A key that belongs to `key`, and that no key of any cache can equal.
@@ -143,7 +143,7 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
     pub(super) async fn own_tags(&self) -> Result<Tags> {
         Ok(match self.is_plain() {
             true => Tags::new(),
-            false => Tags::from_slice(&[self.store.record_tag(self.tag, 0).await?]),
+            false => Tags::from([self.store.record_tag(self.tag, 0).await?]),
         })
     }
 

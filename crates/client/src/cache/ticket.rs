@@ -89,7 +89,7 @@ impl<'a> Ticket<'a> {
     ) -> bool {
         let own = if let Ticket::Leased(lease) = &self { &lease.tags[..] } else { &[] };
         let encoded = attributes.and_then(|mut attributes| {
-            attributes.tags.insert_from_slice(0, own);
+            attributes.tags.insert_from_slice_copy(0, own);
             entries.encode(value, attributes, load_ms)
         });
         let Some(encoded) =

@@ -162,9 +162,9 @@ impl Consumer {
 
 fn entry(value: &Value) -> Option<StreamEntry> {
     let [id, fields, ..] = value.elements() else { return None };
-    let pair = |pair: &[Value]| pair[0].as_bytes().cloned().zip(pair[1].as_bytes().cloned());
+    let pair = |pair: &[Value; 2]| pair[0].as_bytes().cloned().zip(pair[1].as_bytes().cloned());
     Some(StreamEntry {
         id: id.as_str()?.into(),
-        fields: fields.elements().chunks_exact(2).filter_map(pair).collect(),
+        fields: fields.elements().as_chunks::<2>().0.iter().filter_map(pair).collect(),
     })
 }

@@ -12,11 +12,11 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 impl Store {
-    fn tag_key(&self, tag: u64) -> SmallVec<[u8; 96]> {
+    fn tag_key(&self, tag: u64) -> SmallVec<u8, 96> {
         let digits: [u8; 16] =
             std::array::from_fn(|i| b"0123456789abcdef"[(tag >> (60 - 4 * i)) as usize & 15]);
-        let mut key = SmallVec::from_slice(self.local.tag_prefix.as_bytes());
-        key.extend_from_slice(&digits);
+        let mut key = SmallVec::from(self.local.tag_prefix.as_bytes());
+        key.extend(digits);
         key
     }
 

@@ -26,7 +26,7 @@ impl User {
     pub fn connect(&self) -> Result<ConnectionPermit, TooManyConnections> {
         let limit = self.connections().map_or(u32::MAX, u32::from);
         let one_more = |open: u32| (open < limit).then(|| open + 1);
-        match self.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
+        match self.open.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
             Ok(_) => Ok(ConnectionPermit(self.open.clone())),
             Err(_) => Err(TooManyConnections { user: self.name().into(), limit }),
         }

@@ -125,7 +125,7 @@ impl User {
                 let next = words.next().ok_or_else(|| {
                     format!("Unmatched parenthesis in acl selector starting at '{}'.", shown(word))
                 })?;
-                rule.to_mut().extend([b' '].iter().chain(next));
+                rule.to_mut().extend(b" ".iter().chain(next));
             }
             self.apply(&rule).map_err(|reason| {
                 format!("Error in ACL SETUSER modifier '{}': {reason}", shown(&rule))

@@ -102,7 +102,7 @@ impl Location {
     }
 
     fn database(&self, file: File) -> Result<Database, DiskError> {
-        let file = FileBackend::new(file)?;
+        let file = FileBackend::new(file);
         let mut builder = Database::builder();
         builder.set_cache_size(CONTROL_DISK_CACHE_BYTES);
         Ok(match &self.disk {

@@ -74,7 +74,7 @@ fn verify(bytes: &mut [u8], mut header: Header) -> Result<Header, DiskError> {
     bytes[..header.len()].copy_from_slice(&header);
     let copy = InMemoryBackend::new();
     let copied = copy.set_len(bytes.len() as u64).and_then(|()| copy.write(0, bytes));
-    copied.map_err(DiskError::Io)?;
+    copied.map_err(|error| DiskError::Io(error.into()))?;
     let opened = Database::builder().create_with_backend(copy);
     // No disk was asked: whatever is wrong is in the bytes.
     opened.map(|_| header).map_err(|error| DiskError::Damaged(error.to_string()))

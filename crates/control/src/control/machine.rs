@@ -183,6 +183,7 @@ impl RaftSnapshotBuilder<Group> for Builder {
 }
 
 /// Keeps a snapshot, unless a later one is kept already: the log begins after the latest one.
+#[expect(clippy::result_large_err, reason = "the error is openraft's")]
 async fn store(
     log: &Log,
     kept: &Mutex<Option<Stored>>,

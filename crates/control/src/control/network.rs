@@ -79,6 +79,7 @@ impl Way {
     }
 
     /// Sends a message and waits for the answer, for as long as this node's answers take.
+    #[expect(clippy::result_large_err, reason = "the error is openraft's")]
     async fn ask<E>(&self, ask: RaftAsk) -> Result<RaftAnswer, Failed<E>>
     where
         E: std::error::Error,

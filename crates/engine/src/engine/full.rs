@@ -26,7 +26,7 @@ fn text(writer: Share<'_>) -> &'static str {
     };
     let cause = match largest.filter(|share| !is_at_own_limit && is_filling(share)) {
         Some(share) if is_explained(&share) => Some(share),
-        _ => Some(writer).filter(|_| is_at_own_limit || writer.database.is_pinned()),
+        _ => (is_at_own_limit || writer.database.is_pinned()).then_some(writer),
     };
     cause.filter(is_explained).map_or(OUT_OF_MEMORY, |share| &TEXTS[share.database.index()])
 }

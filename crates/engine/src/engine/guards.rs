@@ -12,7 +12,7 @@ const INLINE: usize = 4;
 
 /// Locked shards with their indexes, in ascending order.
 #[derive(Default)]
-pub(super) struct Guards<'e>(SmallVec<[(usize, ShardGuard<'e>); INLINE]>);
+pub(super) struct Guards<'e>(SmallVec<(usize, ShardGuard<'e>), INLINE>);
 
 impl<'e> Guards<'e> {
     /// Locks all shards of the engine's database.

@@ -26,7 +26,7 @@ use values::{Kind, View};
 const SAME_OBJECT: &str = "ERR source and destination objects are the same";
 
 /// The hashed keys of a command. Most commands have so few that they need no allocation.
-pub(super) type KeyList<'k> = SmallVec<[Key<'k>; 4]>;
+pub(super) type KeyList<'k> = SmallVec<Key<'k>, 4>;
 
 /// Executes `op` and writes its one reply, if the node may; what is left when there is no room.
 pub(super) fn execute<W: ReplyWriter>(
@@ -63,7 +63,7 @@ pub(super) fn execute<W: ReplyWriter>(
         KeysOp::Transfer(ref op) => {
             let keys = transfer::keys(engine, op);
             let room = engine.make_room_for_copy(keys, op.replace, when.now);
-            let keys = KeyList::from_slice(&keys);
+            let keys = KeyList::from(&keys);
             transfer::execute(&mut Locked::of_keys(engine, keys, when)?, op, out);
             drop(room);
         }
@@ -128,7 +128,7 @@ pub(super) fn execute_locked<W: ReplyWriter>(
 /// Hashes the keys of a command, in their order.
 pub(super) fn hashed_keys<'k>(engine: &Engine, op: &KeysOp<'k>) -> KeyList<'k> {
     match op {
-        KeysOp::Transfer(op) => KeyList::from_slice(&transfer::keys(engine, op)),
+        KeysOp::Transfer(op) => KeyList::from(&transfer::keys(engine, op)),
         _ => op.keys().map(|name| engine.key(name)).collect(),
     }
 }

@@ -475,8 +475,7 @@ pub(super) fn defer<'g, 'e: 'g>(
 pub(super) fn join_deferred<'g, 'e: 'g>(
     guards: impl Iterator<Item = &'g mut super::ShardGuard<'e>>,
 ) {
-    let mut journals: SmallVec<[_; 4]> =
-        guards.filter_map(|guard| guard.store().journal()).collect();
+    let mut journals: SmallVec<_, 4> = guards.filter_map(|guard| guard.store().journal()).collect();
     let mut records = Vec::new();
     for journal in &mut journals {
         if journal.merges_commands {
@@ -512,7 +511,7 @@ pub(super) fn end_together<'g, 'e: 'g>(
 ) {
     let has_log =
         |guard: &'g mut super::ShardGuard<'e>| guard.store().journal().is_some().then_some(guard);
-    let mut guards: SmallVec<[_; 4]> = guards.filter_map(has_log).collect();
+    let mut guards: SmallVec<_, 4> = guards.filter_map(has_log).collect();
     let apart = |guard: &mut &mut super::ShardGuard<'e>| {
         guard.store().journal().is_some_and(|journal| journal.keeps_groups_apart())
     };

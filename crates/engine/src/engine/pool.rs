@@ -377,7 +377,7 @@ impl Pool {
     pub(super) fn take_if(&self, bytes: u64, is_enough: impl Fn(i64) -> bool) -> bool {
         let most = self.budget().data();
         let add = |sum: u64| sum.checked_add(bytes).filter(|_| is_enough(most - signed(sum)));
-        let before = self.charged.fetch_update(Relaxed, Relaxed, add);
+        let before = self.charged.try_update(Relaxed, Relaxed, add);
         before.inspect(|before| self.turnover.note_charged(before + bytes)).is_ok()
     }
 

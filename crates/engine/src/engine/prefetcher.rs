@@ -31,7 +31,7 @@ const DISTANCE: usize = 3;
 /// Keys that will be used soon. They are only hints, and shards that are locked are skipped.
 pub struct Prefetcher<'e> {
     engine: &'e Engine,
-    hints: SmallVec<[Hint; KEYS_MAX]>,
+    hints: SmallVec<Hint, KEYS_MAX>,
     /// The first hint whose item is not fully prefetched.
     next: usize,
 }

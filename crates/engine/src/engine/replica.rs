@@ -405,7 +405,7 @@ fn digest_elements(
 }
 
 /// The effects of a record. Most records have one, which then needs no allocation.
-pub(super) type Effects<'p> = SmallVec<[Ready<'p>; 1]>;
+pub(super) type Effects<'p> = SmallVec<Ready<'p>, 1>;
 
 /// An effect, with its value if that is large.
 pub(super) struct Ready<'p> {

@@ -163,7 +163,7 @@ impl<'a> Share<'a> {
     pub(super) fn update_ceiling(self, compute: impl FnOnce() -> u64) {
         let before = self.cap();
         let new = compute();
-        let _ = self.ledger().cap.fetch_update(Relaxed, Relaxed, |current| {
+        let _ = self.ledger().cap.try_update(Relaxed, Relaxed, |current| {
             Some(new.saturating_add(current.saturating_sub(before)))
         });
     }
@@ -172,7 +172,7 @@ impl<'a> Share<'a> {
     pub(super) fn raise_ceiling(self, bytes: u64) {
         if !self.database.is_pinned() {
             let raise = |ceiling: u64| (ceiling != NO_LIMIT).then(|| ceiling.saturating_add(bytes));
-            let _ = self.ledger().cap.fetch_update(Relaxed, Relaxed, raise);
+            let _ = self.ledger().cap.try_update(Relaxed, Relaxed, raise);
         }
     }
 

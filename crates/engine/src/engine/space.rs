@@ -172,7 +172,7 @@ fn scan<W: ReplyWriter>(
 fn random_key<W: ReplyWriter>(engine: &Engine, chance: u64, now: Time, out: &mut W) {
     let shards = engine.own_shards();
     let lens = shards.clone().map(|shard| engine.lock(shard).store().len());
-    let lens = SmallVec::<[u64; 32]>::from_iter(lens);
+    let lens = SmallVec::<u64, 32>::from_iter(lens);
     let mut target = chance % lens.iter().sum::<u64>().max(1);
     let first = lens.iter().position(|&len| {
         let here = target < len;

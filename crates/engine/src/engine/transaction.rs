@@ -397,7 +397,7 @@ impl<'e> Transaction<'e> {
         refusal: Refusal,
         out: &mut impl ReplyWriter,
     ) {
-        let (keys, guards) = (KeyList::from_slice(&[*key]), std::mem::take(&mut self.guards));
+        let (keys, guards) = (KeyList::from(&[*key]), std::mem::take(&mut self.guards));
         let mut locked = Locked::lent(self.engine, keys, guards, self.when);
         types::retry(&mut locked, refusal, out, |all, out| types::attempt(&mut all.at(0), op, out));
         self.guards = locked.give_back();

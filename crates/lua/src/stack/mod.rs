@@ -264,7 +264,7 @@ impl Stack {
     /// Collects all values as the words of a command. The error is the text of a reply.
     fn words<'s>(
         &'s mut self,
-        words: &mut SmallVec<[&'s [u8]; WORDS_INLINE]>,
+        words: &mut SmallVec<&'s [u8], WORDS_INLINE>,
     ) -> Result<(), &'static str> {
         // SAFETY: only existing slots are read. Strings do not move, and live as long as they are
         // on the stack, which is borrowed.

@@ -52,7 +52,6 @@ impl Reader<'_> {
         }
         match value {
             Value::String(text) => Reply::Bulk(self.text(text)),
-            Value::Integer(number) => Reply::Integer(number),
             Value::Number(number) => Reply::Integer(integer(number)),
             Value::Boolean(value) if self.state.resp.get() == 3 => Reply::Boolean(value),
             Value::Boolean(true) => Reply::Integer(1),
@@ -131,7 +130,6 @@ impl Reader<'_> {
 fn number(value: Value<'_>) -> Option<f64> {
     match value {
         Value::Number(number) => Some(number),
-        Value::Integer(number) => Some(number as f64),
         _ => None,
     }
 }

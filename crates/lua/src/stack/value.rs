@@ -12,7 +12,6 @@ pub(crate) enum Value<'s> {
     Nil,
     Boolean(bool),
     Number(f64),
-    Integer(i64),
     String(&'s [u8]),
     Table(Table<'s>),
     /// `cjson.null`, the only light userdata that scripts can get.
@@ -39,7 +38,7 @@ impl Value<'_> {
         match self {
             Self::Nil => "nil",
             Self::Boolean(_) => "boolean",
-            Self::Number(_) | Self::Integer(_) => "number",
+            Self::Number(_) => "number",
             Self::String(_) => "string",
             Self::Table(_) => "table",
             Self::Function => "function",
@@ -71,9 +70,6 @@ impl Stack {
                 ffi::LUA_TNIL => Value::Nil,
                 ffi::LUA_TBOOLEAN => Value::Boolean(ffi::lua_toboolean(lua, slot) != 0),
                 ffi::LUA_TNUMBER => Value::Number(ffi::lua_tonumber(lua, slot)),
-                ffi::LUA_TINTEGER => {
-                    Value::Integer(ffi::lua_tointeger64(lua, slot, std::ptr::null_mut()))
-                }
                 ffi::LUA_TSTRING => {
                     let mut len = 0;
                     let start = ffi::lua_tolstring(lua, slot, &raw mut len);

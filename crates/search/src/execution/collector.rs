@@ -188,7 +188,7 @@ impl Collector {
         rank: Rank,
     ) -> Result<(), Error> {
         let (request, score) = (view.request, self.score(view, plan, candidate));
-        let distances: SmallVec<[_; 2]> =
+        let distances: SmallVec<_, 2> =
             (0..request.probes.len()).map(|probe| view.distance(probe, candidate)).collect();
         let row = view.read(candidate, |content| {
             request.row(&rank.key, score, &distances, content, view.bytes_left)

@@ -47,7 +47,7 @@ pub(super) struct TermSet<'a> {
     pub field: FieldId,
     pub terms: &'a Terms,
     /// Sorted and distinct.
-    pub listed: SmallVec<[u32; 4]>,
+    pub listed: SmallVec<u32, 4>,
     /// Patterns whose terms are not all listed, so that each document has to be tested.
     pub affixes: Vec<&'a Affix>,
 }
@@ -93,7 +93,7 @@ pub(super) struct Planner<'a> {
     /// The number of terms and keys that were looked up.
     pub lookups: usize,
     /// For each word that was planned, the number of postings of its terms.
-    pub postings: SmallVec<[usize; 8]>,
+    pub postings: SmallVec<usize, 8>,
 }
 
 impl<'a> Planner<'a> {

@@ -25,7 +25,7 @@ pub(super) struct Candidate<'a> {
     pub number: u32,
     pub record: &'a Record,
     /// The exact distances that were already calculated, with their probes.
-    distances: RefCell<SmallVec<[(usize, f64); 1]>>,
+    distances: RefCell<SmallVec<(usize, f64), 1>>,
 }
 
 impl<'a> Candidate<'a> {

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use json::{Budget, Document, Node, Type};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::limits::ENTRIES_MAX;
 use crate::schema::{Field, FieldKind};
@@ -28,7 +28,7 @@ pub enum Content<'a> {
 /// A value does not fit the type of its field, so the document is left out of the index.
 pub(crate) struct InvalidValue;
 
-pub(crate) type Values<'a> = SmallVec<[Cow<'a, [u8]>; 2]>;
+pub(crate) type Values<'a> = SmallVec<Cow<'a, [u8]>, 2>;
 
 impl<'a> Content<'a> {
     /// Returns `None` if the field is missing. A null or an empty array is present without values.
@@ -41,7 +41,7 @@ impl<'a> Content<'a> {
         let text = match self {
             Content::Json(text) => text,
             Content::Hash(hash) => {
-                return Ok(hash.get(&field.identifier).map(|value| smallvec![value.into()]));
+                return Ok(hash.get(&field.identifier).map(|value| SmallVec::from([value.into()])));
             }
         };
         let document = Document::new(text, budget);

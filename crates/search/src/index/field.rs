@@ -16,7 +16,7 @@ use crate::schema::{Definition, Field, FieldKind, VectorField};
 use crate::text;
 use crate::vector::{self, Vectors};
 
-type TermList = SmallVec<[u32; 32]>;
+type TermList = SmallVec<u32, 32>;
 
 pub(crate) enum FieldIndex {
     Unindexed,
@@ -106,7 +106,7 @@ pub(super) struct Update<'a> {
 }
 
 impl Update<'_> {
-    fn parse<T>(&self, one: impl Fn(&[u8]) -> Option<T>) -> Result<SmallVec<[T; 2]>, InvalidValue> {
+    fn parse<T>(&self, one: impl Fn(&[u8]) -> Option<T>) -> Result<SmallVec<T, 2>, InvalidValue> {
         self.values.iter().map(|value| one(value).ok_or(InvalidValue)).collect()
     }
 

@@ -17,7 +17,7 @@ pub(crate) type Flow = ControlFlow<()>;
 #[derive(Debug, Default)]
 pub struct IndexCursor {
     /// A position for each level of nesting, the outermost last.
-    path: SmallVec<[usize; 8]>,
+    path: SmallVec<usize, 8>,
 }
 
 /// One step of compaction. A container visits its own allocations first, and then makes at most one

@@ -238,7 +238,7 @@ impl Sequence {
 /// independent, so it waits for memory twice, where a binary search would wait at every step.
 fn count_marks(entries: &[Entry], mark: u64) -> usize {
     const STRIDE: usize = CHUNK_ENTRIES_MAX.isqrt();
-    let strides = entries.chunks_exact(STRIDE).filter(|stride| stride[STRIDE - 1].mark <= mark);
+    let strides = entries.as_chunks::<STRIDE>().0.iter().filter(|it| it[STRIDE - 1].mark <= mark);
     let before = strides.count() * STRIDE;
     before + entries[before..].iter().take(STRIDE - 1).filter(|entry| entry.mark <= mark).count()
 }

@@ -178,7 +178,7 @@ impl Store {
         let sampled = (0..RANDOM_TRIES).map(roll).find_map(|dice| {
             let group = groups.start + (dice % groups.len() as u64) as usize;
             let words = self.index.some_bucket(group, dice.rotate_left(17));
-            let live = SmallVec::<[Word; 8]>::from_iter(words.filter(|it| self.is_live(*it, now)));
+            let live = SmallVec::<Word, 8>::from_iter(words.filter(|it| self.is_live(*it, now)));
             choose(dice, &live)
         });
         sampled.or_else(|| {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::{Combine, SerialisedOp, TypedOp};
 use crabcache_protocol::command::{Command, KeyOp};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use values::Large;
 
@@ -149,8 +149,8 @@ fn increase(sum: &mut u64, bytes: u64) {
 
 impl<'c> Forecaster<'_, '_, 'c> {
     fn add(&mut self, command: &Command<'c>, arg_bytes: u64) {
-        let names: SmallVec<[&'c [u8]; 4]> = match command {
-            Command::Key(name, _) => smallvec![*name],
+        let names: SmallVec<&'c [u8], 4> = match command {
+            Command::Key(name, _) => SmallVec::from([*name]),
             Command::Keys(op) => op.keys().collect(),
             Command::Space(_) => SmallVec::new(),
         };

@@ -278,7 +278,7 @@ pub(super) fn execute_several(
             let at = locked.at(0);
             let value = at.look(Kind::List)?.get(place);
             let _working = MOVED.reserve(&at, value.map_or(0, <[u8]>::len), 1)?;
-            let value = value.map(SmallVec::<[u8; 64]>::from_slice);
+            let value = value.map(SmallVec::<u8, 64>::from);
             let Some(value) = value else {
                 out.null();
                 return Ok(());

@@ -201,7 +201,7 @@ impl<'a> Given<'a> {
 }
 
 /// The collections of a command's keys. Most commands have few.
-pub(super) type Views<'a> = SmallVec<[View<'a>; 4]>;
+pub(super) type Views<'a> = SmallVec<View<'a>, 4>;
 
 /// The result of a command that has written its reply, or nothing.
 pub(super) type Done = Result<(), Refusal>;

@@ -43,7 +43,6 @@ impl Encoder<'_> {
         self.step()?;
         match value {
             Value::String(text) => self.string(text)?,
-            Value::Integer(number) => self.number(number as f64)?,
             Value::Number(number) => self.number(number)?,
             Value::Boolean(true) => self.out.extend_from_slice(b"true"),
             Value::Boolean(false) => self.out.extend_from_slice(b"false"),
@@ -109,7 +108,7 @@ impl Encoder<'_> {
             }
             match key {
                 Value::String(text) => self.string(text)?,
-                Value::Integer(_) | Value::Number(_) => {
+                Value::Number(_) => {
                     self.out.push(b'"');
                     self.value(key, depth)?;
                     self.out.push(b'"');

@@ -25,7 +25,6 @@ impl Packer<'_> {
         match value {
             Value::String(text) => self.string(text)?,
             Value::Boolean(value) => self.out.push(if value { 0xC3 } else { 0xC2 }),
-            Value::Integer(number) => self.integer(number),
             Value::Number(number) => self.number(number),
             Value::Table(table) if depth < NESTING_MAX => self.table(table, depth + 1)?,
             _ => self.out.push(0xC0),

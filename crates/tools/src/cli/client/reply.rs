@@ -73,7 +73,12 @@ impl Reply {
             Reply::Status(text) => text == name,
             _ => false,
         };
-        elements.chunks_exact(2).find(|pair| is_name(&pair[0])).map(|pair| pair[1].clone())
+        elements
+            .as_chunks::<2>()
+            .0
+            .iter()
+            .find(|pair| is_name(&pair[0]))
+            .map(|pair| pair[1].clone())
     }
 
     /// The reply as text; the elements of an array are joined by line breaks.

@@ -249,7 +249,7 @@ fn values(target: &Target) -> Result<BTreeMap<String, String>, CallError> {
     let reply = target.connect(ClientLimits::ADMIN)?.call(&[b"CONFIG", b"GET", b"*.*"])?;
     let Reply::Array(words) = reply else { return Err(ClientError::Protocol.into()) };
     let words = words.into_iter().map(Reply::into_text).collect::<Result<Vec<_>, _>>()?;
-    Ok(words.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
+    Ok(words.as_chunks::<2>().0.iter().map(|pair| (pair[0].clone(), pair[1].clone())).collect())
 }
 
 /// Whether a client without credentials is the unrestricted user `default`. If so, the cluster may

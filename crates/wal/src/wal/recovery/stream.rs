@@ -306,7 +306,7 @@ mod tests {
             short.truncate(length - cut);
             file.write_all_at(&short, END - short.len() as u64).expect("written");
             let mut stream = FrameStream::new(File::open(&path).expect("the file"), salt, 0, END);
-            let place = Some(END - length as u64).filter(|_| cut == 0);
+            let place = (cut == 0).then_some(END - length as u64);
             assert_eq!(stream.find_frame(0).expect("read"), place);
         }
     }

@@ -153,7 +153,7 @@ impl Layer {
 }
 
 /// The layers of a filter, oldest first.
-pub(super) type Layers = SmallVec<[Layer; 4]>;
+pub(super) type Layers = SmallVec<Layer, 4>;
 
 /// Reads the headers of a filter, or returns `None` if they are damaged.
 pub(super) fn layers(filter: &[u8]) -> Option<Layers> {

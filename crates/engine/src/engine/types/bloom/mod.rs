@@ -130,7 +130,7 @@ fn edit<T>(
 
 /// The results for the items of a command, up to the first one for which the filter cannot grow.
 struct Added {
-    are_new: SmallVec<[bool; 16]>,
+    are_new: SmallVec<bool, 16>,
     error: Option<&'static str>,
 }
 

@@ -15,7 +15,7 @@ use values::Kind;
 const LONG_REPLY: &str = "OOM the reply of JSON.MGET would exceed 64 MiB; request fewer keys";
 const _: () = assert!(DOCUMENTS_REPLY_BYTES_MAX == 64 << 20, "the reply names the limit");
 
-type Paths<'a> = SmallVec<[&'a [u8]; 2]>;
+type Paths<'a> = SmallVec<&'a [u8], 2>;
 
 pub(super) fn get(
     at: &mut Target<'_>,

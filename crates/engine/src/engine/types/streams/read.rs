@@ -51,7 +51,7 @@ fn read_all(
     ignores_others: bool,
     out: &mut dyn ReplyWriter,
 ) -> Outcome {
-    let mut starts = SmallVec::<[_; 4]>::new();
+    let mut starts = SmallVec::<_, 4>::new();
     for i in 0..locked.len() {
         match start(locked, (op, claim), i) {
             Err(Failure::Refusal(Refusal::WrongType)) if ignores_others => {}

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const ID_COLUMNS: [&str; 8] = ["id", "obj_id", "object_id", "object", "key", "lbn", "lba", "block"];
 const SIZE_COLUMNS: [&str; 5] = ["size", "obj_size", "object_size", "length", "bytes"];
 /// Spreadsheets write semicolons in locales with a decimal comma.
-const SEPARATORS: [u8; 3] = [b',', b';', b'\t'];
+const SEPARATORS: [u8; 3] = *b",;\t";
 
 /// Whether a line may precede the header: an empty row, or Excel's `sep=;` hint.
 pub(super) fn is_preamble(line: &[u8]) -> bool {

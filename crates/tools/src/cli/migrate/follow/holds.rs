@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn only_short_ttls_are_held_and_only_within_the_limit() {
         let mut holds = Holds::default();
-        let [a, b] = [b'a', b'b'].map(|byte| (0, vec![byte; FOLLOW_HOLD_BYTES_MAX / 2]));
+        let [a, b] = (*b"ab").map(|byte| (0, vec![byte; FOLLOW_HOLD_BYTES_MAX / 2]));
         assert_eq!(holds.hold(&a, 5, 0), 5 + FOLLOW_HOLD_MS);
         assert_eq!(holds.hold(&b, 5, 0), 5);
         assert!(!holds.pass(&a, &b));

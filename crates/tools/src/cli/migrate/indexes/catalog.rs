@@ -157,8 +157,8 @@ fn field(attribute: &[Vec<u8>]) -> Option<Words> {
     let mut field = Vec::from_iter([*identifier, b"AS", name, kind].map(<[u8]>::to_vec));
     let flags = match rest {
         [b"algorithm", algorithm, rest @ ..] => {
-            let is_parameter = |pair: &&[&[u8]]| !pair[0].starts_with(b"INDEX");
-            let pairs = rest.chunks_exact(2).take_while(is_parameter);
+            let is_parameter = |pair: &&[&[u8]; 2]| !pair[0].starts_with(b"INDEX");
+            let pairs = rest.as_chunks::<2>().0.iter().take_while(is_parameter);
             let parameters = Vec::from_iter(pairs.flat_map(|it| [keyword(it[0]), it[1].to_vec()]));
             let flags = &rest[parameters.len()..];
             field.push(algorithm.to_vec());

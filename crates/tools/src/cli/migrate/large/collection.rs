@@ -56,7 +56,7 @@ pub(super) fn copy_members(
         copy.count_piece(&mut window, piece.chunks(stride));
         if kind == Kind::SortedSet {
             // ZADD takes the score first.
-            piece.chunks_exact_mut(2).for_each(|pair| pair.swap(0, 1));
+            piece.as_chunks_mut::<2>().0.iter_mut().for_each(|pair| pair.swap(0, 1));
         }
         let mut ttls = Vec::new();
         if may_have_ttls && !piece.is_empty() {
