@@ -113,8 +113,8 @@ fn build(sort: Sort, salt: Salt, script: &[u8]) -> Vec<u8> {
     let bytes = FileHeader { salt, number: 1, created_ms: 0 }.bytes(sort);
     let mut built =
         Built { bytes, salt, seqs: vec![0; usize::from(cluster::slot::GROUPS_WITH_PINNED)] };
-    let mut steps: Vec<(u16, u8, u8)> =
-        script.as_chunks::<3>().0.iter().map(|s| (u16::from(s[0]) * 4 % 1024, s[1], s[2])).collect();
+    let step = |s: &[u8; 3]| (u16::from(s[0]) * 4 % 1024, s[1], s[2]);
+    let mut steps: Vec<(u16, u8, u8)> = script.as_chunks().0.iter().map(step).collect();
     if sort == Sort::Segment {
         for pair in steps.chunks(2) {
             let records: Vec<_> = pair

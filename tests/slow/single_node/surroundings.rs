@@ -73,7 +73,12 @@ fn a_queue_that_fills_three_quarters_of_a_small_container_loads_with_the_default
     let directory = tempfile::tempdir().expect("a directory");
     let directory = format!("data.dir={}", directory.path().display());
     let (value, settings) = ("v".repeat(10_000), [directory.as_str(), "wal.policy=async"]);
-    let mut node = start_in(&group, &settings);
+    let start = || {
+        let node = start_in(&group, &settings);
+        node.until("the data is loaded", |client| client.info("loading") == 0);
+        node
+    };
+    let mut node = start();
     let push = [&["RPUSH", "jobs"][..], &[value.as_str(); 100]].concat();
     let mut client = node.connect();
     assert!((1..=90).all(|round| client.number(&push) == round * 100));
@@ -81,8 +86,7 @@ fn a_queue_that_fills_three_quarters_of_a_small_container_loads_with_the_default
     assert!(node.ended().success());
 
     group.set_limit(128 * MIB);
-    let node = start_in(&group, &settings);
-    node.until("the queue is loaded", |client| client.info("loading") == 0);
+    let node = start();
     assert_eq!(node.connect().number(&["LLEN", "jobs"]), 9000);
     assert!(node.connect().info("maxmemory") < 90_000_000);
 }

@@ -17,7 +17,8 @@ const PUBLIC: &str = "cache-control: public, max-age=600";
 
 fn headers(lines: &str) -> HeaderMap {
     let pairs = lines.lines().filter_map(|line| line.split_once(": "));
-    pairs.map(|(name, it)| (name.parse().expect(name), it.parse().expect(it))).collect()
+    let value = |text: &str| text.as_bytes().try_into().expect(text);
+    pairs.map(|(name, it)| (name.parse().expect(name), value(it))).collect()
 }
 
 fn layer(client: &Client) -> CacheLayer {

@@ -37,7 +37,7 @@ impl Trace {
             let (name, value) = header.expose().split_once('=')?;
             Some((
                 HeaderName::try_from(name.trim()).ok()?,
-                HeaderValue::try_from(value.trim()).ok()?,
+                HeaderValue::from_bytes(value.trim().as_bytes()).ok()?,
             ))
         };
         let reason = "trace.headers: expected entries such as \"authorization=Bearer TOKEN\"";

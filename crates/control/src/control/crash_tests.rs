@@ -310,7 +310,7 @@ fn a_flipped_bit_is_found_or_changes_nothing() {
         let pages =
             (0..bytes.len() / 4096).filter(|page| bytes[page * 4096..][..4096] != [0; 4096]);
         // All of the header, and places all over the pages that are in use.
-        let places = pages.flat_map(|page| (0..4096).step_by(97).map(move |at| page * 4096 + at));
+        let places = pages.flat_map(|page| (0..4096).step_by(29).map(move |at| page * 4096 + at));
         let (mut found, mut harmless) = (0, 0);
         let percent: usize = testkit::scaled(100);
         for place in (0..320).chain(places).step_by(100_usize.div_ceil(percent)) {
