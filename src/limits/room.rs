@@ -13,7 +13,7 @@ const _: () = assert!(INCOMING_STEP_BYTES > crabcache_protocol::limits::SHARED_V
 
 /// A block of the heap returns to the system as it is freed if it has this part of the limit, …
 pub(crate) const DISCARDED_BLOCK_PART: u64 = 64;
-/// … and at least this size.
+/// … and at least this size. From this size on, a zeroed block is not resident until it is used.
 pub(crate) const DISCARDED_BLOCK_BYTES_MIN: usize = 1024 * 1024;
 
 /// How long a worker must be nearly idle before it returns memory to the system.

@@ -4,7 +4,7 @@ use crate::limits::{DISCARDED_BLOCK_BYTES_MIN, DISCARDED_BLOCK_PART};
 use libmimalloc_sys::{mi_malloc, mi_option_set_default, mi_option_t};
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 // The numbers of mimalloc's options.
@@ -20,12 +20,12 @@ static DISCARDS_LARGE_BLOCKS: AtomicBool = AtomicBool::new(false);
 /// few of them could fill what a small container has beside the limit.
 static HUGE_BLOCK_BYTES: AtomicUsize = AtomicUsize::new(usize::MAX);
 
-/// The server's global allocator. It extends mimalloc so that freed large blocks need not stay
-/// resident.
+/// The server's global allocator. It extends mimalloc so that large blocks need not be resident
+/// before their first use or after they are freed.
 #[derive(Debug)]
 pub struct Allocator;
 
-// SAFETY: every call is passed to mimalloc, and only the contents of freed blocks are changed.
+// SAFETY: every call is passed to mimalloc, and only the contents of new or freed blocks change.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -39,6 +39,10 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        if layout.size() >= DISCARDED_BLOCK_BYTES_MIN {
+            // SAFETY: the caller has the same obligations.
+            return unsafe { alloc_discarded(layout) };
+        }
         // SAFETY: the caller has the same obligations.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
@@ -67,19 +71,50 @@ fn is_discarded(bytes: usize) -> bool {
         || bytes >= HUGE_BLOCK_BYTES.load(Relaxed)
 }
 
-/// Returns the system's pages that lie within a block, and frees the block.
+/// Returns the whole pages within a block to the system, and the range that now reads as zeroes.
 ///
+/// # Safety
+/// The caller owns the block, and does not need its contents.
+unsafe fn discard(block: *mut u8, block_bytes: usize) -> Range<usize> {
+    // SAFETY: this reads a constant of the system.
+    let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+    let skipped = block.align_offset(page_bytes).min(block_bytes);
+    let bytes = (block_bytes - skipped) / page_bytes * page_bytes;
+    // SAFETY: the range is inside the block, which is private anonymous memory.
+    match unsafe { libc::madvise(block.add(skipped).cast(), bytes, libc::MADV_DONTNEED) } {
+        0 => skipped..skipped + bytes,
+        _ => 0..0,
+    }
+}
+
+/// Allocates a zeroed block that is not resident yet. mimalloc writes all of the zeroes if any part
+/// was used before, although QUIC, for example, touches little of its receive buffer of 12 MB.
+///
+/// # Safety
+/// As for [`GlobalAlloc::alloc_zeroed`].
+#[cold]
+#[inline(never)]
+unsafe fn alloc_discarded(layout: Layout) -> *mut u8 {
+    // SAFETY: the caller has the same obligations.
+    let block = unsafe { Allocator.alloc(layout) };
+    if !block.is_null() {
+        // SAFETY: the block is new, and the discarded range lies within it.
+        unsafe {
+            let zeroed = discard(block, layout.size());
+            block.write_bytes(0, zeroed.start);
+            block.add(zeroed.end).write_bytes(0, layout.size() - zeroed.end);
+        }
+    }
+    block
+}
+
 /// # Safety
 /// As for [`GlobalAlloc::dealloc`].
 #[cold]
 #[inline(never)]
 unsafe fn discard_and_free(block: *mut u8, layout: Layout) {
-    // SAFETY: this reads a constant of the system.
-    let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
-    let skipped = block.align_offset(page_bytes);
-    let bytes = layout.size().saturating_sub(skipped) / page_bytes * page_bytes;
-    // SAFETY: the range is inside the block, which the caller owns until it is freed.
-    unsafe { libc::madvise(block.wrapping_add(skipped).cast(), bytes, libc::MADV_DONTNEED) };
+    // SAFETY: the caller owns the block until it is freed.
+    unsafe { discard(block, layout.size()) };
     // SAFETY: the caller has the same obligations.
     unsafe { MiMalloc.dealloc(block, layout) }
 }
@@ -108,5 +143,39 @@ pub(crate) fn configure() {
     for (option, value) in options {
         // SAFETY: this changes a number that the allocator reads.
         unsafe { mi_option_set_default(option, value) };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Allocator, GlobalAlloc, Layout};
+
+    /// The share of a block's pages that are resident.
+    fn resident_share(block: *mut u8, bytes: usize) -> f64 {
+        // SAFETY: this reads a constant of the system.
+        let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+        let mut pages = vec![0; bytes / page_bytes - 1];
+        let start = block.wrapping_add(block.align_offset(page_bytes)).cast();
+        // SAFETY: the range is inside the block, and there is a byte for each of its pages.
+        let result = unsafe { libc::mincore(start, pages.len() * page_bytes, pages.as_mut_ptr()) };
+        assert_eq!(result, 0);
+        pages.iter().filter(|page| **page & 1 == 1).count() as f64 / pages.len() as f64
+    }
+
+    #[test]
+    fn a_large_zeroed_block_is_not_resident_even_in_reused_memory() {
+        for (bytes, alignment) in [(12_288_000, 1), (3_014_657, 8), (20 << 20, 4096)] {
+            let layout = Layout::from_size_align(bytes, alignment).unwrap();
+            // SAFETY: each block is used within its size, and freed once with its layout.
+            unsafe {
+                let used = Allocator.alloc(layout);
+                used.write_bytes(0xff, bytes);
+                Allocator.dealloc(std::hint::black_box(used), layout);
+                let block = Allocator.alloc_zeroed(layout);
+                assert!(resident_share(block, bytes) < 0.5, "{bytes} bytes");
+                assert!(std::slice::from_raw_parts(block, bytes) == vec![0; bytes]);
+                Allocator.dealloc(block, layout);
+            }
+        }
     }
 }
