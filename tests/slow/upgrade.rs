@@ -301,6 +301,9 @@ fn upgraded_nodes_return_to_the_previous_release_one_at_a_time() {
         nodes.stop(number);
         nodes.start_program(number, &previous, &[]);
         eventually("a node that is ready", || nodes.is(number, "--ready"));
+        // A node that cannot read its Raft store would replace it, and rejoin.
+        let store = nodes.folder(number).join("data/control/raft.redb");
+        assert!(store.exists() && !store.with_added_extension("damaged").exists());
     }
     nodes.until_well();
     assert_equal(&contents(&mut connect(&nodes), &[0]), &expected);

@@ -7,10 +7,11 @@ use super::{BadDisk, DiskError};
 use crate::limits::{CONTROL_DISK_CACHE_BYTES, CONTROL_REOPEN_FREE_BYTES};
 use crabcache_common::folder;
 use crabcache_common::logging;
-use redb::Database;
 use redb::backends::FileBackend;
+use redb::{Database, StorageBackend};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read};
+use std::ops::Bound::Unbounded;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -119,6 +120,11 @@ fn read_locked(path: &Path) -> Result<(File, Vec<u8>), DiskError> {
         Err(TryLockError::WouldBlock) => return Err(DiskError::Busy),
         // On a file system without locks the node's lock on the folder above has to do.
         Ok(()) | Err(TryLockError::Error(_)) => {}
+    }
+    // Once redb has opened the file, it replaces that lock with locks on ranges.
+    let ranges = FileBackend::new(file.try_clone().map_err(DiskError::Io)?);
+    if ranges.query_lock_range(Unbounded, Unbounded).is_ok_and(|is_locked| is_locked) {
+        return Err(DiskError::Busy);
     }
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes).map_err(DiskError::Io)?;

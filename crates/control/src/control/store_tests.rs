@@ -146,8 +146,11 @@ fn a_store_has_one_owner_and_one_node() {
     let dir = tempfile::tempdir().unwrap();
     let open = Open::at(folder(dir.path()));
     let first = open.store;
+    let file = std::fs::File::open(dir.path().join("raft.redb")).unwrap();
+    file.set_modified(std::time::UNIX_EPOCH).unwrap();
     let again = Disk::open(folder(dir.path()), 7).map(drop);
     assert!(matches!(again, Err(DiskError::Busy)), "{again:?}");
+    assert_eq!(file.metadata().unwrap().modified().unwrap(), std::time::UNIX_EPOCH);
     open.close();
     let other = Disk::open(folder(dir.path()), 8).map(drop);
     assert!(matches!(other, Err(DiskError::OtherNode(7))), "{other:?}");
