@@ -6,6 +6,8 @@ pub const INCOMING_STEP_BYTES: usize = 256 * 1024;
 pub const OVERHEAD_SAMPLE_MS: u64 = 50;
 /// It counts as changing if two samples differ by more than this part of the memory limit.
 pub(crate) const OVERHEAD_CHANGE_PART: u64 = 1024;
+/// Overhead is also sampled that often while resident memory is within this part of the limit.
+pub(crate) const OVERHEAD_NEAR_LIMIT_PART: u64 = 4;
 /// If overhead counts, background threads return their unused memory this long after such a change.
 pub(crate) const OVERHEAD_SETTLED_MS: u64 = 1000;
 

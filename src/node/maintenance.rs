@@ -4,7 +4,10 @@
 
 use super::compaction::CompactionThread;
 use super::resident::Resident;
-use crate::limits::{OVERHEAD_CHANGE_PART, OVERHEAD_SAMPLE_MS, OVERHEAD_SETTLED_MS, REBALANCE_MS};
+use crate::limits::{
+    OVERHEAD_CHANGE_PART, OVERHEAD_NEAR_LIMIT_PART, OVERHEAD_SAMPLE_MS, OVERHEAD_SETTLED_MS,
+    REBALANCE_MS,
+};
 use crate::messages::Sweep;
 use crate::server::Server;
 use crate::worker::Shared;
@@ -12,6 +15,7 @@ use crabcache_common::clock;
 use crabcache_common::free_memory;
 use crabcache_common::insight::Collector;
 use crabcache_common::vitals::{MemorySample, Overhead};
+use crabcache_engine::engine::Engine;
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -73,7 +77,8 @@ fn run(shared: &Shared, server: &Server, mut meter: OverheadMeter, stopped: &mps
                 free_memory::request_return();
                 free_memory::return_now();
             }
-            let pause_ms = if is_changing { OVERHEAD_SAMPLE_MS } else { REBALANCE_MS };
+            let is_urgent = is_changing || meter.is_near_limit(&shared.engine);
+            let pause_ms = if is_urgent { OVERHEAD_SAMPLE_MS } else { REBALANCE_MS };
             measure_due_ms = rebalance_due_ms.min(clock::boot_millis() + pause_ms);
         }
         let pause_ms = collector.step(clock::now(), clock::boot_millis()).unwrap_or(REBALANCE_MS);
@@ -92,6 +97,13 @@ struct OverheadMeter {
 }
 
 impl OverheadMeter {
+    /// Whether a buffer that fills at the speed of writes, such as the backlog for a dead replica,
+    /// could take the process far past its limit between two slow samples.
+    fn is_near_limit(&self, engine: &Engine) -> bool {
+        let limit = engine.max_memory();
+        limit.is_some_and(|limit| self.last_resident >= limit - limit / OVERHEAD_NEAR_LIMIT_PART)
+    }
+
     /// Takes a sample, and returns whether resident memory has changed much since the last one.
     /// `simulation_bytes` is known exactly, so no allowance applies to it.
     fn measure(&mut self, shared: &Shared, simulation_bytes: u64) -> bool {

@@ -247,7 +247,8 @@ mod quiet {
         let _slots = Slots::all();
         let (node, mut growth, mut client) = queue_with_ballast_function();
         client.number(&["FCALL", "grow", "0"]);
-        eventually("the overhead counts", || client.info("mem_counted_overhead") >= LIMIT / 16);
+        // A sample from the middle of the call has only a part of it.
+        eventually("all overhead counts", || client.info("mem_counted_overhead") >= LIMIT / 5);
         Workload::new(node.address().port(), LIMIT).run(strings(110));
         let peak = growth.peak_bytes() as f64 / LIMIT as f64;
         assert!((1.0..=1.15).contains(&peak), "{peak}");
