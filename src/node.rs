@@ -203,11 +203,11 @@ pub fn run_with(
     }
 
     let watch = watch_over(&mut signals, &shared, &server, &mut ending, &threads, meter);
-    let lost = run_nonblocking(&runtime, watch);
+    run_nonblocking(&runtime, watch);
     ready.store(false, Ordering::Release);
     server.end();
     Parts { threads, maintenance, http, api, cluster, snapshots, log, unlogged }
-        .stop(&shared, lost, storage)?;
+        .stop(&shared, storage)?;
     server.final_save_error().map_or(Ok(()), |error| Err(NodeError::unsaved(&config, error)))
 }
 
@@ -278,14 +278,8 @@ struct Parts {
 }
 
 impl Parts {
-    /// Stops all parts, beginning with those that use others. `lost` is a worker that stopped
-    /// unexpectedly.
-    fn stop(
-        mut self,
-        shared: &Shared,
-        lost: Option<usize>,
-        storage: Option<&Storage>,
-    ) -> Result<(), NodeError> {
+    /// Stops all parts, beginning with those that use others.
+    fn stop(mut self, shared: &Shared, storage: Option<&Storage>) -> Result<(), NodeError> {
         let (threads, (joined, joining)) = (std::mem::take(&mut self.threads), mpsc::channel());
         thread::Builder::new().name("stopping".into()).spawn(move || {
             let mut results = threads.into_iter().map(JoinHandle::join);
@@ -319,7 +313,7 @@ impl Parts {
         if let Some(storage) = storage.filter(|_| refused.is_some()) {
             storage.history.undo_start();
         }
-        match lost.or(crashed) {
+        match crashed {
             Some(index) => Err(NodeError::Worker(index)),
             None if !kept => Err(NodeError::Log),
             None => {
@@ -463,8 +457,7 @@ fn start_workers(
     listeners.into_iter().enumerate().map(start).collect()
 }
 
-/// Waits until the node is to end; samples rates and the load meanwhile.
-/// Tells a worker that ended by itself.
+/// Waits until the node is to end or a worker has stopped, and samples rates and load meanwhile.
 async fn watch_over(
     signals: &mut Signals,
     shared: &Shared,
@@ -472,7 +465,7 @@ async fn watch_over(
     ending: &mut watch::Receiver<bool>,
     threads: &[Thread],
     mut meter: Option<DemandMeter>,
-) -> Option<usize> {
+) {
     shared.metrics.sample(clock::monotonic_nanos());
     let mut elastic = Elastic::default();
     let mut parting = None;
@@ -481,7 +474,6 @@ async fn watch_over(
     let mut repeats = tokio::time::Instant::now();
     loop {
         tokio::select! {
-            // The order matters: workers that were told to stop have not stopped unexpectedly.
             biased;
             // An error means that nobody is left who could end the node.
             _ = ending.wait_for(|ending| *ending) => {}
@@ -508,8 +500,9 @@ async fn watch_over(
                 shared.observe();
                 shared.log.iter().for_each(|log| log.check_disk());
                 shared.metrics.sample(clock::monotonic_nanos());
-                if let Some(index) = threads.iter().position(JoinHandle::is_finished) {
-                    return Some(index);
+                // It may have been told to stop a moment ago. Only its result shows a failure.
+                if threads.iter().any(JoinHandle::is_finished) {
+                    break;
                 }
                 if let Some(meter) = &mut meter {
                     weigh(shared, meter, &mut elastic);
@@ -517,10 +510,10 @@ async fn watch_over(
                 continue;
             }
         }
-        // Before what holds writes for a snapshot is dropped.
-        server.end();
-        return None;
+        break;
     }
+    // Before what holds writes for a snapshot is dropped.
+    server.end();
 }
 
 /// Reports that the node listens. `loads` means that it will serve only later.

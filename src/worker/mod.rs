@@ -301,7 +301,7 @@ impl Worker {
 /// replies or had enough time for it.
 ///
 /// # Errors
-/// The system's, at the start.
+/// The system's, at the start, or that all of its listeners have failed.
 pub fn run(options: WorkerOptions) -> io::Result<()> {
     allocator::configure();
     let runtime = Builder::new_current_thread()
@@ -351,15 +351,17 @@ pub fn run(options: WorkerOptions) -> io::Result<()> {
         let descriptors = listeners.iter().map(|listener| listener.as_fd().as_raw_fd());
         let event_loop = EventLoop::new(&worker, poll, descriptors, ending.clone())?;
         tokio::task::spawn_local(event_loop.run(worker.clone()));
-        tokio::select! {
-            () = accept::accept_all(worker.clone(), listeners) => {}
+        let result = tokio::select! {
+            () = accept::accept_all(worker.clone(), listeners) => {
+                Err(io::Error::other("all listeners have failed"))
+            }
             // An error means that nobody is left who could end the node.
-            _ = ending.wait_for(|ending| *ending) => {}
-        }
+            _ = ending.wait_for(|ending| *ending) => Ok(()),
+        };
         worker.shared.handshakes.stop();
         drain(&worker).await;
         worker.connections.clear();
-        Ok(())
+        result
     })
 }
 

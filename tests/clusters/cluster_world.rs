@@ -19,6 +19,7 @@ use std::cell::Cell;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 use testkit::Client;
 use testkit::replies::{Reply, read_reply};
 
@@ -156,6 +157,11 @@ impl Local {
         Client::new(TcpStream::connect(self.addresses[entrance]).expect("the node listens"))
     }
 
+    /// Waits until the node has stopped, and returns whether it did so without an error.
+    pub fn stops_cleanly(&mut self) -> bool {
+        self.thread.take().is_none_or(|thread| thread.join().is_ok())
+    }
+
     /// As the cluster knows it.
     fn member(&self) -> Node {
         let listeners = self.config.listeners(true);
@@ -181,7 +187,10 @@ impl Local {
 
 impl Drop for Local {
     fn drop(&mut self) {
-        if let Ok(stream) = TcpStream::connect(self.addresses[0]) {
+        // The port of a node that has stopped may belong to the node of another test.
+        if self.thread.is_some()
+            && let Ok(stream) = TcpStream::connect(self.addresses[0])
+        {
             let mut client = Client::new(stream);
             if let Some(token) = self.config.server.tokens.first() {
                 client.send_command(&["AUTH", token.expose()]);
@@ -189,10 +198,7 @@ impl Drop for Local {
             client.send_command(&["SHUTDOWN", "NOSAVE"]);
             client.rest();
         }
-        if let Some(thread) = self.thread.take() {
-            let ended = thread.join();
-            assert!(ended.is_ok() || thread::panicking(), "a node ended otherwise");
-        }
+        assert!(self.stops_cleanly() || thread::panicking(), "a node ended otherwise");
     }
 }
 
@@ -270,6 +276,12 @@ fn shapes(kind: &str, list: &[Value]) -> String {
 pub fn ask(client: &mut Client, words: &[&str]) -> Value {
     client.send_command(words);
     reply(client)
+}
+
+/// Some time, in which nothing is to happen.
+pub fn a_while(ms: u64) {
+    let (_keep, never) = mpsc::channel::<()>();
+    assert!(never.recv_timeout(Duration::from_millis(ms)).is_err());
 }
 
 /// Replaces `FORWARD_WAIT_MS_MAX` in [`with_short_wait`].

@@ -1,14 +1,13 @@
 //! Commands that go to the node that keeps their group, over real links between nodes in the
 //! process of the test: all scopes, hand-overs that clients do not notice, and bad days.
 
-use crate::cluster_world::{SHORT_WAIT_MS, Value, World, ask, reply, with_short_wait};
+use crate::cluster_world::{SHORT_WAIT_MS, Value, World, a_while, ask, reply, with_short_wait};
 use crate::links::{HIGH, LOW, linked};
 use cluster::slot::{GROUPS, Group, Slot};
 use crabcache::limits::FORWARD_FRAME_BYTES_MAX;
 use crabcache_common::clock::monotonic_nanos;
 use std::collections::BTreeSet;
-use std::sync::{Arc, mpsc};
-use std::time::Duration;
+use std::sync::Arc;
 use testkit::{Client, eventually};
 
 fn group_of(key: &str) -> Group {
@@ -19,12 +18,6 @@ fn group_of(key: &str) -> Group {
 fn waiting(world: &World, node: usize, count: u64) {
     let metrics = &world.nodes[node].shared.metrics;
     eventually("connections that wait", || metrics.worker(0).connections_blocked.get() == count);
-}
-
-/// Some time, in which nothing is to happen.
-fn a_while(ms: u64) {
-    let (_keep, never) = mpsc::channel::<()>();
-    assert!(never.recv_timeout(Duration::from_millis(ms)).is_err());
 }
 
 fn names(value: &Value) -> BTreeSet<String> {

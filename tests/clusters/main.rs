@@ -19,4 +19,5 @@ mod one_node_clients;
 mod one_node_forward;
 mod parts;
 mod sentinel;
+mod shutdown;
 mod three_nodes;
