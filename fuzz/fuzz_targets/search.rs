@@ -35,6 +35,8 @@ fuzz_target!(|input: &[u8]| {
         decode(input).map(|partial| assert_eq!(encode(partial), input)),
         run(Operation::Search, &args, input.len().is_multiple_of(2)),
         run(Operation::Aggregate, &args, input.len().is_multiple_of(2)),
+        run(Operation::Hybrid, &args, false),
+        run(Operation::TagValues, &args, false),
     ];
     for error in outcomes.into_iter().filter_map(Result::err) {
         assert!(!error.to_string().contains(['\r', '\n']), "{error:?}");

@@ -18,6 +18,7 @@ mod members;
 mod normalise;
 mod number;
 mod path;
+mod patterns;
 mod select;
 mod sizes;
 mod text;

@@ -6,6 +6,18 @@ pub(crate) const DEPTH_MAX: usize = 127;
 pub(crate) const PATH_BYTES_MAX: usize = 4096;
 /// Most levels of filters and parentheses in a path.
 pub(crate) const FILTER_DEPTH_MAX: usize = 32;
+/// Longest regular expression, …
+pub(crate) const PATTERN_TEXT_BYTES_MAX: usize = 256;
+/// … and the most memory of its automaton.
+pub(crate) const PATTERN_BYTES_MAX: usize = 1 << 20;
+/// The work of compiling one of its states or bytes.
+pub(crate) const PATTERN_STATE_WORK: usize = 256;
+/// The work of ignoring the case in a class, which may have all characters.
+pub(crate) const PATTERN_CLASS_WORK: usize = 4 << 20;
+/// Each byte of a searched text counts once for so many states, few of which are usually active.
+pub(crate) const PATTERN_STATES_PER_WORK: usize = 4;
+/// The compiled expressions that the evaluation of a path keeps.
+pub(crate) const PATTERNS_KEPT_MAX: usize = 4;
 /// Most values that a path matches.
 pub(crate) const MATCHES_MAX: usize = 1_000_000;
 /// Longest text. Tables of members and edits store offsets in 32 bits.

@@ -38,6 +38,8 @@ pub(crate) enum Condition {
     Any(Vec<Condition>),
     All(Vec<Condition>),
     Exists(Operand),
+    /// Both are strings, and the second is a regular expression that occurs in the first.
+    Matches(Operand, Operand),
     /// Holds if the order of the operands is among these; `None` if they have none.
     Compare(Operand, &'static [Option<Ordering>], Operand),
 }
@@ -267,7 +269,7 @@ impl<'a> Parser<'a> {
         }
         let left = self.operand()?;
         if self.symbol("=~") {
-            return Err(Error::Unsupported("the operator =~"));
+            return Ok(Condition::Matches(left, self.operand()?));
         }
         match COMPARISONS.into_iter().find(|(token, _)| self.symbol(token)) {
             Some((_, orders)) => Ok(Condition::Compare(left, orders, self.operand()?)),

@@ -2,7 +2,10 @@
 
 use crate::document::clamp;
 use crate::path::{Condition, Operand, Selector, Step};
+use crate::patterns::Patterns;
 use crate::{Document, Error, Node, Path, Type};
+use std::borrow::Cow;
+use std::cell::RefCell;
 use std::cmp::Ordering;
 
 type Visit<'v> = dyn FnMut(Node) -> Result<(), Error> + 'v;
@@ -10,7 +13,7 @@ type Visit<'v> = dyn FnMut(Node) -> Result<(), Error> + 'v;
 impl Document<'_> {
     /// Visits the values that a path matches.
     pub(crate) fn search(self, path: &Path, visit: &mut Visit<'_>) -> Result<(), Error> {
-        let mut search = Search { document: self, roots: Vec::new() };
+        let mut search = Search::new(self);
         for steps in &path.roots {
             search.roots.push(search.only(self.root(), steps)?);
         }
@@ -19,7 +22,7 @@ impl Document<'_> {
 
     /// The value at the end of steps that are single names and indices.
     pub(crate) fn find(self, steps: &[Step]) -> Result<Option<Node>, Error> {
-        Search { document: self, roots: Vec::new() }.only(self.root(), steps)
+        Search::new(self).only(self.root(), steps)
     }
 
     /// Visits the arrays and objects within a value, in the order of the text.
@@ -55,9 +58,14 @@ struct Search<'a> {
     document: Document<'a>,
     /// The values of [`Path::roots`], which are the same for every element that a filter tests.
     roots: Vec<Option<Node>>,
+    patterns: RefCell<Patterns>,
 }
 
 impl<'a> Search<'a> {
+    fn new(document: Document<'a>) -> Search<'a> {
+        Search { document, roots: Vec::new(), patterns: RefCell::default() }
+    }
+
     /// Each recursion enters an array, an object or a filter, whose depths are limited.
     fn follow(&self, node: Node, steps: &[Step], visit: &mut Visit<'_>) -> Result<(), Error> {
         let Some((step, rest)) = steps.split_first() else { return visit(node) };
@@ -124,6 +132,11 @@ impl<'a> Search<'a> {
             Condition::Any(conditions) => has_result(conditions, true)?,
             Condition::All(conditions) => !has_result(conditions, false)?,
             Condition::Exists(operand) => self.value(operand, node)?.is_some(),
+            Condition::Matches(text, pattern) => {
+                let both = string(self.value(text, node)?).zip(string(self.value(pattern, node)?));
+                let Some((text, pattern)) = both else { return Ok(false) };
+                self.patterns.borrow_mut().is_match(&pattern, &text, self.document.budget)?
+            }
             Condition::Compare(left, orders, right) => {
                 let both = self.value(left, node)?.zip(self.value(right, node)?);
                 orders.contains(&both.and_then(|(left, right)| order(left, right)))
@@ -166,4 +179,9 @@ fn order((left, a): Located<'_>, (right, b): Located<'_>) -> Option<Ordering> {
         (Type::Boolean, Type::Boolean) => Some(left.text(a).cmp(right.text(b))),
         _ => left.equals(a, right, b).then_some(Ordering::Equal),
     }
+}
+
+fn string(found: Option<Located<'_>>) -> Option<Cow<'_, [u8]>> {
+    let (within, node) = found?;
+    (within.type_of(node) == Type::String).then(|| within.string(node))
 }

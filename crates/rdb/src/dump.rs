@@ -76,7 +76,7 @@ pub fn kind_of(payload: &[u8]) -> String {
     match payload {
         [] => "nothing".to_owned(),
         [7, rest @ ..] => match Input::new(rest, 0).number() {
-            Ok(module::JSON_ID) => crate::JSON_TYPE.to_owned(),
+            Ok(id) if crate::json::is_readable(id) => crate::JSON_TYPE.to_owned(),
             Ok(crate::bloom::ID) => crate::BLOOM_TYPE.to_owned(),
             Ok(id) => format!("module {}", module::name(id)),
             Err(_) => "module".to_owned(),

@@ -9,6 +9,9 @@ use crate::{Crc64, Error};
 /// What stands before each library.
 const LIBRARY: u8 = 245;
 
+/// Most libraries in a payload, each of which takes memory even if it is empty.
+const LIBRARIES_MAX: usize = 65_536;
+
 /// Redis 7.0, the first that has functions.
 const VERSION: u16 = 10;
 
@@ -31,6 +34,9 @@ pub fn load_functions(payload: &[u8], memory_max: u64) -> Result<Vec<Vec<u8>>, E
     let mut sources = Vec::new();
     let mut memory_left = memory_max;
     while let Some((&LIBRARY, after)) = rest.split_first() {
+        if sources.len() == LIBRARIES_MAX {
+            return Err(Error::TooLarge);
+        }
         rest = after;
         let source = Input::new(&mut rest, memory_left).string()?;
         memory_left = memory_left.saturating_sub(source.len() as u64);
@@ -59,6 +65,8 @@ mod tests {
         assert!(matches!(load_functions(&damaged, 1 << 20), Err(Error::Checksum)));
         assert!(matches!(load_functions(b"xx", 1 << 20), Err(Error::Checksum)));
         assert!(load_functions(&dump_functions([]), 0).unwrap().is_empty());
+        let many = dump_functions(vec![&b""[..]; 100_000]);
+        assert!(matches!(load_functions(&many, 1 << 20), Err(Error::TooLarge)));
     }
 
     #[test]

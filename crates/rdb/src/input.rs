@@ -94,7 +94,7 @@ impl<R: Read> Input<R> {
     }
 
     /// Counts memory before it is taken.
-    fn take(&mut self, bytes: u64) -> Result<(), Error> {
+    pub(crate) fn take(&mut self, bytes: u64) -> Result<(), Error> {
         self.missing_bytes = bytes.saturating_sub(self.memory_left);
         self.memory_left = self.memory_left.checked_sub(bytes).ok_or(Error::TooLarge)?;
         Ok(())

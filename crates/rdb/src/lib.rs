@@ -14,6 +14,7 @@ mod error;
 mod file;
 mod functions;
 mod input;
+mod json;
 mod load;
 mod lzf;
 mod module;

@@ -76,9 +76,9 @@ fn parts<R: Read>(
         15 | 19 | 21 => stream::read(input, number, sink),
         26 | 27 if !is_valkey => stream::read(input, number, sink),
         7 => match input.number()? {
-            module::JSON_ID => {
-                let text = module::read_json(input)?;
-                input.tolerate(sink(Part::Json(text)))
+            id if crate::json::is_readable(id) => {
+                let text = crate::json::read(id, input)?;
+                input.tolerate(text.and_then(|text| sink(Part::Json(text))))
             }
             bloom::ID => match bloom::read(input)? {
                 Some(filter) => input.tolerate(sink(Part::Bloom(filter))),

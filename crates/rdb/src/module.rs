@@ -1,36 +1,19 @@
-//! Values of modules. JSON documents are read and written here, and Bloom filters in `bloom`. Of
-//! all others only the names are read, and where they end.
+//! Values of modules. Of those that `json` and `bloom` do not read, only the names are read, and
+//! where they end.
 
 use crate::Error;
 use crate::input::Input;
-use crate::write::{put_number, put_string};
 use std::io::Read;
 
 /// Letters of a module's name, six bits each.
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-/// The id of `ReJSON-RL` in version 3, whose value is one string with the text.
-pub(crate) const JSON_ID: u64 = 0x45e2_5238_df91_2c03;
 /// The marks before each part of a value, and after the last one.
+pub(crate) const SIGNED: u64 = 1;
 pub(crate) const UNSIGNED: u64 = 2;
 pub(crate) const DOUBLE: u64 = 4;
 pub(crate) const STRING: u64 = 5;
 pub(crate) const END: u64 = 0;
-
-/// Reads the text of a JSON document, which follows its id.
-pub(crate) fn read_json<R: Read>(input: &mut Input<R>) -> Result<Vec<u8>, Error> {
-    const CORRUPT: Error = Error::Data("a JSON document is corrupt");
-    let text = if input.number()? == STRING { input.string()? } else { return Err(CORRUPT) };
-    if input.number()? == END { Ok(text) } else { Err(CORRUPT) }
-}
-
-/// Writes a JSON document with its id.
-pub(crate) fn put_json(out: &mut Vec<u8>, text: &[u8]) {
-    put_number(out, JSON_ID);
-    put_number(out, STRING);
-    put_string(out, text);
-    put_number(out, END);
-}
 
 /// The name in a module's id: nine letters above ten bits of a version.
 pub(crate) fn name(id: u64) -> String {
@@ -49,7 +32,7 @@ pub(crate) fn skip_from<R: Read>(mark: u64, input: &mut Input<R>) -> Result<(), 
     loop {
         match first.take().map_or_else(|| input.number(), Ok)? {
             END => return Ok(()),
-            1 | UNSIGNED => drop(input.number()?),
+            SIGNED | UNSIGNED => drop(input.number()?),
             3 => drop(input.array::<4>()?),
             DOUBLE => drop(input.array::<8>()?),
             STRING => {
@@ -90,6 +73,5 @@ mod tests {
         let place = |letter: u8| LETTERS.iter().position(|l| *l == letter).unwrap() as u64;
         let letters = b"ReJSON-RL".iter().fold(0, |id, letter| id << 6 | place(*letter));
         assert_eq!(name(letters << 10 | 3), "ReJSON-RL");
-        assert_eq!(letters << 10 | 3, super::JSON_ID);
     }
 }

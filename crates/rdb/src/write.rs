@@ -2,7 +2,7 @@
 
 use crate::packed::{EdgeForm, integer_of};
 use crate::value::{Field, Idempotence, Value};
-use crate::{VERSION_VALKEY, bloom, module, stream};
+use crate::{VERSION_VALKEY, bloom, json, stream};
 
 /// Version that the values of Redis 5 need, all but streams.
 pub(crate) const VERSION_OLDEST: u16 = 9;
@@ -68,7 +68,7 @@ pub(crate) fn put_value(out: &mut Vec<u8>, value: &Value, number: u8) {
         }
         Value::Hash(fields) => put_fields(out, fields, number),
         Value::Stream(stream) => stream::put(out, stream, number, EdgeForm::Padded),
-        Value::Json(text) => module::put_json(out, text),
+        Value::Json(text) => json::put(out, text),
         Value::Bloom(filter) => bloom::put(out, filter),
     }
 }

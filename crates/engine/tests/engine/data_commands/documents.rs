@@ -44,10 +44,24 @@ fn failed_command_changes_nothing() {
          JSON.SET k $ 1x => ERR trailing characters at line 1 column 2
          JSON.SET k $ 1 FPHA FP16 => ERR FPHA is not supported
          JSON.DEL k $[ => ERR invalid JSON path at offset 2
-         JSON.DEL k $[?(@=~'a')] => ERR the operator =~ is not supported in JSON paths
+         JSON.DEL k $[?('a'=~'(a{999}){999}')] => ERR the path is too complex
          JSON.DEL k $.length() => ERR calling a function is not supported in JSON paths
          JSON.DEL k $[-3] => 0
          JSON.MGET k other . => [[[1,9223372036854775807],[]] nil]",
+    );
+}
+
+#[test]
+fn filters_match_regular_expressions() {
+    check(
+        r#"JSON.SET k $ {"p":"^b","a":[{"t":"Äl","n":0},{"t":"bal","n":1},{"t":7,"n":2}]}
+         JSON.GET k $.a[?(@.t=~'(?i)ä')].n => [0]
+         JSON.GET k $.a[?(@.t=~'l$'||@.t=~'7')].n => [0,1]
+         JSON.GET k $.a[?(@.t=~$.p)].n => [1]
+         JSON.GET k $.a[?(@.t=~'^\\w{3,30}$')].n => [1]
+         JSON.GET k $.a[?(@.t=~'(?i)[[[[[[[[[^a]]]]]]]]]')] => ERR the path is too complex
+         JSON.GET k $.a[?(@.t=~'(')] => []
+         JSON.GET k $.a[?(@.t=~7)] => []"#,
     );
 }
 
