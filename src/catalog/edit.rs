@@ -7,11 +7,13 @@ use cluster::control::{
 use cluster::database::Database;
 use search::Definition;
 
-// Client libraries match the words of these replies.
-const UNKNOWN_INDEX: &str = "ERR Unknown index name";
-const INDEX_EXISTS: &str = "ERR Index already exists";
-const UNKNOWN_ALIAS: &str = "ERR Alias does not exist";
-const ALIAS_EXISTS: &str = "ERR Alias already exists";
+// Applications compare these replies with those of Redis Stack 7.4, which have no error code.
+pub(crate) const UNKNOWN_INDEX: &str = "Unknown index name";
+pub(crate) const UNKNOWN_INDEX_TO_DROP: &str = "Unknown Index name";
+pub(crate) const UNKNOWN_INDEX_FOR_ALIAS: &str = "Unknown index name (or name is an alias itself)";
+const INDEX_EXISTS: &str = "Index already exists";
+const UNKNOWN_ALIAS: &str = "Alias does not exist";
+const ALIAS_EXISTS: &str = "Alias already exists";
 
 /// A change that a client requests, in real databases.
 #[derive(Debug)]
@@ -67,14 +69,14 @@ impl Edit {
                 define(*database, &altered.map_err(|error| error.to_string())?)
             }
             Edit::Drop(database, name) => {
-                let (index, _) = resolve(now, *database, name).ok_or(UNKNOWN_INDEX)?;
+                let (index, _) = resolve(now, *database, name).ok_or(UNKNOWN_INDEX_TO_DROP)?;
                 let alias = IndexEntry::Alias(index.to_vec());
                 Ok(remove(now, |(of, name), it| of == database && (name == index || *it == alias)))
             }
             Edit::Flush(databases) => Ok(remove(now, |(of, _), _| databases.contains(of))),
             Edit::AddAlias { database, alias, index, replace } => {
                 if !matches!(entry(database, index), Some(IndexEntry::Definition(_))) {
-                    return Err(UNKNOWN_INDEX.into());
+                    return Err(UNKNOWN_INDEX_FOR_ALIAS.into());
                 }
                 match entry(database, alias) {
                     Some(IndexEntry::Definition(_)) => {

@@ -5,7 +5,7 @@ mod definitions;
 mod edit;
 
 pub(crate) use definitions::Definitions;
-pub(crate) use edit::Edit;
+pub(crate) use edit::{Edit, UNKNOWN_INDEX, UNKNOWN_INDEX_FOR_ALIAS, UNKNOWN_INDEX_TO_DROP};
 
 use crate::limits::catalog::INDEX_EDITS_MAX;
 use arc_swap::ArcSwap;

@@ -45,6 +45,10 @@ pub const RESULTS_DISCARDED_MAX: usize = 4096;
 pub const TOUCHES_PENDING_MAX: usize = 256;
 /// Open cursors of a node.
 pub const CURSORS_MAX: usize = 1024;
+/// A cursor that is read through another node returns rows of about this size, …
+pub const REMOTE_CURSOR_BYTES: usize = 1024 * 1024;
+/// … and no row that is larger than this.
+pub const REMOTE_CURSOR_ROW_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// FT.DROPINDEX DD fails if documents are left after this time.
 pub const DELETE_DOCUMENTS_MS_MAX: u64 = 10 * 60_000;
 

@@ -161,8 +161,8 @@ impl Storage {
                 .detach(engine)
                 .map_err(|e| refused(format!("cannot write HISTORY: {e}")))?;
         }
+        load::compact_and_index(shared);
         let start = self.begin_run(config).map_err(|error| refused(error.to_string()))?;
-        engine.compact(clock::now());
         let Some(log) = shared.log.clone().filter(|_| config.wal.policy != WalPolicy::None) else {
             engine.count_only();
             damaged.iter().for_each(|group| engine.drop_group(group));

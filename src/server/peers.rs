@@ -72,6 +72,8 @@ pub(super) enum PeerQuery {
     ScriptDenials { reset: bool },
     /// Its prefixes, largest keys and miss-ratio curves.
     Insight(insight::Request),
+    /// Its reply to FT.CURSOR, in RESP instead of JSON.
+    Cursor(super::search::CursorQuery),
     /// Its clients, for a CLIENT command.
     Clients(ClientQuery),
     /// Its part in a pair of clusters, with the seals of this switchover.
@@ -111,6 +113,7 @@ impl Server {
                 serde_json::to_vec(&wait_aof::synced_groups_soon(&self.shared, records))
             }
             PeerQuery::Command(command) => return self.execute_for_peer(command),
+            PeerQuery::Cursor(query) => return query.answer(self),
             PeerQuery::Save(number) => serde_json::to_vec(&self.save_for_peer(*number)),
             PeerQuery::Refusal(name) => serde_json::to_vec(&self.refusal_for_peer(name)),
             PeerQuery::UsersVersion => serde_json::to_vec(&self.cluster_users.version()),

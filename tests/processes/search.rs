@@ -69,6 +69,33 @@ fn any_node_and_port_answers_for_the_whole_database() {
         ports.into_iter().for_each(assert_complete);
     }
 
+    // A pool of connections reads each part of a cursor through another node.
+    let (mut cursor, mut rows) = (String::new(), 0);
+    for number in (1..=3).cycle() {
+        let line = match rows {
+            0 => "FT.AGGREGATE items * GROUPBY 1 @n WITHCURSOR COUNT 70".into(),
+            _ => format!("FT.CURSOR READ items {cursor}"),
+        };
+        let reply = send(&mut nodes.plain(number), &line).array();
+        let [page, Reply::Integer(id)] = &reply[..] else { panic!("{reply:?}") };
+        (cursor, rows) = (id.to_string(), rows + page.clone().array().len() - 1);
+        if *id == 0 {
+            break;
+        }
+    }
+    assert_eq!(rows, DOCUMENTS);
+
+    // Equal documents have equal scores, although each node has another share of the word.
+    let mut client = nodes.plain(1);
+    accept(&mut client, "FT.CREATE words PREFIX 1 text: SCHEMA t TEXT");
+    (0..40).for_each(|n| accept(&mut client, &format!("HMSET text:{n} t w{}", n % 4)));
+    let found = send(&mut client, "FT.SEARCH words w1 WITHSCORES NOCONTENT").array();
+    assert!(
+        found.len() == 21 && found[2..].iter().step_by(2).all(|it| *it == found[2]),
+        "{found:?}"
+    );
+    accept(&mut client, "FT.DROPINDEX words DD");
+
     // Changes on different nodes at the same time are all kept, and each name has one winner.
     let create = |port| {
         let mut client = Client::connect(port);

@@ -74,15 +74,15 @@ fn aliases_share_the_names_of_their_database_and_end_with_their_index() {
     accept(client, &EXAMPLE);
     accept(client, &["FT.CREATE other PREFIX 1 other: SCHEMA n NUMERIC"]);
     for (line, error) in [
-        ("FT.CREATE books SCHEMA n NUMERIC", "ERR Index already exists"),
-        ("FT.CREATE shelf SCHEMA n NUMERIC", "ERR Index already exists"),
-        ("FT.DROPINDEX notes", "ERR Unknown index name"),
-        ("FT.ALTER notes SCHEMA ADD n NUMERIC", "ERR Unknown index name"),
+        ("FT.CREATE books SCHEMA n NUMERIC", "Index already exists"),
+        ("FT.CREATE shelf SCHEMA n NUMERIC", "Index already exists"),
+        ("FT.DROPINDEX notes", "Unknown Index name"),
+        ("FT.ALTER notes SCHEMA ADD n NUMERIC", "Unknown index name"),
         ("FT.ALTER shelf SCHEMA ADD year NUMERIC", "year"),
-        ("FT.ALIASADD second notes", "ERR Unknown index name"),
-        ("FT.ALIASADD shelf other", "ERR Alias already exists"),
+        ("FT.ALIASADD second notes", "Unknown index name"),
+        ("FT.ALIASADD shelf other", "Alias already exists"),
         ("FT.ALIASUPDATE books other", "the name of an index"),
-        ("FT.ALIASDEL books", "ERR Alias does not exist"),
+        ("FT.ALIASDEL books", "Alias does not exist"),
     ] {
         refuse(client, line, error);
     }
@@ -90,7 +90,7 @@ fn aliases_share_the_names_of_their_database_and_end_with_their_index() {
     client.check(&["FT.SEARCH", "shelf", "*"], "*1\r\n:0\r\n");
     accept(client, &["FT.DROPINDEX shelf", "FT.ALIASADD second books", "FT.ALIASDEL second"]);
     for name in ["other", "shelf", "second"] {
-        refuse(client, &format!("FT.SEARCH {name} *"), "ERR Unknown index name");
+        refuse(client, &format!("FT.SEARCH {name} *"), "no such index");
     }
 }
 

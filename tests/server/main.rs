@@ -56,6 +56,7 @@ mod script_transactions;
 mod scripts;
 #[cfg(feature = "scripts")]
 mod search;
+mod search_replies;
 mod server_sent_events;
 mod shell;
 mod signals;

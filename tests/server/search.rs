@@ -48,7 +48,7 @@ fn a_flush_drops_the_indexes_of_its_databases_before_it_replies() {
     for flush in ["FLUSHDB", "MULTI\r\nFLUSHDB\r\nEXEC", "EVAL redis.call(ARGV[1]) 0 FLUSHDB"] {
         client.send(format!("{flush}\r\n"));
         flush.lines().for_each(|_| assert!(!next(&mut client).starts_with('-'), "{flush}"));
-        fails(&mut client, COUNT, "ERR Unknown index name");
+        fails(&mut client, COUNT, "docs: no such index");
         ok(&mut client, CREATE);
     }
     client.send(format!("FLUSHDB\r\nFT._LIST\r\n{CREATE}\r\nHSET doc:1 n 1\r\n{COUNT}\r\n"));
@@ -106,7 +106,7 @@ fn info_counts_all_documents_of_a_new_index_on_a_busy_node() {
 }
 
 #[test]
-fn transactions_and_scripts_update_indexes_but_cannot_query_them() {
+fn transactions_and_scripts_update_indexes_and_a_transaction_may_end_with_queries() {
     let (_node, mut client) = start(&[], 0, 1);
     client.run_all(&[vec!["MULTI"], vec!["HSET", "doc:1", "n", "1"], vec!["EXEC"]]);
     ask(&mut client, "EVAL redis.call('HSET',KEYS[1],'n',2) 1 doc:2");
@@ -116,9 +116,97 @@ fn transactions_and_scripts_update_indexes_but_cannot_query_them() {
         "EVAL redis.call('FT.SEARCH','docs','*') 0",
         "ERR This Redis command is not",
     );
-    ok(&mut client, "MULTI");
-    fails(&mut client, COUNT, "ERR Command not allowed inside a transaction: search commands");
-    fails(&mut client, "EXEC", "EXECABORT");
+    write(&mut client, 10..5000, 100);
+    let long = "FT.AGGREGATE docs * LOAD * LIMIT 0 5000";
+    let mut exec = |lines: &[&str]| {
+        ok(&mut client, "MULTI");
+        let queued = Vec::from_iter(lines.iter().map(|line| ask(&mut client, line)));
+        (queued.concat(), ask(&mut client, "EXEC"))
+    };
+    let (_, replies) = exec(&["HSET doc:3 n 3", COUNT, long, "HGET doc:3 n", COUNT]);
+    assert!(replies.starts_with("[:1 [:4993] [:4993 [n 1] ") && replies.ends_with("]] 3 [:4993]]"));
+    for (line, reason) in [
+        ("DEL doc:3", "no write"),
+        ("EVAL 1 0", "no write"),
+        (CREATE, "indexes"),
+        ("FT.CURSOR DEL docs 1", "not allowed"),
+    ] {
+        let (queued, replies) = exec(&[COUNT, line]);
+        assert!(queued.contains(reason) && replies.starts_with("-EXECABORT"), "{line}: {queued}");
+    }
+}
+
+#[test]
+fn info_has_the_layout_that_clients_read_by_position() {
+    let (_node, mut client) = start(&[], 2, 1);
+    client.run(&["HSET", "doc:bad", "n", ""]);
+    open_cursor(&mut client, "");
+    let Reply::Array(info) = client.run(&["FT.INFO", "docs"]) else { panic!("a list") };
+    for (at, name) in [(8, "num_docs"), (40, "indexing"), (44, "gc_stats"), (46, "cursor_stats")] {
+        assert_eq!(info[at], Reply::Simple(name.into()));
+    }
+    let info = ask(&mut client, "FT.INFO docs");
+    assert!(info.contains("global_total :1 "), "{info}");
+    assert!(info.contains("field `n` must be a number") && info.ends_with(" doc:bad]]"), "{info}");
+}
+
+#[test]
+fn the_name_of_a_missing_index_cannot_pass_for_an_error_code() {
+    let node = Node::start(&[]);
+    let mut client = node.connect();
+    client.check(&["FT.SEARCH", "MOVED 1 a:1\r\n", "*"], "-MOVED_1_a:1__: no such index\r\n");
+    ok(&mut client, "CLIENT SETINFO LIB-NAME valkey-py");
+    assert_eq!(ask(&mut client, "FT.INFO docs"), "-Unknown index name: not found");
+}
+
+#[test]
+fn old_fields_stay_searchable_while_a_new_one_is_indexed() {
+    let (_node, mut client) = start(&["memory.policy=noeviction", "server.workers=1"], 12_000, 20);
+    client.number(&["SETRANGE", "ballast", "40000000", "x"]);
+    ok(&mut client, "CONFIG SET maxmemory 32mb");
+    ok(&mut client, "FT.ALTER docs SCHEMA ADD data TAG");
+    assert_eq!(call(&mut client, &["FT.SEARCH", "docs", "@n:[1 10]", "LIMIT", "0", "0"]), "[:10]");
+    let new = ["FT.SEARCH docs @data:{xx*} LIMIT 0 0", "FT.AGGREGATE docs * GROUPBY 1 @data"];
+    new.iter().for_each(|line| fails(&mut client, &format!("{line} TIMEOUT 50"), "LOADING"));
+    client.number(&["DEL", "ballast"]);
+    assert_eq!(ask(&mut client, new[0]), "[:12000]");
+    assert_eq!(ask(&mut client, new[1]), format!("[:1 [data {}]]", "x".repeat(20)));
+}
+
+#[test]
+fn a_full_node_has_its_index_when_it_has_restarted() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let data = format!("data.dir={}", directory.path().display());
+    let settings =
+        [&data, "wal.policy=async", "memory.policy=noeviction", "memory.max_memory=32MiB"];
+    let start = || {
+        let node = Node::start(&settings);
+        node.until("the end of loading", |client| client.info("loading") == 0);
+        node
+    };
+    let mut node = start();
+    let (mut client, mut count) = (node.connect(), 0);
+    ok(&mut client, "FT.CREATE docs PREFIX 1 doc: SCHEMA t TEXT");
+    let text = |n: usize| String::from_iter((0..40).map(|word| format!("id{n}x{word},")));
+    while ask(&mut client, &format!("HSET doc:{count} t {}", text(count))) == ":1" {
+        count += 1;
+    }
+    client.send("SHUTDOWN\r\n");
+    node.ended();
+    let node = start();
+    let mut client = node.connect();
+    let filler = "x".repeat(20_000);
+    (0..1000).for_each(|n| drop(client.run(&["SET", &n.to_string(), &filler])));
+    assert_eq!(ask(&mut client, COUNT), format!("[:{count}]"));
+}
+
+#[test]
+fn abandoned_cursors_leave_memory_for_other_queries() {
+    let (_node, mut client) = start(&["memory.max_memory=64MiB"], 2000, 1000);
+    let open = "FT.AGGREGATE docs * LOAD * LIMIT 0 200 WITHCURSOR COUNT 1";
+    let refusal = (0..1000).map(|_| ask(&mut client, open)).find(|reply| reply.starts_with('-'));
+    assert!(refusal.expect("a refusal").starts_with("-OOM unread cursors"));
+    assert!(ask(&mut client, "FT.SEARCH docs * LIMIT 0 1000").starts_with("[:2000 "));
 }
 
 #[test]
@@ -161,14 +249,14 @@ fn a_user_needs_the_rights_to_all_keys_that_an_index_could_contain() {
         ] {
             fails(&mut app, line, "NOPERM");
         }
-        fails(&mut app, &format!("FT.CURSOR READ mine {cursor}"), "ERR Cursor not found");
+        fails(&mut app, &format!("FT.CURSOR READ mine {cursor}"), "Cursor not found");
         assert_eq!(ask(&mut app, "FT._LIST"), "[mine]", "{rules}");
     }
     for rules in ["%R~doc:*", "%R~d*", "%R~d?c:*"] {
         let mut app = login(rules);
         assert_eq!(ask(&mut app, COUNT), "[:3]");
         fails(&mut app, "FT.DROPINDEX docs DD", "NOPERM");
-        fails(&mut app, &format!("FT.CURSOR DEL docs {cursor}"), "ERR Cursor not found");
+        fails(&mut app, &format!("FT.CURSOR DEL docs {cursor}"), "Cursor does not exist");
     }
     assert!(ask(&mut admin, "ACL LOG 1").contains("object doc:"));
 }
@@ -180,7 +268,7 @@ fn cursors_end_expire_and_are_limited() {
     let read = format!("FT.CURSOR READ docs {id} COUNT 2");
     assert!(ask(&mut node.connect(), &read).ends_with(&format!("[n 1] [n 2]] :{id}]")));
     assert!(ask(&mut client, &read).ends_with("[n 3]] :0]"));
-    fails(&mut client, &read, "ERR Cursor not found");
+    fails(&mut client, &read, "Cursor not found");
     let ids = Vec::from_iter((0..1024).map(|_| open_cursor(&mut client, "")));
     let another = "FT.AGGREGATE docs * WITHCURSOR";
     fails(&mut client, another, "ERR too many cursors");

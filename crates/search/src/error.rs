@@ -8,6 +8,9 @@ pub enum Error {
     /// The arguments have this mistake.
     #[error("ERR {0}")]
     Invalid(String),
+    /// A mistake whose reply in Redis has no code. Applications compare the whole text.
+    #[error("{0}")]
+    Exactly(&'static str),
     /// The arguments ask for this feature.
     #[error("ERR {0} is not supported")]
     Unsupported(String),

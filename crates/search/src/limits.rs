@@ -48,6 +48,8 @@ pub(crate) const EXPRESSION_BYTES_MAX: usize = 64 << 10;
 pub(crate) const OPERANDS_MAX: usize = 256;
 /// A string that `format` produces.
 pub(crate) const FORMATTED_BYTES_MAX: usize = 1 << 20;
+/// The format of `timefmt`.
+pub(crate) const TIME_FORMAT_BYTES_MAX: usize = 1024;
 /// The parts that `split` produces, and the groups that one row belongs to.
 pub(crate) const PARTS_MAX: usize = 1024;
 /// The values that RANDOM_SAMPLE returns.
@@ -59,3 +61,12 @@ pub(crate) const CHUNK_ROWS: usize = 64;
 
 /// The part of a client's text that an error repeats.
 pub(crate) const QUOTED_BYTES_MAX: usize = 128;
+
+/// The rows of each ranking in FT.HYBRID, which are combined in one step.
+pub(crate) const HYBRID_WINDOW_MAX: usize = 2000;
+/// The characters of a fuzzy or wildcard term, each of which is compared with those of every term.
+pub(crate) const PATTERN_CHARS_MAX: usize = 256;
+/// The edits of a fuzzy term.
+pub(crate) const EDITS_MAX: usize = 3;
+/// The distinct values of a reducer that one row carries to the client's node.
+pub(crate) const PARTIAL_VALUES_MAX: usize = 256;

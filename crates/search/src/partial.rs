@@ -1,6 +1,7 @@
 //! One node's result, and its encoding in messages between nodes.
 
 use crate::Error;
+use crate::execution::Corpus;
 use crate::limits::STEP_BYTES;
 use crate::rows::Rows;
 use crate::value::Value;
@@ -13,10 +14,31 @@ pub struct Partial {
     /// The best matches.
     pub(crate) rows: Rows,
     pub(crate) statistics: Statistics,
+    /// Only the reply to a request with a [`crate::Part`] has them. They are encoded last.
+    pub(crate) extras: Option<Extras>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Extras {
+    /// Whether the rows have passed the stages that a node can run.
+    pub is_reduced: bool,
+    pub corpus: Option<Corpus>,
+    pub failure: Option<LastFailure>,
+}
+
+/// The last document that an index has left out. Later ones are greater.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LastFailure {
+    /// When that happened.
+    pub at_ms: u64,
+    /// The key of the document.
+    pub key: Vec<u8>,
+    /// What is wrong with it.
+    pub reason: Vec<u8>,
 }
 
 /// A document that matches.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Row {
     pub key: Vec<u8>,
     pub score: f64,
@@ -51,6 +73,9 @@ const MISSING: u8 = 0;
 const NULL: u8 = 1;
 const NUMBER: u8 = 2;
 const TEXT: u8 = 3;
+const LIST: u8 = 4;
+/// The state of a reducer has its first row, whose value may be a list.
+const LIST_DEPTH_MAX: usize = 3;
 
 impl Partial {
     /// The memory that the rows take.
@@ -61,6 +86,21 @@ impl Partial {
     /// Sets the fraction of the node's keys that is indexed, for FT.INFO. The default is 1.
     pub fn set_progress(&mut self, fraction_indexed: f64) {
         self.statistics.backlog = 1.0 - fraction_indexed.clamp(0.0, 1.0);
+    }
+
+    /// Reduces the statistics of words to this part, since an index also has the node's replicas.
+    pub fn scale_counts(&mut self, part: f64) {
+        if let Some(corpus) = self.extras.as_mut().and_then(|it| it.corpus.as_mut()) {
+            let whole = std::mem::take(corpus);
+            corpus.merge(&whole, part);
+        }
+    }
+
+    /// Reports a document that was left out, for FT.INFO.
+    pub fn set_failure(&mut self, failure: Option<LastFailure>) {
+        if let Some(extras) = &mut self.extras {
+            extras.failure = failure;
+        }
     }
 
     /// Appends the fields in order, up to the number of rows, and reserves space for the rows.
@@ -83,6 +123,9 @@ impl Partial {
             && let Some(row) = self.rows.pop()
         {
             Encoder(out).row(&row);
+        }
+        if let Some(extras) = self.extras.take_if(|_| self.rows.len() == 0) {
+            Encoder(out).extras(&extras);
         }
         self.rows.len() > 0
     }
@@ -116,6 +159,9 @@ impl<'a> PartialDecoder<'a> {
             self.rows_left -= 1;
         }
         let has_more = self.rows_left > 0;
+        if !has_more && !self.input.0.is_empty() {
+            partial.extras = Some(self.input.extras().ok_or(Error::Damaged)?);
+        }
         if has_more || self.input.0.is_empty() { Ok(has_more) } else { Err(Error::Damaged) }
     }
 }
@@ -123,8 +169,14 @@ impl<'a> PartialDecoder<'a> {
 impl Row {
     /// A row that stands for no document, such as that of a group.
     pub(crate) fn of_columns(columns: Vec<Value>) -> Row {
-        let (key, content) = Default::default();
-        Row { key, score: 0.0, distance: 0.0, sort: Value::Null, columns, content }
+        Row { columns, ..Row::default() }
+    }
+
+    pub(crate) fn set(&mut self, column: usize, value: Value) {
+        if self.columns.len() <= column {
+            self.columns.resize(column + 1, Value::Missing);
+        }
+        self.columns[column] = value;
     }
 
     pub(crate) fn column(&self, column: usize) -> &Value {
@@ -152,7 +204,7 @@ impl Statistics {
     }
 }
 
-struct Encoder<'a>(&'a mut Vec<u8>);
+pub(crate) struct Encoder<'a>(pub &'a mut Vec<u8>);
 
 impl Encoder<'_> {
     fn integer(&mut self, integer: u64) {
@@ -185,8 +237,31 @@ impl Encoder<'_> {
                 self.0.push(TEXT);
                 self.text(text);
             }
-            Value::List(_) => unreachable!("lists arise only after the merge"),
+            Value::List(values) => {
+                self.0.push(LIST);
+                self.list(values, Self::value);
+            }
         }
+    }
+
+    pub(crate) fn optional<T>(&mut self, item: Option<&T>, put: fn(&mut Self, &T)) {
+        self.list(item.map_or(&[], std::slice::from_ref), put);
+    }
+
+    pub(crate) fn corpus(&mut self, corpus: &Corpus) {
+        self.number(corpus.documents);
+        self.number(corpus.words);
+        self.list(&corpus.postings, |out, postings| out.number(*postings));
+    }
+
+    fn extras(&mut self, extras: &Extras) {
+        self.integer(extras.is_reduced.into());
+        self.optional(extras.corpus.as_ref(), Self::corpus);
+        self.optional(extras.failure.as_ref(), |out, failure| {
+            out.integer(failure.at_ms);
+            out.text(&failure.key);
+            out.text(&failure.reason);
+        });
     }
 
     fn row(&mut self, row: &Row) {
@@ -202,7 +277,7 @@ impl Encoder<'_> {
     }
 }
 
-struct Decoder<'a>(&'a [u8]);
+pub(crate) struct Decoder<'a>(pub &'a [u8]);
 
 impl Decoder<'_> {
     fn integer(&mut self) -> Option<u64> {
@@ -213,23 +288,51 @@ impl Decoder<'_> {
         self.integer().map(f64::from_bits)
     }
 
+    fn flag(&mut self) -> Option<bool> {
+        self.integer().filter(|it| *it <= 1).map(|it| it == 1)
+    }
+
     fn text(&mut self) -> Option<Vec<u8>> {
         let len = usize::try_from(self.integer()?).ok()?;
         self.0.split_off(..len).map(<[u8]>::to_vec)
     }
 
-    fn list<T>(&mut self, item: fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+    fn list<T>(&mut self, item: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         let mut items = (0..self.integer()?).map(|_| item(self)).collect::<Option<Vec<T>>>()?;
         items.shrink_to_fit();
         Some(items)
     }
 
+    pub(crate) fn optional<T>(&mut self, item: fn(&mut Self) -> Option<T>) -> Option<Option<T>> {
+        Some(if self.flag()? { Some(item(self)?) } else { None })
+    }
+
+    pub(crate) fn corpus(&mut self) -> Option<Corpus> {
+        let (documents, words) = (self.number()?, self.number()?);
+        Some(Corpus { documents, words, postings: self.list(Self::number)? })
+    }
+
+    fn extras(&mut self) -> Option<Extras> {
+        let failure = |it: &mut Self| {
+            Some(LastFailure { at_ms: it.integer()?, key: it.text()?, reason: it.text()? })
+        };
+        let (is_reduced, corpus) = (self.flag()?, self.optional(Self::corpus)?);
+        Some(Extras { is_reduced, corpus, failure: self.optional(failure)? })
+    }
+
     fn value(&mut self) -> Option<Value> {
+        self.value_within(0)
+    }
+
+    fn value_within(&mut self, lists: usize) -> Option<Value> {
         match *self.0.split_off_first()? {
             MISSING => Some(Value::Missing),
             NULL => Some(Value::Null),
             NUMBER => self.number().map(Value::Number),
             TEXT => self.text().map(Value::Text),
+            LIST if lists < LIST_DEPTH_MAX => {
+                self.list(|input| input.value_within(lists + 1)).map(Value::List)
+            }
             _ => None,
         }
     }
@@ -256,7 +359,7 @@ impl Decoder<'_> {
                 vector_bytes: self.integer()?,
                 backlog: self.number()?,
             },
-            rows: Rows::default(),
+            ..Partial::default()
         })
     }
 }

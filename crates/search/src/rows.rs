@@ -24,6 +24,11 @@ impl Rows {
         }
     }
 
+    pub(crate) fn append(&mut self, mut other: Rows) {
+        self.chunks.append(&mut other.chunks);
+        (self.len, self.bytes) = (self.len + other.len, self.bytes + other.bytes);
+    }
+
     pub(crate) fn pop(&mut self) -> Option<Row> {
         let chunk = self.chunks.front_mut()?;
         let row = chunk.pop_front()?;

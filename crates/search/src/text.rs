@@ -1,9 +1,12 @@
 //! Turns text into terms, tags, numbers and points, for documents and queries alike.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 pub(crate) use frostem::Algorithm as Language;
 use frostem::Stemmer;
+use unicase::UniCase;
+use unicode_properties::{GeneralCategory, GeneralCategoryGroup, UnicodeGeneralCategory};
 
 use crate::limits::COPIED_TERM_BYTES_MAX;
 
@@ -37,60 +40,130 @@ impl StopWords {
     }
 }
 
-/// Whether a byte belongs to a word without being escaped.
+/// Whether a byte may belong to a word without being escaped.
 #[inline]
 pub(crate) fn is_word_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii()
 }
 
-/// Converts to lower case. Text that is not UTF-8 changes only in its ASCII letters.
-pub(crate) fn fold(text: &mut Vec<u8>) {
-    text.make_ascii_lowercase();
-    if !text.is_ascii()
-        && let Ok(string) = str::from_utf8(text)
-        && string.chars().any(|it| !it.is_ascii() && it.to_lowercase().ne([it]))
-    {
-        // Each character is converted alone, so that a prefix stays a prefix.
-        let mut lower = String::with_capacity(string.len());
-        lower.extend(string.chars().flat_map(char::to_lowercase));
-        *text = lower.into_bytes();
+/// Whether a character outside of ASCII is a space, punctuation, or a symbol other than an emoji.
+fn is_separator(letter: char) -> bool {
+    const FIRST_EMOJI: char = '\u{2600}';
+    match letter.general_category_group() {
+        GeneralCategoryGroup::Separator | GeneralCategoryGroup::Punctuation => true,
+        GeneralCategoryGroup::Symbol => {
+            letter < FIRST_EMOJI || letter.general_category() != GeneralCategory::OtherSymbol
+        }
+        // Besides control characters, the zero-width space and the byte-order mark.
+        _ => letter.is_control() || matches!(letter, '\u{200b}' | '\u{feff}'),
     }
 }
 
-/// Visits the terms of a text in order: in lower case, unescaped, and without stop words.
-pub(crate) fn words(mut text: &[u8], stop_words: &StopWords, mut visit: impl FnMut(Cow<'_, [u8]>)) {
+/// The length of the separator outside of ASCII with which a text begins, or 0.
+fn separator_len(text: &[u8]) -> usize {
+    let first =
+        text[..text.len().min(4)].utf8_chunks().next().and_then(|it| it.valid().chars().next());
+    first.filter(|it| !it.is_ascii() && is_separator(*it)).map_or(0, char::len_utf8)
+}
+
+/// Splits a word of a query at the separators that are no operators, unless they follow a
+/// backslash, and leaves out empty parts.
+pub(crate) fn parts(mut word: &[u8]) -> Vec<Vec<u8>> {
+    let (mut parts, mut part) = (Vec::new(), Vec::new());
+    while let [first, rest @ ..] = word {
+        word = match (first, separator_len(word)) {
+            (b'\\', _) if separator_len(rest) > 0 => {
+                part.push(rest[0]);
+                &rest[1..]
+            }
+            (_, 0) => {
+                part.push(*first);
+                rest
+            }
+            (_, len) => {
+                parts.extend((!part.is_empty()).then(|| std::mem::take(&mut part)));
+                &word[len..]
+            }
+        };
+    }
+    parts.extend((!part.is_empty()).then_some(part));
+    parts
+}
+
+/// Folds the case by Unicode's rules, which treat each character alone, so that a prefix stays a
+/// prefix. Text that is not UTF-8 changes only in its ASCII letters.
+pub(crate) fn fold(text: &mut Vec<u8>) {
+    text.make_ascii_lowercase();
+    if text.is_ascii() {
+        return;
+    }
+    let fold_piece = |piece: &str| {
+        // The Turkish İ would otherwise become an i with a second dot.
+        UniCase::unicode(piece).to_folded_case().replace("i\u{307}", "i")
+    };
+    let Ok(string) = str::from_utf8(text) else { return };
+    // A long text is copied only if it changes, and then only once.
+    if pieces(string).any(|piece| fold_piece(piece) != piece) {
+        let mut folded = String::with_capacity(string.len());
+        folded.extend(pieces(string).map(fold_piece));
+        *text = folded.into_bytes();
+    }
+}
+
+fn pieces(mut text: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        let piece;
+        (piece, text) = text.split_at(text.floor_char_boundary(COPIED_TERM_BYTES_MAX));
+        Some(piece).filter(|it| !it.is_empty())
+    })
+}
+
+/// Where the words of a text are. A backslash makes the next character a part of its word.
+pub(crate) fn spans(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
+    let mut at = 0;
+    std::iter::from_fn(move || {
+        let mut start = at;
+        while let Some(&byte) = text.get(at) {
+            let (end, separator) = match byte {
+                b'\\' => (text.len().min(at + 2), 0),
+                0xc0.. => (at + 1, separator_len(&text[at..])),
+                _ => (at + 1, usize::from(!is_word_byte(byte))),
+            };
+            match separator {
+                0 => at = end,
+                _ if start < at => break,
+                _ => (start, at) = (at + separator, at + separator),
+            }
+        }
+        (start < at).then_some(start..at)
+    })
+}
+
+/// Unescapes a word into `term`, and folds its case.
+pub(crate) fn to_term(word: &[u8], term: &mut Vec<u8>) {
+    term.clear();
+    term.reserve(word.len());
+    if word.contains(&b'\\') {
+        let mut bytes = word.iter().copied();
+        while let Some(byte) = bytes.next() {
+            term.extend(if byte == b'\\' { bytes.next() } else { Some(byte) });
+        }
+    } else {
+        term.extend_from_slice(word);
+    }
+    fold(term);
+}
+
+/// Visits the terms of a text in order, without stop words.
+pub(crate) fn words(text: &[u8], stop_words: &StopWords, mut visit: impl FnMut(Cow<'_, [u8]>)) {
     let mut term = Vec::new();
-    while !text.is_empty() {
-        take_word(&mut text, &mut term);
-        fold(&mut term);
+    for span in spans(text) {
+        to_term(&text[span], &mut term);
         if term.is_empty() || stop_words.contains(&term) {
             continue;
         }
         let is_long = term.len() > COPIED_TERM_BYTES_MAX;
         visit(if is_long { Cow::Owned(std::mem::take(&mut term)) } else { Cow::Borrowed(&term) });
-    }
-}
-
-/// Removes the first word and the byte after it from a text, and unescapes the word into `term`.
-fn take_word(text: &mut &[u8], term: &mut Vec<u8>) {
-    let (mut len, mut has_escapes) = (0, false);
-    while let Some(&byte) = text.get(len) {
-        match byte {
-            b'\\' => (len, has_escapes) = (text.len().min(len + 2), true),
-            _ if is_word_byte(byte) => len += 1,
-            _ => break,
-        }
-    }
-    let word = &text[..len];
-    *text = text.get(len + 1..).unwrap_or_default();
-    term.clear();
-    if !has_escapes {
-        return term.extend_from_slice(word);
-    }
-    term.reserve(len);
-    let mut bytes = word.iter().copied();
-    while let Some(byte) = bytes.next() {
-        term.extend(if byte == b'\\' { bytes.next() } else { Some(byte) });
     }
 }
 

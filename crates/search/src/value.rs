@@ -9,12 +9,13 @@ use crate::text;
 const DIGITS: i32 = 12;
 
 /// Values of different types are ordered like these variants.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) enum Value {
     Number(f64),
     Text(Vec<u8>),
-    /// Only a pipeline produces lists, and they contain no lists.
+    /// Lists contain lists only within the state of a reducer.
     List(Vec<Value>),
+    #[default]
     Null,
     /// The document lacks the field. It equals `Null`, but replies leave it out.
     Missing,
@@ -28,6 +29,14 @@ impl Value {
     /// Turns a missing value into a null, which replies include.
     pub(crate) fn or_null(self) -> Value {
         if self.is_null() { Value::Null } else { self }
+    }
+
+    /// Copies another value, into the same buffer if possible.
+    pub(crate) fn assign(&mut self, other: &Value) {
+        match (self, other) {
+            (Value::Text(own), Value::Text(text)) => own.clone_from(text),
+            (own, _) => *own = other.clone(),
+        }
     }
 
     pub(crate) fn is_true(&self) -> bool {

@@ -9,7 +9,7 @@ mod remote;
 pub(crate) use charged::{Charged, MessageBuffer, results_freed};
 pub(super) use flush::IndexRemoval;
 pub(crate) use pace::Pace;
-pub(crate) use remote::{decode_parts, is_query_part, query_part};
+pub(crate) use remote::{QueryPart, decode_parts, is_query_part};
 
 use super::{Caller, Dispatch, NoSession, NodeContext, ReplyCondition, Rules, Tally};
 use crate::limits::queries::{
@@ -21,7 +21,7 @@ use cluster::message::Undone;
 use crabcache_common::clock;
 use crabcache_engine::engine::{Charge, Query, QueryStop};
 use parking_lot::Mutex;
-use search::{Definition, Operation, Partial, Request};
+use search::{Operation, Partial, Request};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -94,13 +94,12 @@ impl NodeContext {
     /// it copies them.
     pub(crate) fn parse_query(
         &self,
-        operation: Operation,
-        definition: Arc<Definition>,
         args: &[&[u8]],
+        parse: impl FnOnce(&[&[u8]]) -> Result<Request, search::Error>,
     ) -> Result<(Arc<Request>, Charge), String> {
         let mut charge = self.buffers.charge();
         self.charge_results(&mut charge, Request::argument_bytes(args))?;
-        let request = Request::parse(operation, definition, args).map_err(|it| it.to_string())?;
+        let request = parse(args).map_err(|it| it.to_string())?;
         self.charge_results(&mut charge, request.bytes())?;
         Ok((Arc::new(request), charge))
     }

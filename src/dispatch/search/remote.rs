@@ -1,7 +1,7 @@
 //! The request with which a client's node has a primary run its part of a query.
 //!
 //! ```text
-//! request   FT.PART fingerprint command index argument…     forwarded for a set of groups
+//! request   FT.PART fingerprint command index argument… part     forwarded for a set of groups
 //! reply     a bulk string: the encoded results, then 1 if the node counts accesses, or else 0
 //! ```
 //!
@@ -10,31 +10,39 @@
 use super::{CHANGING, Charged, MessageBuffer, NodeResults, Pace, QueryFailure, results_freed};
 use crate::dispatch::admission::admission;
 use crate::dispatch::{
-    Admission, ExecutedAt, NodeContext, RemoteReplies, RemoteRequest, ReplyCondition, encoded,
-    first_name,
+    Admission, ExecutedAt, NodeContext, RemoteReplies, RemoteRequest, ReplyCondition, first_name,
 };
 use crate::limits::queries::QUERY_DEFINITION_MS_MAX;
 use bytes::Bytes;
+use cluster::group_set::GroupSet;
 use cluster::message::Undone;
-use crabcache_common::clock;
-use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::session::{SearchOp, SessionOp};
 use crabcache_protocol::command::spec::{self, CommandId, Spec};
 use crabcache_protocol::resp::{Forwarding, Scope, Version, number, outcomes, split_command};
-use search::{Definition, Operation, Partial, PartialDecoder};
+use search::{Definition, Operation, Part, Partial, PartialDecoder, Request};
 
 const NAME: &[u8] = b"FT.PART";
 /// Every part only reads, so it is forwarded and admitted like this command.
 const READS: CommandId = spec::id_of("ft.search");
 const INVALID: &str = "ERR invalid search message from another node";
 
-/// The request for the parts of a command. `args` follow the name of the index.
-pub(crate) fn query_part(spec: &Spec, definition: &Definition, args: &[&[u8]]) -> Forwarding {
-    let fingerprint = definition.fingerprint().to_le_bytes();
-    let words = [&[NAME, &fingerprint, spec.name.as_bytes(), definition.name()], args].concat();
-    let mut request = Forwarding::new(Version::Resp2, false);
-    request.add(spec::by_id(READS), Scope::Everywhere, words.into_iter());
-    request
+/// The words of the requests for the parts of a command.
+pub(crate) struct QueryPart(Vec<Vec<u8>>);
+
+impl QueryPart {
+    /// `args` follow the name of the index.
+    pub(crate) fn new(spec: &Spec, definition: &Definition, args: &[&[u8]]) -> QueryPart {
+        let fingerprint = definition.fingerprint().to_le_bytes();
+        let head = [NAME, &fingerprint, spec.name.as_bytes(), definition.name()];
+        QueryPart(head.iter().chain(args).map(|word| word.to_vec()).collect())
+    }
+
+    pub(crate) fn request(&self, part: &Part) -> Forwarding {
+        let (own, mut request) = (part.arguments(), Forwarding::new(Version::Resp2, false));
+        let words = Vec::from_iter(self.0.iter().chain(&own).map(Vec::as_slice));
+        request.add(spec::by_id(READS), Scope::Everywhere, words.into_iter());
+        request
+    }
 }
 
 /// Whether a forwarded command on all keys is such a request.
@@ -112,10 +120,7 @@ impl RemoteRequest<'_> {
         let (replies, condition) = match outcome {
             Ok(done) => done,
             Err(QueryFailure::Retry(reason)) => return Err(reason),
-            Err(QueryFailure::Reply(text)) => (
-                encoded(Version::Resp2, |out| out.error(&text)).into(),
-                ReplyCondition::new(clock::monotonic_nanos()),
-            ),
+            Err(QueryFailure::Reply(text)) => return Ok(RemoteReplies::of_error(&text)),
         };
         // The client's node times the whole query.
         Ok(RemoteReplies { replies, condition, wakeup: None, nanos: 0, is_slow: false })
@@ -130,6 +135,8 @@ impl RemoteRequest<'_> {
         let operation = match spec.session_op() {
             Some(SessionOp::Search(SearchOp::Search)) => Operation::Search,
             Some(SessionOp::Search(SearchOp::Aggregate)) => Operation::Aggregate,
+            Some(SessionOp::Search(SearchOp::Hybrid)) => Operation::Hybrid,
+            Some(SessionOp::Search(SearchOp::TagValues)) => Operation::TagValues,
             Some(SessionOp::Search(SearchOp::Info)) => Operation::Info,
             Some(SessionOp::Search(SearchOp::DropIndex)) => Operation::Keys,
             _ => return Err(INVALID.into()),
@@ -142,10 +149,16 @@ impl RemoteRequest<'_> {
             }
         };
         self.admit_query(node, spec, &definition)?;
-        let (request, _charge) = node.parse_query(operation, definition, args)?;
+        let (request, _charge) =
+            node.parse_query(args, |args| Request::parse_part(operation, definition, args))?;
         let mut pace = Pace::new(request.timeout_ms());
         let query = (self.caller, &request);
-        let (results, condition) = node.run_query(query, self.groups, &mut pace).await?;
+        let (mut results, condition) = node.run_query(query, self.groups, &mut pace).await?;
+        if let Some((groups, view)) = self.groups.zip(node.views.get()) {
+            let indexed = view.keeps().intersection(&GroupSet::of(self.caller.database));
+            let part = groups.len() as f64 / indexed.union(groups).len().max(1) as f64;
+            results.partials.iter_mut().for_each(|partial| partial.scale_counts(part));
+        }
         Ok((encode_part(results, &mut pace).await?, condition))
     }
 

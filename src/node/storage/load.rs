@@ -266,3 +266,28 @@ impl Target for Loader<'_> {
         self.engine.set_log(group, epoch, seq, time);
     }
 }
+
+/// Indexes the loaded keys before the node serves clients or joins its cluster. Its replicas answer
+/// queries meanwhile, and no write can take the memory that the indexes need.
+pub(super) fn compact_and_index(shared: &Shared) {
+    shared.engine.compact(clock::now());
+    if shared.catalog.is_empty() {
+        return;
+    }
+    let (engine, began_ms) = (&*shared.engine, clock::boot_millis());
+    let shards = Mutex::new(engine.all_shards());
+    let next_shard = || shards.lock().next();
+    let build = || {
+        while let Some(shard) = next_shard() {
+            while engine.rebuild_indexes_step(shard, clock::now()) {}
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 1..thread::available_parallelism().map_or(1, usize::from) {
+            // Without further threads, this one does all the work.
+            let _ = thread::Builder::new().name("loading".into()).spawn_scoped(scope, build);
+        }
+        build();
+    });
+    tracing::info!(millis = clock::boot_millis() - began_ms, "built the search indexes");
+}

@@ -7,19 +7,38 @@ use cluster::database::Database;
 use crabcache_common::acl::UserId;
 use crabcache_common::clock;
 use parking_lot::Mutex;
-use search::{CursorOptions, Definition};
+use search::{CursorCounts, CursorOptions, Definition};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-const NOT_FOUND: &str = "ERR Cursor not found; it has expired or belongs to another node";
+const NO_MEMORY: &str = "OOM unread cursors hold all the memory that they may have; read or delete \
+    them, or set a shorter MAXIDLE";
+
+/// What FT.CURSOR does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Action {
+    /// `count` changes the number of rows per reply.
+    Read {
+        count: Option<usize>,
+    },
+    Delete,
+}
+
+impl Action {
+    /// The replies of Redis Stack 7.4.
+    pub(super) fn not_found(self) -> &'static str {
+        if self == Action::Delete { "Cursor does not exist" } else { "Cursor not found" }
+    }
+}
 
 /// Who may read a cursor, and through which index.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Owner {
-    user: UserId,
-    database: Database,
-    fingerprint: u64,
+    pub(super) user: UserId,
+    pub(super) database: Database,
+    pub(super) fingerprint: u64,
 }
 
 impl Owner {
@@ -60,11 +79,18 @@ impl Default for Cursors {
 }
 
 impl Cursors {
+    /// Refuses a cursor while the unread ones hold more than half of what a query could still take,
+    /// so that abandoned cursors leave memory for other queries.
     pub(super) fn open(
         self: &Arc<Cursors>,
         owner: Owner,
         options: CursorOptions,
+        results_bytes_max: usize,
     ) -> Result<Cursor, String> {
+        let idle_bytes: usize = self.idle.lock().values().map(|idle| idle.found.bytes()).sum();
+        if idle_bytes > results_bytes_max / 2 {
+            return Err(NO_MEMORY.into());
+        }
         let slot = self.slots.clone().try_acquire_owned();
         let _slot =
             slot.map_err(|_| format!("ERR too many cursors: the limit is {CURSORS_MAX} per node"))?;
@@ -73,18 +99,28 @@ impl Cursors {
         Ok(Cursor { all: self.clone(), id, state: State { owner, options, _slot } })
     }
 
-    /// Removes a cursor for reading. `count` changes its number of rows per reply.
+    /// Removes a cursor, if this node has it.
     pub(super) fn take(
         self: &Arc<Cursors>,
         id: u64,
         owner: Owner,
-        count: Option<usize>,
-    ) -> Result<(Found, Cursor), &'static str> {
+        action: Action,
+    ) -> Option<(Found, Cursor)> {
         let is_own = |_: &u64, idle: &mut Idle| idle.state.owner == owner;
-        let taken = self.idle.lock().extract_if(id..=id, is_own).next();
-        let (_, Idle { found, mut state, .. }) = taken.ok_or(NOT_FOUND)?;
-        state.options.count = count.unwrap_or(state.options.count);
-        Ok((found, Cursor { all: self.clone(), id, state }))
+        let (_, Idle { found, mut state, .. }) =
+            self.idle.lock().extract_if(id..=id, is_own).next()?;
+        if let Action::Read { count: Some(count) } = action {
+            state.options.count = count;
+        }
+        Some((found, Cursor { all: self.clone(), id, state }))
+    }
+
+    /// The figures of FT.INFO for the owner's index.
+    pub(super) fn counts(&self, of: Owner) -> CursorCounts {
+        let (idle, total) = (self.idle.lock(), CURSORS_MAX - self.slots.available_permits());
+        let is_of_index = |it: &&Idle| Owner { user: of.user, ..it.state.owner } == of;
+        let of_index = idle.values().filter(is_of_index).count();
+        CursorCounts { idle: idle.len(), total, capacity: CURSORS_MAX, of_index }
     }
 
     pub(super) fn expire(&self) {

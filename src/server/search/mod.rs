@@ -3,10 +3,13 @@
 
 mod cursors;
 mod query;
+mod remote_cursors;
 mod reply;
 
+pub(super) use remote_cursors::CursorQuery;
+
 use super::Server;
-use crate::catalog::Edit;
+use crate::catalog::{Edit, UNKNOWN_INDEX, UNKNOWN_INDEX_FOR_ALIAS, UNKNOWN_INDEX_TO_DROP};
 use crate::dispatch::{Answer, Pace, results_freed};
 use crate::limits::queries::{QUERY_TURN_NANOS, TOUCHES_PENDING_MAX};
 use crate::worker::{Call, Denied, Pause, Session, Sessions};
@@ -15,8 +18,8 @@ use crabcache_common::clock;
 use crabcache_protocol::command::parse::number;
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::session::SearchOp;
-use crabcache_protocol::resp::write_command;
-use cursors::{Cursors, Owner};
+use crabcache_protocol::resp::{Version, write_command};
+use cursors::{Action, Cursors, Owner};
 use futures_util::future::{BoxFuture, ready};
 use futures_util::{FutureExt, TryFutureExt};
 use query::ClientQuery;
@@ -25,8 +28,8 @@ use search::{Definition, Operation};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Client libraries match these words.
-const UNKNOWN_INDEX: &str = "ERR Unknown index name";
+/// The part of an unknown name that an error repeats.
+const QUOTED_NAME_BYTES_MAX: usize = 256;
 
 /// What a command will reply. The error is the text of a reply too.
 type Outcome = BoxFuture<'static, Result<Reply, String>>;
@@ -58,6 +61,7 @@ struct SearchCall<'a> {
     server: &'a Server,
     call: &'a Call<'a>,
     session: &'a Session,
+    op: SearchOp,
 }
 
 impl Server {
@@ -69,12 +73,14 @@ impl Server {
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
         // The command may follow a flush in the same pipeline.
-        if let Some(removal) = self.shared.pending_index_removal(session.database) {
+        if call.may_wait
+            && let Some(removal) = self.shared.pending_index_removal(session.database)
+        {
             session.repeat_after(removal.map(drop));
             return Some(Pause::Answer);
         }
         let args = Vec::from_iter(call.args.from(1).iter());
-        let started = SearchCall { server: self, call, session }.start(op, &args);
+        let started = SearchCall { server: self, call, session, op }.start(&args);
         match started {
             Ok(outcome) => reply::send(outcome, session, out),
             Err(text) => {
@@ -86,10 +92,12 @@ impl Server {
 }
 
 impl SearchCall<'_> {
-    fn start(&self, op: SearchOp, args: &[&[u8]]) -> Result<Outcome, String> {
+    fn start(&self, args: &[&[u8]]) -> Result<Outcome, String> {
         let (catalog, database) = (&self.server.shared.catalog, self.session.database);
-        let edit = match (op, args) {
-            (SearchOp::List, _) => return Ok(ready(Ok(self.list())).boxed()),
+        let edit = match (self.op, args) {
+            (SearchOp::List, _) => return Ok(ready(self.list()).boxed()),
+            (SearchOp::Hybrid, _) => return self.query(Operation::Hybrid, args),
+            (SearchOp::TagValues, _) => return self.query(Operation::TagValues, args),
             (SearchOp::Search, _) => return self.query(Operation::Search, args),
             (SearchOp::Aggregate, _) => return self.query(Operation::Aggregate, args),
             (SearchOp::Info, _) => return self.query(Operation::Info, args),
@@ -116,7 +124,7 @@ impl SearchCall<'_> {
             (SearchOp::AliasAdd | SearchOp::AliasUpdate, [alias, name]) => {
                 self.authorize_alias(alias)?;
                 let (alias, index) = (alias.to_vec(), self.index(name)?.name().into());
-                Edit::AddAlias { database, alias, index, replace: op == SearchOp::AliasUpdate }
+                Edit::AddAlias { database, alias, index, replace: self.op == SearchOp::AliasUpdate }
             }
             (SearchOp::AliasDel, [alias]) => {
                 self.authorize_alias(alias)?;
@@ -157,43 +165,89 @@ impl SearchCall<'_> {
     }
 
     /// The names of the indexes whose keys the user may read.
-    fn list(&self) -> Reply {
+    fn list(&self) -> Result<Reply, String> {
         let (user, database) = (self.session.client.restricted_user(), self.session.database);
         let mut indexes = self.server.shared.catalog.list(database);
+        if indexes.is_empty() {
+            self.check_joined()?;
+        }
         if let Some(user) = user {
             let command = (self.call.spec, false);
             indexes.retain(|it| user.check_prefixes(command, database, it.prefixes()).is_ok());
         }
-        Reply::Names(indexes)
+        Ok(Reply::Names(indexes))
     }
 
     fn cursor(&self, args: &[&[u8]]) -> Result<Outcome, String> {
         let [action, name, id, options @ ..] = args else { return Err(errors::SYNTAX.into()) };
         let is_read = action.eq_ignore_ascii_case(b"read");
-        let count = match options {
-            [] if is_read || action.eq_ignore_ascii_case(b"del") => None,
+        let action = match options {
+            [] if is_read => Action::Read { count: None },
+            [] if action.eq_ignore_ascii_case(b"del") => Action::Delete,
             [option, count] if is_read && option.eq_ignore_ascii_case(b"count") => {
                 let count = number::unsigned(count).filter(|count| *count > 0);
-                Some(count.ok_or("ERR COUNT must be a positive integer")? as usize)
+                Action::Read {
+                    count: Some(count.ok_or("ERR COUNT must be a positive integer")? as usize),
+                }
             }
             _ => return Err(errors::SYNTAX.into()),
         };
         let owner = Owner::new(&self.session.caller(), &*self.index(name)?);
-        let id = number::unsigned(id).ok_or("ERR Bad cursor ID")?;
-        let cursors = &self.server.search.cursors;
-        let (found, cursor) = cursors.take(id, owner, count)?;
-        Ok(match is_read {
-            true => ready(Ok(Reply::Rows(Box::new(Rows::new(found, Some(cursor)))))).boxed(),
-            false => results_freed().map(|()| Ok(Reply::Ok)).boxed(),
+        let id = number::unsigned(id).ok_or("Bad cursor ID")?;
+        Ok(match self.server.search.cursors.take(id, owner, action) {
+            Some((found, cursor)) if is_read => {
+                ready(Ok(Reply::Rows(Box::new(Rows::new(found, Some(cursor)))))).boxed()
+            }
+            Some(cursor) => {
+                drop(cursor);
+                results_freed().map(|()| Ok(Reply::Ok)).boxed()
+            }
+            None => {
+                let user = self.session.client.user().ok_or(action.not_found())?.name().into();
+                let (database, fingerprint) = (owner.database.number(), owner.fingerprint);
+                let is_resp3 = self.session.version == Version::Resp3;
+                let query = CursorQuery { id, action, user, database, fingerprint, is_resp3 };
+                query.send(self.server.peers()).boxed()
+            }
         })
     }
 
     /// The index with this name or alias, if the user may read all keys that it could contain.
     fn index(&self, name: &[u8]) -> Result<Arc<Definition>, String> {
-        let found = self.server.shared.catalog.get(self.session.database, name);
-        let definition = found.ok_or(UNKNOWN_INDEX)?;
+        let Some(definition) = self.server.shared.catalog.get(self.session.database, name) else {
+            self.check_joined()?;
+            return Err(self.unknown_index(name));
+        };
         self.authorize(&definition, false)?;
         Ok(definition)
+    }
+
+    /// A node without a lease may not know all indexes, so it cannot deny that one exists.
+    fn check_joined(&self) -> Result<(), String> {
+        let views = &self.server.shared.views;
+        if views.is_on() && views.leased().is_none() {
+            Err(errors::NO_LEASE.into())
+        } else {
+            Ok(())
+        }
+    }
+
+    fn unknown_index(&self, name: &[u8]) -> String {
+        match self.op {
+            SearchOp::Search | SearchOp::Aggregate | SearchOp::Hybrid => {
+                // With a space, the name's first word would pass for an error code.
+                let name = String::from_utf8_lossy(&name[..name.len().min(QUOTED_NAME_BYTES_MAX)]);
+                let name = name.replace(|it: char| it.is_whitespace() || it.is_control(), "_");
+                format!("{name}: no such index")
+            }
+            SearchOp::DropIndex | SearchOp::TagValues => UNKNOWN_INDEX_TO_DROP.into(),
+            SearchOp::AliasAdd | SearchOp::AliasUpdate => UNKNOWN_INDEX_FOR_ALIAS.into(),
+            // Programs for Valkey look for the words of its search module.
+            _ if self.session.client.names.lock().library.starts_with(b"valkey") => {
+                format!("{UNKNOWN_INDEX}: not found")
+            }
+            _ => UNKNOWN_INDEX.into(),
+        }
     }
 
     /// Changing an alias needs the rights to the index that it names now.

@@ -5,7 +5,7 @@ use super::reply::{Found, Reply, Rows};
 use super::{SearchCall, SearchState};
 use crate::catalog::Edit;
 use crate::dispatch::{
-    Caller, Charged, MessageBuffer, NodeResults, Pace, QueryFailure, decode_parts, query_part,
+    Caller, Charged, MessageBuffer, NodeResults, Pace, QueryFailure, QueryPart, decode_parts,
     results_freed,
 };
 use crate::limits::queries::{DELETE_DOCUMENTS_MS_MAX, QUERY_RETRY_MS};
@@ -16,9 +16,9 @@ use crabcache_common::clock;
 use crabcache_engine::engine::Charge;
 use crabcache_protocol::command::reply::errors::NOT_SERVED;
 use crabcache_protocol::command::spec::{self, CommandId};
-use crabcache_protocol::resp::{Forwarding, outcomes};
+use crabcache_protocol::resp::outcomes;
 use futures_util::{FutureExt, StreamExt};
-use search::{Definition, KEYS_PER_NODE_MAX, Merge, Operation, Request, Results};
+use search::{Definition, KEYS_PER_NODE_MAX, Merge, Operation, Part, Request, Results};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub(super) struct ClientQuery {
     caller: Caller,
     request: Arc<Request>,
     /// The request for other nodes; `None` without a cluster.
-    part: Option<Forwarding>,
+    part: Option<QueryPart>,
     /// Counts the query's text, parsed and encoded, while it waits.
     _charge: Charge,
 }
@@ -44,30 +44,35 @@ pub(super) struct ClientQuery {
 impl ClientQuery {
     /// Parses the arguments that follow the name of the index.
     pub(super) fn new(
-        SearchCall { server, call, session }: &SearchCall<'_>,
+        SearchCall { server, call, session, .. }: &SearchCall<'_>,
         operation: Operation,
         definition: Arc<Definition>,
         args: &[&[u8]],
     ) -> Result<ClientQuery, String> {
         let (shared, state) = (server.shared.clone(), server.search.clone());
-        let (request, mut _charge) = shared.parse_query(operation, definition, args)?;
+        let (request, mut _charge) =
+            shared.parse_query(args, |args| Request::parse(operation, definition, args))?;
         let part_bytes = if shared.views.is_on() { Request::argument_bytes(args) } else { 0 };
         shared.charge_results(&mut _charge, request.bytes() + part_bytes)?;
-        let part = shared.views.is_on().then(|| query_part(call.spec, request.definition(), args));
+        let part =
+            shared.views.is_on().then(|| QueryPart::new(call.spec, request.definition(), args));
         let caller = session.caller();
         Ok(ClientQuery { shared, state, caller, request, part, _charge })
     }
 
-    /// Runs FT.SEARCH, FT.AGGREGATE or FT.INFO.
+    /// Runs a query, or FT.INFO.
     pub(super) async fn reply(self) -> Result<Reply, String> {
         let owner = Owner::new(&self.caller, self.request.definition());
-        let cursor = self.request.cursor().map(|options| self.state.cursors.open(owner, options));
-        let cursor = cursor.transpose()?;
+        let open = |it| self.state.cursors.open(owner, it, self.shared.results_bytes_max());
+        let cursor = self.request.cursor().map(open).transpose()?;
         let outcome = self.run().await;
         if outcome.is_err() {
             results_freed().await;
         }
-        let (found, counts_accesses) = outcome?;
+        let (mut found, counts_accesses) = outcome?;
+        if self.request.operation() == Operation::Info {
+            found.set_cursors(self.state.cursors.counts(owner));
+        }
         if counts_accesses && !self.caller.no_touch {
             self.touch(found.keys());
         }
@@ -136,9 +141,18 @@ impl ClientQuery {
         }
     }
 
-    /// Has each group covered exactly once, by its primary.
+    /// Scores of several nodes are comparable only if they come from the same statistics.
     async fn run_everywhere(&self, pace: &mut Pace) -> Result<Charged<NodeResults>, String> {
-        let part = self.part.clone().ok_or(NOT_SERVED)?;
+        let part = match self.request.ranks_by_words() && !self.caller.database.is_pinned() {
+            true => Part::scoring(&self.run_part(&Part::counting(), pace).await?.partials),
+            false => Part::default(),
+        };
+        self.run_part(&part, pace).await
+    }
+
+    /// Has each group covered exactly once, by its primary.
+    async fn run_part(&self, part: &Part, pace: &mut Pace) -> Result<Charged<NodeResults>, String> {
+        let part = self.part.as_ref().ok_or(NOT_SERVED)?.request(part);
         let replies = forward(&self.shared, self.caller, part)?.map(MessageBuffer);
         let replies = pace.wait_for(replies.collect()).await?;
         decode_parts(&self.shared.node, replies, pace).await

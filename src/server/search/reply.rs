@@ -6,6 +6,7 @@ use super::cursors::Cursor;
 use crate::dispatch::{Answer, Charged, Pace};
 use crate::limits::queries::{REPLY_PART_BYTES, RESULTS_PART_BYTES};
 use crate::worker::{Pause, Session};
+use bytes::Bytes;
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::resp::Version;
 use futures_util::future::ready;
@@ -17,6 +18,17 @@ pub(super) enum Reply {
     Ok,
     Names(Vec<Arc<Definition>>),
     Rows(Box<Rows>),
+    /// The reply of another node.
+    Encoded(Bytes),
+}
+
+impl Reply {
+    pub(super) fn write_whole(self, out: &mut Answer<'_>) {
+        let mut rest = Some(self);
+        while let Some(reply) = rest {
+            rest = write_part(Ok(reply), out);
+        }
+    }
 }
 
 /// The results of a query, which count among the client buffers.
@@ -26,6 +38,7 @@ pub(super) type Found = Charged<Results>;
 pub(super) struct Rows {
     found: Found,
     cursor: Option<Cursor>,
+    rows_max: usize,
     has_begun: bool,
 }
 
@@ -39,10 +52,8 @@ pub(super) fn send(
         Some(Ok(Reply::Rows(rows))) if rows.found.bytes() > RESULTS_PART_BYTES => {
             outcome = ready(Ok(Reply::Rows(rows))).boxed();
         }
-        Some(mut reply) => {
-            while let Some(rest) = write_part(reply, out) {
-                reply = Ok(rest);
-            }
+        Some(reply) => {
+            write_part(reply, out).into_iter().for_each(|rest| rest.write_whole(out));
             return None;
         }
         None => {}
@@ -69,6 +80,7 @@ fn write_part(reply: Result<Reply, String>, out: &mut Answer<'_>) -> Option<Repl
             out.set(indexes.len());
             indexes.iter().for_each(|index| out.bulk(index.name()));
         }
+        Ok(Reply::Encoded(bytes)) => out.raw(&bytes),
         Ok(Reply::Ok) => out.simple("OK"),
         Err(text) => out.error(&text),
     }
@@ -77,7 +89,13 @@ fn write_part(reply: Result<Reply, String>, out: &mut Answer<'_>) -> Option<Repl
 
 impl Rows {
     pub(super) fn new(found: Found, cursor: Option<Cursor>) -> Rows {
-        Rows { found, cursor, has_begun: false }
+        let rows_max = cursor.as_ref().map_or(usize::MAX, Cursor::rows_per_reply);
+        Rows { found, cursor, rows_max, has_begun: false }
+    }
+
+    /// Leaves further rows to the cursor's next reply.
+    pub(super) fn at_most(self, rows: usize) -> Rows {
+        Rows { rows_max: self.rows_max.min(rows), ..self }
     }
 
     fn write_part(mut self: Box<Rows>, out: &mut Answer<'_>) -> Option<Box<Rows>> {
@@ -87,8 +105,7 @@ impl Rows {
             if self.cursor.is_some() {
                 out.array(2);
             }
-            let rows_max = self.cursor.as_ref().map_or(usize::MAX, Cursor::rows_per_reply);
-            results.begin(rows_max, out.version() == Version::Resp3, &mut Encoder(out));
+            results.begin(self.rows_max, out.version() == Version::Resp3, &mut Encoder(out));
         }
         let mut has_more = true;
         while has_more && out.output().len() < end {
@@ -112,6 +129,9 @@ struct Encoder<'a, 'b>(&'a mut Answer<'b>);
 impl search::Writer for Encoder<'_, '_> {
     fn array(&mut self, len: usize) {
         self.0.array(len);
+    }
+    fn set(&mut self, len: usize) {
+        self.0.set(len);
     }
     fn map(&mut self, pairs: usize) {
         self.0.map(pairs);

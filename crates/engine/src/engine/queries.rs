@@ -4,7 +4,7 @@ use super::{Engine, Shard};
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use crabcache_protocol::command::Time;
-use search::{Definition, Execution, Operation, Partial, Request};
+use search::{Definition, Execution, LastFailure, Operation, Partial, Request};
 use std::sync::Arc;
 
 /// A query on this node. The caller locks one shard for each step.
@@ -19,6 +19,8 @@ pub struct Query {
     pub(super) execution: Execution,
     pub(super) operation: Operation,
     pub(super) fingerprint: u64,
+    pub(super) fields_needed: usize,
+    pub(super) failure: Option<LastFailure>,
     /// The groups that it covers and that the node must lead; `None` without a cluster.
     pub(super) groups: Option<GroupSet>,
     first_shard: usize,
@@ -61,6 +63,12 @@ impl Engine {
         }
     }
 
+    /// Does a step of indexing a shard's loaded data, and returns whether another one is needed. A
+    /// build pauses only if it exceeds the limit by more than the overdraft.
+    pub fn rebuild_indexes_step(&self, shard: usize, now: Time) -> bool {
+        self.lock(shard).store().rebuild_indexes_step(now)
+    }
+
     /// Begins a query on this handle's database, which may hold up to `bytes_max` of results.
     pub fn query(
         &self,
@@ -76,6 +84,8 @@ impl Engine {
             execution: Execution::new(request.clone(), shards.len(), bytes_max),
             fingerprint: request.definition().fingerprint(),
             operation: request.operation(),
+            fields_needed: request.fields_needed(),
+            failure: None,
             groups: groups.cloned(),
             first_shard: shards.start,
             visits: vec![None; shards.len()],
@@ -113,6 +123,7 @@ impl Query {
         let indexed: f64 = self.visits.iter().map(|it| it.map_or(1.0, |it| it.progress)).sum();
         let mut partial = self.execution.finish();
         partial.set_progress(indexed / self.visits.len() as f64);
+        partial.set_failure(self.failure);
         partial
     }
 

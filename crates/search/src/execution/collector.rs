@@ -3,6 +3,8 @@
 use smallvec::SmallVec;
 
 use super::best::{Best, Rank};
+use super::columns::KnownTexts;
+use super::highlight;
 use super::limits::{
     PREFETCH_DISTANCE, PREFETCH_DOCUMENTS_MAX, PREFETCH_RECORD_BYTES, READ_WORK, VISIT_WORK,
 };
@@ -14,7 +16,8 @@ use super::view::{Candidate, View};
 use super::window::Window;
 use crate::Error;
 use crate::index::{FieldIndex, PAGE_LEN};
-use crate::partial::Partial;
+use crate::partial::{Partial, Row};
+use crate::pipeline::{Reduction, Stage};
 use crate::request::Order;
 use crate::value::Value;
 use crate::vector::{Bounds, prefetch};
@@ -29,6 +32,11 @@ pub(super) struct Collector {
     /// Without one, a document is loaded as soon as it is among the best so far.
     pub shortlist: Option<Shortlist>,
     pub best: Best,
+    /// Takes the place of `best` if the node runs stages of an aggregation.
+    pub reduction: Reduction,
+    pub texts: KnownTexts,
+    /// The buffer for the rows of those stages.
+    pub row: Row,
     pub partial: Partial,
 }
 
@@ -45,6 +53,7 @@ impl Collector {
         }
         let (request, documents) = (view.request, view.index.documents());
         let vectors = request.probes.first().and_then(|_| view.vectors(0));
+        let stages = request.node_stages();
         let ranks_records = request.keep > 0 && matches!(request.order, Order::Key | Order::Score);
         while (next.number as usize) < documents.page_count() * PAGE_LEN {
             if view.is_spent() {
@@ -75,7 +84,9 @@ impl Collector {
                     self.partial.statistics.failures += 1;
                 } else if window.is_exact || matches(view, plan, &candidate) {
                     self.partial.total += 1;
-                    if request.keep > 0 {
+                    if let Some(stages) = stages {
+                        self.reduce(view, plan, &candidate, stages)?;
+                    } else if request.keep > 0 {
                         self.consider(view, plan, &candidate, *next)?;
                     }
                 }
@@ -83,6 +94,25 @@ impl Collector {
             next.number = window.end();
         }
         Ok(true)
+    }
+
+    fn reduce(
+        &mut self,
+        view: &View<'_>,
+        plan: &Plan<'_>,
+        candidate: &Candidate<'_>,
+        stages: &[Stage],
+    ) -> Result<(), Error> {
+        let score = self.score(view, plan, candidate);
+        if !self.texts.fill(view, candidate, score, &mut self.row) {
+            let Some(mut row) = read_row(view, candidate, score)? else { return Ok(()) };
+            view.request.fold_columns(&mut row);
+            self.texts.learn(view, candidate, &row);
+            self.row = row;
+        }
+        let work = self.reduction.add(stages, &mut self.row, view.bytes_left)?;
+        view.spend(4 * (VISIT_WORK + work));
+        Ok(())
     }
 
     #[inline]
@@ -187,16 +217,21 @@ impl Collector {
         candidate: &Candidate<'_>,
         rank: Rank,
     ) -> Result<(), Error> {
-        let (request, score) = (view.request, self.score(view, plan, candidate));
-        let distances: SmallVec<_, 2> =
-            (0..request.probes.len()).map(|probe| view.distance(probe, candidate)).collect();
-        let row = view.read(candidate, |content| {
-            request.row(&rank.key, score, &distances, content, view.bytes_left)
-        });
-        if let Some(row) = row.transpose()? {
-            view.spend(READ_WORK + row.bytes());
-            self.best.insert(rank, row);
+        let score = self.score(view, plan, candidate);
+        let Some(mut row) = read_row(view, candidate, score)? else { return Ok(()) };
+        if let Some(wanted) = &view.request.highlight {
+            highlight::apply(view, plan, wanted, &mut row)?;
         }
+        self.best.insert(rank, row);
         Ok(())
     }
+}
+
+/// Returns `None` if the key is missing.
+fn read_row(view: &View<'_>, candidate: &Candidate<'_>, score: f64) -> Result<Option<Row>, Error> {
+    let (request, key) = (view.request, candidate.record.key());
+    let distances: SmallVec<_, 2> =
+        (0..request.probes.len()).map(|probe| view.distance(probe, candidate)).collect();
+    let row = view.read(candidate, |it| request.row(key, score, &distances, it, view.bytes_left));
+    Ok(row.transpose()?.inspect(|row| view.spend(READ_WORK + row.bytes())))
 }

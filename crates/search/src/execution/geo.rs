@@ -18,10 +18,14 @@ impl Circle {
     }
 
     pub(super) fn contains(self, longitude: f64, latitude: f64) -> bool {
-        let haversine = |degrees: f64| (degrees.to_radians() / 2.0).sin().powi(2);
-        let cosines = latitude.to_radians().cos() * self.latitude.to_radians().cos();
-        let central =
-            haversine(latitude - self.latitude) + cosines * haversine(longitude - self.longitude);
-        2.0 * EARTH_METRES * central.sqrt().min(1.0).asin() <= self.metres
+        metres_between((self.longitude, self.latitude), (longitude, latitude)) <= self.metres
     }
+}
+
+/// Each point is a longitude and a latitude.
+pub(crate) fn metres_between(from: (f64, f64), to: (f64, f64)) -> f64 {
+    let haversine = |degrees: f64| (degrees.to_radians() / 2.0).sin().powi(2);
+    let cosines = to.1.to_radians().cos() * from.1.to_radians().cos();
+    let central = haversine(to.1 - from.1) + cosines * haversine(to.0 - from.0);
+    2.0 * EARTH_METRES * central.sqrt().min(1.0).asin()
 }

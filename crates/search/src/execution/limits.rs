@@ -21,8 +21,25 @@ pub(super) const PREFETCH_DISTANCE: usize = 8;
 pub(super) const PREFETCH_RECORD_BYTES: usize = 256;
 /// The candidates of a window whose entries are prefetched before its scan.
 pub(super) const PREFETCH_DOCUMENTS_MAX: usize = 128;
-/// Most terms to which a query's prefixes are expanded. Beyond it, each document is tested.
+/// Most terms that are listed for a query's patterns. Beyond it, each document is tested.
 pub(super) const EXPANSIONS_MAX: usize = 1024;
+/// The work of a step that tests terms against patterns.
+pub(super) const EXPANSION_STEP_WORK: usize = 4 * STEP_WORK;
+/// A step that tests only new terms may be this much longer, since the query advances only once
+/// all of its patterns have caught up with the writes.
+pub(super) const CATCH_UP_STEPS: usize = 8;
+/// The most work of testing one term against a wildcard.
+pub(super) const TERM_WORK_MAX: usize = 1 << 20;
+/// Searching a term's postings for one document costs as much as reading this many of them.
+pub(super) const POSTINGS_PER_SEARCH: usize = 32;
+/// From this many words on, a query counts all of them in one pass over a document.
+pub(super) const TABLE_WORDS_MIN: usize = 8;
+/// The size of the bitmap with which that pass skips other terms.
+pub(super) const WORD_FILTER_BITS: usize = 8192;
+/// An aggregation remembers this many texts, so that it need not read their documents, …
+pub(super) const KNOWN_TEXTS_MAX: usize = 1024;
+/// … if they are at most this long.
+pub(super) const KNOWN_TEXT_BYTES_MAX: usize = 128;
 
 /// A request for more rows loads them as it finds them, without a shortlist.
 pub(super) const SHORTLIST_ROWS_MAX: usize = 2048;

@@ -55,6 +55,9 @@ pub(super) fn frequency(
     word: &Word<'_>,
     candidate: &Candidate<'_>,
 ) -> Option<f64> {
+    if let Some(table) = view.words.as_ref().filter(|_| word.is_listed()) {
+        return candidate.counts.get_or_init(|| table.count(view, candidate.record))[word.position];
+    }
     let weighted = word.sets.iter().filter_map(|(weight, set)| {
         let count = occurrences(view, set, TextBody::of(candidate.record.body(set.field)).terms);
         (count > 0).then_some(weight * count as f64)
@@ -63,17 +66,13 @@ pub(super) fn frequency(
 }
 
 fn occurrences(view: &View<'_>, set: &TermSet<'_>, terms: &[u8]) -> usize {
-    if let ([only], []) = (&set.listed[..], &set.affixes[..]) {
+    if let ([only], []) = (&set.listed[..], &set.unlisted[..]) {
         view.spend(VISIT_WORK + terms.len());
         return integers(terms).filter(|it| it == only).count();
     }
-    view.spend(VISIT_WORK + terms.len() * (4 + 16 * set.affixes.len()));
+    view.spend(VISIT_WORK + terms.len() * (4 + set.unlisted.len()));
     let contains = |term: &u32| {
-        set.affixes.iter().any(|affix| {
-            let text = set.terms.text(*term);
-            view.spend(text.len());
-            affix.matches(text)
-        }) || set.listed.binary_search(term).is_ok()
+        set.unlisted.iter().any(|it| it.contains(*term)) || set.listed.binary_search(term).is_ok()
     };
     integers(terms).filter(|it| *it != GAP).filter(contains).count()
 }

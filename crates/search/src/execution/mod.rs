@@ -7,7 +7,10 @@
 
 mod best;
 mod collector;
+mod columns;
+mod expansion;
 mod geo;
+mod highlight;
 mod limits;
 mod matching;
 mod plan;
@@ -15,18 +18,24 @@ mod scoring;
 mod shortlist;
 mod view;
 mod window;
+mod words;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub(crate) use geo::metres_between;
+pub(crate) use scoring::Corpus;
 pub use view::Shard;
 
 use self::best::Best;
 use self::collector::Collector;
-use self::limits::{LOOKUP_WORK, SHORTLIST_ROWS_MAX};
-use self::plan::{Plan, Planner};
-use self::scoring::Corpus;
+use self::expansion::Expansions;
+use self::limits::{LOOKUP_WORK, SHORTLIST_ROWS_MAX, TABLE_WORDS_MIN};
+use self::plan::Planner;
 use self::shortlist::{Location, Shortlist, Winners};
 use self::view::View;
+use self::words::WordTable;
+use crate::partial::Extras;
 use crate::request::Scorer;
 use crate::schema::FieldKind;
 use crate::vector::Estimator;
@@ -57,6 +66,11 @@ pub struct Execution {
     bytes_max: usize,
     phase: Phase,
     collector: Collector,
+    /// By shard, and the memory of all.
+    expansions: BTreeMap<usize, Expansions>,
+    expansion_bytes: usize,
+    /// The search for the vector of FT.HYBRID, which follows that for its text.
+    second: Option<Box<Execution>>,
 }
 
 impl Execution {
@@ -68,16 +82,34 @@ impl Execution {
                 _ => unreachable!("the parser accepts probes only for vector fields"),
             })
             .collect();
+        let given = request.part.as_ref().and_then(|part| part.corpus.as_ref());
+        let scoring = given.zip(request.scorer).map(|(corpus, scorer)| corpus.scoring(scorer));
         let phase = match request.scorer {
             _ if shards == 0 => Phase::Finished,
-            Some(scorer) => Phase::Count { shard: 0, corpus: Corpus::default(), scorer },
-            None => START_SCAN,
+            Some(scorer) if scoring.is_none() => {
+                Phase::Count { shard: 0, corpus: Corpus::default(), scorer }
+            }
+            _ => START_SCAN,
         };
         let keep = request.keep;
         let shortlist = (keep <= SHORTLIST_ROWS_MAX && request.operation != Operation::Keys)
             .then(|| Shortlist::new(keep));
-        let collector = Collector { shortlist, best: Best::new(keep), ..Collector::default() };
-        Execution { request, estimators, shards, bytes_max, phase, collector }
+        let mut collector = Collector { scoring, shortlist, ..Collector::default() };
+        collector.best = Best::new(keep);
+        let second = (request.hybrid.as_ref().filter(|_| !request.only_counts()))
+            .map(|hybrid| Box::new(Execution::new(hybrid.vector.clone(), shards, bytes_max)));
+        let (expansions, expansion_bytes) = Default::default();
+        Execution {
+            request,
+            estimators,
+            shards,
+            bytes_max,
+            phase,
+            collector,
+            expansions,
+            expansion_bytes,
+            second,
+        }
     }
 
     /// Changes the memory that the results may take to this much more than they have now.
@@ -91,7 +123,7 @@ impl Execution {
             Phase::Count { shard, .. } | Phase::Scan(Location { shard, .. }) => Some(*shard),
             Phase::Load(winners) => winners.locations.last().map(|it| it.shard),
             Phase::Drain => Some(0),
-            Phase::Finished => None,
+            Phase::Finished => self.second.as_ref()?.next_shard(),
         }
     }
 
@@ -101,17 +133,50 @@ impl Execution {
     /// # Errors
     /// When the results take too much memory, or a row cannot be loaded.
     pub fn step(&mut self, index: &Index, shard: &dyn Shard) -> Result<(), Error> {
-        let current = self.next_shard();
         let bytes_left = self.bytes_max.saturating_sub(self.bytes());
-        let view = View::new(&self.request, &self.estimators, index, shard, bytes_left);
-        let mut planner = Planner::new(index);
-        let plan = match self.phase {
-            Phase::Drain | Phase::Finished => Plan::Nothing,
-            _ => planner.plan(&self.request.query),
+        match (self.next_shard(), &self.phase, &mut self.second) {
+            (_, Phase::Finished, Some(second)) => {
+                second.allow_growth(bytes_left);
+                second.step(index, shard)?;
+            }
+            (None, ..) | (_, Phase::Drain, _) => {}
+            (Some(current), ..) => self.visit((current, index), shard, bytes_left)?,
+        }
+        while let Some(next) = self.next_phase() {
+            self.phase = next;
+        }
+        if self.bytes() > self.bytes_max { Err(Error::OutOfMemory) } else { Ok(()) }
+    }
+
+    fn visit(
+        &mut self,
+        (current, index): (usize, &Index),
+        shard: &dyn Shard,
+        bytes_left: usize,
+    ) -> Result<(), Error> {
+        let (planner, plan) = loop {
+            let known = self.expansions.get(&current).unwrap_or(Expansions::NONE);
+            let mut planner = Planner::new(index, known);
+            let plan = planner.plan(&self.request.query);
+            if planner.outdated.is_empty() {
+                break (planner, plan);
+            }
+            let outdated = std::mem::take(&mut planner.outdated);
+            drop((planner, plan));
+            let known = self.expansions.entry(current).or_default();
+            let (before, is_complete) = (known.bytes(), known.update(&outdated)?);
+            self.expansion_bytes = self.expansion_bytes + known.bytes() - before;
+            if !is_complete {
+                return Ok(());
+            }
         };
+        let mut view = View::new(&self.request, &self.estimators, index, shard, bytes_left);
         view.prepare(|| view.spend(planner.lookups * LOOKUP_WORK));
+        if planner.postings.len() >= TABLE_WORDS_MIN && !matches!(self.phase, Phase::Count { .. }) {
+            view.words = Some(WordTable::new(&plan, planner.postings.len()));
+        }
         match &mut self.phase {
-            Phase::Count { .. } if planner.postings.is_empty() => self.phase = START_SCAN,
+            Phase::Count { shard, .. } if planner.postings.is_empty() => *shard = self.shards,
             Phase::Count { shard, corpus, .. } => {
                 corpus.add(index, &planner.postings);
                 *shard += 1;
@@ -125,27 +190,27 @@ impl Execution {
                 }
             }
             Phase::Load(winners) => {
-                let is_due = |it: &mut Location| Some(it.shard) == current && !view.is_spent();
+                let is_due = |it: &mut Location| it.shard == current && !view.is_spent();
                 while let Some(winner) = winners.locations.pop_if(is_due) {
                     self.collector.revisit(&view, &plan, winner.number)?;
                 }
             }
             Phase::Drain | Phase::Finished => {}
         }
-        drop(plan);
-        while let Some(next) = self.next_phase() {
-            self.phase = next;
-        }
-        if self.bytes() > self.bytes_max { Err(Error::OutOfMemory) } else { Ok(()) }
+        Ok(())
     }
 
     /// Concludes the current phase if it is complete, and returns the following one.
     fn next_phase(&mut self) -> Option<Phase> {
-        let Collector { scoring, shortlist, best, partial } = &mut self.collector;
+        let Collector { scoring, shortlist, best, reduction, partial, .. } = &mut self.collector;
         let has_enough = self.request.operation == Operation::Keys && best.cutoff().is_some();
         match &self.phase {
             Phase::Count { shard, corpus, scorer } if *shard == self.shards => {
-                *scoring = Some(corpus.scoring(*scorer));
+                if self.request.only_counts() {
+                    partial.extras.get_or_insert_default().corpus = Some(corpus.clone());
+                    return Some(Phase::Finished);
+                }
+                *scoring = (!corpus.postings.is_empty()).then(|| corpus.scoring(*scorer));
                 Some(START_SCAN)
             }
             Phase::Scan(next) if next.shard == self.shards || has_enough => {
@@ -158,7 +223,10 @@ impl Execution {
                 (*best, *partial) = (Best::new(self.request.keep), Partial::default());
                 Some(START_SCAN)
             }
-            Phase::Drain => (!best.drain(&mut partial.rows)).then_some(Phase::Finished),
+            Phase::Drain => {
+                let has_more = best.drain(&mut partial.rows) || reduction.drain(&mut partial.rows);
+                (!has_more).then_some(Phase::Finished)
+            }
             _ => None,
         }
     }
@@ -169,16 +237,25 @@ impl Execution {
             Phase::Load(winners) => winners.locations.capacity() * size_of::<Location>(),
             _ => self.collector.shortlist.as_ref().map_or(0, Shortlist::bytes),
         };
-        pending + self.collector.best.bytes()
+        let Collector { best, reduction, texts, .. } = &self.collector;
+        let second = self.second.as_ref().map_or(0, |it| it.bytes());
+        pending + best.bytes() + reduction.bytes() + texts.bytes() + self.expansion_bytes + second
     }
 
     /// The result, once [`Execution::next_shard`] returns `None`.
     pub fn finish(self) -> Partial {
-        let mut partial = self.collector.partial;
-        if partial.rows.len() < self.request.keep {
+        let (mut partial, is_reduced) =
+            (self.collector.partial, self.request.node_stages().is_some());
+        if is_reduced {
+            partial.total = self.collector.reduction.passed;
+        } else if partial.rows.len() < self.request.keep {
             // Any further matches that the scan counted have vanished since.
             partial.total = partial.rows.len() as u64;
         }
-        partial
+        if let Some(second) = self.second {
+            partial.rows.append(second.finish().rows);
+        }
+        let extras = Extras { is_reduced, ..partial.extras.take().unwrap_or_default() };
+        Partial { extras: self.request.part.is_some().then_some(extras), ..partial }
     }
 }

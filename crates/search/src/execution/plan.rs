@@ -3,16 +3,17 @@
 
 use smallvec::SmallVec;
 
+use super::expansion::{Expansion, Expansions, Wanted};
 use super::geo::Circle;
 use super::limits::EXPANSIONS_MAX;
 use crate::index::{FieldIndex, Index, Numbers, Terms};
-use crate::query::{Affix, Query, TagPattern, TextPattern};
+use crate::query::{Query, TagPattern, TermPattern, TextPattern};
 use crate::schema::FieldId;
 
 pub(super) enum Plan<'a> {
     All,
     Nothing,
-    /// The cheapest conditions come first.
+    /// The cheapest conditions come first, and among those the rarest.
     And(Vec<Plan<'a>>),
     Or(Vec<Plan<'a>>),
     Not(Box<Plan<'a>>),
@@ -48,24 +49,28 @@ pub(super) struct TermSet<'a> {
     pub terms: &'a Terms,
     /// Sorted and distinct.
     pub listed: SmallVec<u32, 4>,
-    /// Patterns whose terms are not all listed, so that each document has to be tested.
-    pub affixes: Vec<&'a Affix>,
+    /// Patterns with too many terms to list, so that each document has to be tested.
+    pub unlisted: Vec<&'a Expansion>,
+    /// The number of postings of all these terms.
+    postings: usize,
 }
 
 impl<'a> TermSet<'a> {
     fn new(field: FieldId, terms: &'a Terms) -> Self {
-        TermSet { field, terms, listed: SmallVec::new(), affixes: Vec::new() }
+        TermSet { field, terms, listed: SmallVec::new(), unlisted: Vec::new(), postings: 0 }
     }
 
-    /// Returns `None` if the set is empty.
-    fn finish(mut self) -> Option<Self> {
+    /// Returns `None` if the set is empty. An unlisted pattern is assumed to be in all `documents`.
+    fn finish(mut self, documents: usize) -> Option<Self> {
         self.listed.sort_unstable();
         self.listed.dedup();
-        (!self.listed.is_empty() || !self.affixes.is_empty()).then_some(self)
+        let listed: usize = self.listed.iter().map(|it| self.terms.postings(*it).len()).sum();
+        self.postings = listed + self.unlisted.len() * documents;
+        (!self.listed.is_empty() || !self.unlisted.is_empty()).then_some(self)
     }
 }
 
-/// A word or prefix of the query.
+/// A word or pattern of the query.
 pub(super) struct Word<'a> {
     /// The position among the query's words, which is the same in every shard.
     pub position: usize,
@@ -73,7 +78,46 @@ pub(super) struct Word<'a> {
     pub sets: Vec<(f64, TermSet<'a>)>,
 }
 
-impl Plan<'_> {
+impl Word<'_> {
+    pub(super) fn is_listed(&self) -> bool {
+        self.sets.iter().all(|(_, set)| set.unlisted.is_empty())
+    }
+
+    fn postings(&self) -> usize {
+        self.sets.iter().map(|(_, set)| set.postings).sum()
+    }
+}
+
+impl<'a> Plan<'a> {
+    pub(super) fn visit_words(&self, with_negated: bool, visit: &mut impl FnMut(&Word<'a>)) {
+        match self {
+            Plan::And(all) | Plan::Or(all) => {
+                all.iter().for_each(|it| it.visit_words(with_negated, visit));
+            }
+            Plan::Not(inner) if with_negated => inner.visit_words(true, visit),
+            Plan::Optional(inner) | Plan::Weight(_, inner) => {
+                inner.visit_words(with_negated, visit)
+            }
+            Plan::Word(word) => visit(word),
+            Plan::Phrase(words, _) => words.iter().for_each(visit),
+            _ => {}
+        }
+    }
+
+    /// At most this many documents match.
+    fn matches_max(&self) -> usize {
+        match self {
+            Plan::Nothing => 0,
+            Plan::Tag(set) => set.postings,
+            Plan::Word(word) => word.postings(),
+            Plan::Documents(all) => all.len(),
+            Plan::Weight(_, inner) => inner.matches_max(),
+            Plan::And(all) => all.iter().map(Plan::matches_max).fold(usize::MAX, usize::min),
+            Plan::Or(any) => any.iter().map(Plan::matches_max).fold(0, usize::saturating_add),
+            _ => usize::MAX,
+        }
+    }
+
     fn cost(&self) -> u8 {
         match self {
             Plan::Nothing => 0,
@@ -87,27 +131,31 @@ impl Plan<'_> {
     }
 }
 
-pub(super) struct Planner<'a> {
+pub(super) struct Planner<'a, 'p> {
     index: &'a Index,
+    expansions: &'p Expansions,
     expansions_left: usize,
+    /// The patterns that have to be expanded first. Unless this is empty, the plan is incomplete.
+    pub outdated: Vec<Wanted<'a>>,
     /// The number of terms and keys that were looked up.
     pub lookups: usize,
     /// For each word that was planned, the number of postings of its terms.
     pub postings: SmallVec<usize, 8>,
 }
 
-impl<'a> Planner<'a> {
-    pub(super) fn new(index: &'a Index) -> Self {
-        Planner { index, expansions_left: EXPANSIONS_MAX, lookups: 0, postings: SmallVec::new() }
+impl<'a: 'p, 'p> Planner<'a, 'p> {
+    pub(super) fn new(index: &'a Index, expansions: &'p Expansions) -> Self {
+        let (outdated, lookups, postings) = Default::default();
+        Planner { index, expansions, expansions_left: EXPANSIONS_MAX, outdated, lookups, postings }
     }
 
-    pub(super) fn plan(&mut self, query: &'a Query) -> Plan<'a> {
+    pub(super) fn plan(&mut self, query: &'a Query) -> Plan<'p> {
         match *query {
             Query::All => Plan::All,
             Query::Nothing => Plan::Nothing,
             Query::And(ref all) => {
                 let mut all: Vec<_> = all.iter().map(|it| self.plan(it)).collect();
-                all.sort_by_key(Plan::cost);
+                all.sort_by_cached_key(|it| (it.cost(), it.matches_max()));
                 if let [Plan::Nothing, ..] = all[..] { Plan::Nothing } else { Plan::And(all) }
             }
             Query::Or(ref any) => Plan::Or(any.iter().map(|it| self.plan(it)).collect()),
@@ -140,48 +188,57 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn tags(&mut self, field: FieldId, any_of: &'a [TagPattern]) -> Option<TermSet<'a>> {
+    fn tags(&mut self, field: FieldId, any_of: &'a [TagPattern]) -> Option<TermSet<'p>> {
         let FieldIndex::Tag { terms, .. } = self.index.field(field) else { return None };
         let mut set = TermSet::new(field, terms);
         self.lookups += any_of.len();
         for pattern in any_of {
             match pattern {
                 TagPattern::Exact(tag) => set.listed.extend(terms.find(tag)),
-                TagPattern::Affix(affix) => self.expand(&mut set, affix),
+                TagPattern::Like(pattern) => {
+                    self.expand(&mut set, Wanted { field, terms, pattern })
+                }
             }
         }
-        set.finish()
+        set.finish(self.index.len())
     }
 
-    fn expand(&mut self, set: &mut TermSet<'a>, affix: &'a Affix) {
-        let Affix::Prefix(prefix) = affix else { return set.affixes.push(affix) };
-        for term in set.terms.with_prefix(prefix) {
-            if self.expansions_left == 0 {
-                return set.affixes.push(affix);
+    fn expand(&mut self, set: &mut TermSet<'p>, wanted: Wanted<'a>) {
+        let (before, left) = (set.listed.len(), self.expansions_left);
+        match (self.expansions.get(wanted), wanted.pattern) {
+            (Some(all), _) if all.count > left => set.unlisted.push(all),
+            (Some(all), _) => set.listed.extend(all.terms(wanted.terms)),
+            (None, TermPattern::Prefix(prefix)) if !self.expansions.has_begun(wanted) => {
+                set.listed.extend(wanted.terms.with_prefix(prefix).take(left + 1));
+                if set.listed.len() - before > left {
+                    self.outdated.push(wanted);
+                }
             }
-            self.expansions_left -= 1;
-            self.lookups += 1;
-            set.listed.push(term);
+            (None, _) => self.outdated.push(wanted),
         }
+        self.lookups += set.listed.len() - before;
+        self.expansions_left = left.saturating_sub(set.listed.len() - before);
     }
 
-    fn text(&mut self, fields: &[FieldId], pattern: &'a TextPattern) -> Plan<'a> {
+    fn text(&mut self, fields: &[FieldId], pattern: &'a TextPattern) -> Plan<'p> {
         let word = match pattern {
             TextPattern::Phrase(terms) => return self.phrase(fields, terms),
-            TextPattern::Affix(affix) => self.word(fields, |this, set, _| this.expand(set, affix)),
-            TextPattern::Word { term, stem } => self.word(fields, |_, set, is_stemmed| {
-                set.listed.extend(set.terms.find(term));
+            TextPattern::Like(pattern) => self.word(fields, |this, set, (terms, _)| {
+                this.expand(set, Wanted { field: set.field, terms, pattern });
+            }),
+            TextPattern::Word { term, stem } => self.word(fields, |_, set, (terms, is_stemmed)| {
+                set.listed.extend(terms.find(term));
                 if is_stemmed && let Some(stem) = stem {
-                    set.listed.extend(set.terms.with_stem(stem));
+                    set.listed.extend(terms.with_stem(stem));
                 }
             }),
         };
         if word.sets.is_empty() { Plan::Nothing } else { Plan::Word(word) }
     }
 
-    fn phrase(&mut self, fields: &[FieldId], phrase: &[Vec<u8>]) -> Plan<'a> {
+    fn phrase(&mut self, fields: &[FieldId], phrase: &[Vec<u8>]) -> Plan<'p> {
         let words = (phrase.iter())
-            .map(|term| self.word(fields, |_, set, _| set.listed.extend(set.terms.find(term))))
+            .map(|term| self.word(fields, |_, set, (terms, _)| set.listed.extend(terms.find(term))))
             .collect();
         let sequences = fields.iter().filter_map(|&field| {
             let FieldIndex::Text { terms, .. } = self.index.field(field) else { return None };
@@ -191,26 +248,22 @@ impl<'a> Planner<'a> {
         Plan::Phrase(words, sequences.collect())
     }
 
-    /// `fill` receives the set of each field, and whether the field is stemmed.
+    /// `fill` receives the set of each field, its terms, and whether the field is stemmed.
     fn word(
         &mut self,
         fields: &[FieldId],
-        fill: impl Fn(&mut Self, &mut TermSet<'a>, bool),
-    ) -> Word<'a> {
-        let (mut sets, mut postings) = (Vec::new(), 0);
+        fill: impl Fn(&mut Self, &mut TermSet<'p>, (&'a Terms, bool)),
+    ) -> Word<'p> {
+        let mut word = Word { position: self.postings.len(), sets: Vec::new() };
         for &field in fields {
             if let FieldIndex::Text { terms, is_stemmed, weight, .. } = self.index.field(field) {
                 let mut set = TermSet::new(field, terms);
                 self.lookups += 1;
-                fill(self, &mut set, *is_stemmed);
-                let Some(set) = set.finish() else { continue };
-                postings += set.listed.iter().map(|it| terms.postings(*it).len()).sum::<usize>();
-                // A pattern whose terms are not listed is assumed to be in every document.
-                postings += set.affixes.len() * self.index.len();
-                sets.push((*weight, set));
+                fill(self, &mut set, (terms, *is_stemmed));
+                word.sets.extend(set.finish(self.index.len()).map(|set| (*weight, set)));
             }
         }
-        self.postings.push(postings);
-        Word { position: self.postings.len() - 1, sets }
+        self.postings.push(word.postings());
+        word
     }
 }

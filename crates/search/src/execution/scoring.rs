@@ -15,31 +15,42 @@ const B: f64 = 0.75;
 const LEGACY_B: f64 = 0.5;
 
 /// The statistics of all shards. They are gathered first, so that scores are comparable.
-#[derive(Default)]
-pub(super) struct Corpus {
-    documents: usize,
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Corpus {
+    pub documents: f64,
     /// In all lengths, a word counts with the weight of its field.
-    words: f64,
+    pub words: f64,
     /// For each word of the query. A document counts once for each field and form that has it.
-    postings: Vec<usize>,
+    pub postings: Vec<f64>,
 }
 
 impl Corpus {
     pub(super) fn add(&mut self, index: &Index, postings: &[usize]) {
-        self.documents += index.len();
+        self.documents += index.len() as f64;
         for field in index.fields() {
             if let FieldIndex::Text { total_words, weight, .. } = field {
                 self.words += weight * *total_words as f64;
             }
         }
-        self.postings.resize(postings.len(), 0);
+        self.add_postings(postings.iter().map(|it| *it as f64));
+    }
+
+    fn add_postings(&mut self, postings: impl ExactSizeIterator<Item = f64>) {
+        self.postings.resize(postings.len(), 0.0);
         self.postings.iter_mut().zip(postings).for_each(|(sum, more)| *sum += more);
     }
 
+    /// Adds a part of the statistics of another node.
+    pub(crate) fn merge(&mut self, other: &Corpus, part: f64) {
+        self.documents += other.documents * part;
+        self.words += other.words * part;
+        self.add_postings(other.postings.iter().map(|it| it * part));
+    }
+
     pub(super) fn scoring(&self, scorer: Scorer) -> Scoring {
-        let documents = self.documents.max(1) as f64;
+        let documents = self.documents.max(1.0);
         let idf = self.postings.iter().map(|postings| {
-            let containing = (*postings as f64).clamp(1.0, documents);
+            let containing = postings.clamp(1.0, documents);
             match scorer {
                 Scorer::Bm25Std => ((documents - containing + 0.5) / (containing + 0.5)).ln_1p(),
                 Scorer::Bm25 | Scorer::TfIdf => (1.0 + documents / containing).log2().floor(),
@@ -76,7 +87,7 @@ impl Scoring {
                     (count + K1 * (1.0 - B + B * words / self.average_words)) / (K1 + 1.0)
                 }
             };
-            Some(self.idf[word.position] * count / divisor)
+            Some(self.idf.get(word.position)? * count / divisor)
         };
         let score = sum(plan, &score_word, &|filter| matches(view, filter, candidate));
         (score.unwrap_or(0.0) * view.request.definition.score).max(0.0)

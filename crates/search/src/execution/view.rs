@@ -1,10 +1,11 @@
 //! What one step can read, and the work that it has done.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 
 use smallvec::SmallVec;
 
 use super::limits::{PARSE_WORK, READ_WORK, STEP_WORK, VISIT_WORK};
+use super::words::WordTable;
 use crate::Request;
 use crate::index::record::Record;
 use crate::index::{Content, Document, FieldIndex, Index};
@@ -26,11 +27,14 @@ pub(super) struct Candidate<'a> {
     pub record: &'a Record,
     /// The exact distances that were already calculated, with their probes.
     distances: RefCell<SmallVec<(usize, f64), 1>>,
+    /// The result of [`WordTable::count`].
+    pub counts: OnceCell<Vec<Option<f64>>>,
 }
 
 impl<'a> Candidate<'a> {
     pub(super) fn new(number: u32, document: &'a Document) -> Self {
-        Candidate { number, record: &document.record, distances: RefCell::default() }
+        let (distances, counts) = Default::default();
+        Candidate { number, record: &document.record, distances, counts }
     }
 }
 
@@ -39,6 +43,8 @@ pub(super) struct View<'a> {
     pub index: &'a Index,
     /// The most memory that a row or a sort value may take.
     pub bytes_left: usize,
+    /// Only a query with many words has one.
+    pub words: Option<WordTable>,
     /// One for each probe of the request.
     estimators: &'a [Estimator],
     shard: &'a dyn Shard,
@@ -58,6 +64,7 @@ impl<'a> View<'a> {
             request,
             index,
             bytes_left,
+            words: None,
             estimators,
             shard,
             now_ms: shard.now_ms(),
@@ -135,7 +142,7 @@ impl<'a> View<'a> {
             let budget = json::Budget::default();
             let values =
                 content.indexed_values(&definition.fields[query.field], &budget).ok()??;
-            let distances = values.iter().filter_map(|value| {
+            let distances = values.all.iter().filter_map(|value| {
                 self.spend(value.len() * PARSE_WORK);
                 let stored = vector::decode(shape, definition.source(), value)?;
                 Some(vector::distance(shape, &stored, &query.vector))

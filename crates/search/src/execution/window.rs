@@ -1,6 +1,6 @@
 //! Evaluates a plan for thousands of consecutive documents at once, from postings and columns.
 
-use super::limits::{SPARSE_CANDIDATES_MAX, VISIT_WORK, WINDOW_PAGES};
+use super::limits::{POSTINGS_PER_SEARCH, SPARSE_CANDIDATES_MAX, VISIT_WORK, WINDOW_PAGES};
 use super::plan::{Plan, TermSet, Word};
 use super::view::View;
 use crate::index::{Numbers, PAGE_LEN, Page, numbers};
@@ -117,13 +117,21 @@ impl Window {
 
     fn keep_terms<'a>(&mut self, view: &View<'_>, sets: impl IntoIterator<Item = &'a TermSet<'a>>) {
         let mut union = self.blank();
+        let candidates = self.bits.iter().map(|bits| bits.count_ones() as usize).sum::<usize>();
+        let windows = view.index.documents().page_count().div_ceil(WINDOW_PAGES);
         for set in sets {
-            if !set.affixes.is_empty() {
+            if !set.unlisted.is_empty() {
                 self.is_exact = false;
                 return;
             }
-            for term in &set.listed {
-                union.add(view, set.terms.postings(*term).tail(self.start()));
+            for postings in set.listed.iter().map(|term| set.terms.postings(*term)) {
+                if candidates * POSTINGS_PER_SEARCH * windows < postings.len() {
+                    view.spend(candidates * POSTINGS_PER_SEARCH * size_of::<u32>());
+                    let has_term = |number: &u32| postings.tail(*number).next() == Some(*number);
+                    union.add(view, self.candidates().filter(has_term));
+                } else {
+                    union.add(view, postings.tail(self.start()));
+                }
             }
         }
         self.combine(&union, |a, b| a & b);

@@ -28,7 +28,12 @@ pub enum Content<'a> {
 /// A value does not fit the type of its field, so the document is left out of the index.
 pub(crate) struct InvalidValue;
 
-pub(crate) type Values<'a> = SmallVec<Cow<'a, [u8]>, 2>;
+/// What a document has for a field.
+pub(crate) struct Values<'a> {
+    pub all: SmallVec<Cow<'a, [u8]>, 2>,
+    /// The JSON that a row has for the field, unless that is a string or a number.
+    pub unusual: Option<&'a [u8]>,
+}
 
 impl<'a> Content<'a> {
     /// Returns `None` if the field is missing. A null or an empty array is present without values.
@@ -41,13 +46,14 @@ impl<'a> Content<'a> {
         let text = match self {
             Content::Json(text) => text,
             Content::Hash(hash) => {
-                return Ok(hash.get(&field.identifier).map(|value| SmallVec::from([value.into()])));
+                let one = |value: &'a [u8]| Values { all: [value.into()].into(), unusual: None };
+                return Ok(hash.get(&field.identifier).map(one));
             }
         };
         let document = Document::new(text, budget);
         let path = field.path.as_ref().ok_or(InvalidValue)?;
         let nodes = document.select(path).map_err(|_| InvalidValue)?;
-        let mut values = Values::new();
+        let mut values = SmallVec::new();
         let mut add = |node| {
             if values.len() <= ENTRIES_MAX {
                 values.extend(scalar(document, node, &field.kind)?);
@@ -59,7 +65,11 @@ impl<'a> Content<'a> {
             ([b'[', ..], _) => document.children(node).try_for_each(&mut add),
             _ => add(node),
         })?;
-        Ok((!nodes.is_empty()).then_some(values))
+        let is_unusual = |node: &Node| {
+            !matches!(document.type_of(*node), Type::String | Type::Integer | Type::Number)
+        };
+        let unusual = nodes.first().filter(is_unusual).map(|node| document.text(node));
+        Ok((!nodes.is_empty()).then_some(Values { all: values, unusual }))
     }
 }
 

@@ -103,6 +103,8 @@ pub(super) struct Update<'a> {
     pub document: u32,
     pub old_body: &'a [u8],
     pub values: &'a [Cow<'a, [u8]>],
+    /// Whether a row has the first of them, and not an array or a null.
+    pub is_plain: bool,
 }
 
 impl Update<'_> {
@@ -147,7 +149,7 @@ fn distinct(terms: &[u8]) -> TermList {
 
 impl FieldIndex {
     pub(super) fn new(field: &Field) -> FieldIndex {
-        let terms = Terms::default();
+        let terms = Terms::new();
         match field.kind {
             _ if field.no_index => FieldIndex::Unindexed,
             FieldKind::Text { stem, weight } => {
@@ -182,11 +184,12 @@ impl FieldIndex {
 
     /// At least the number of words, tags or other entries that a value adds.
     pub(super) fn entries(&self, value: &[u8]) -> usize {
-        let is_in_word = |byte: u8| text::is_word_byte(byte) || byte == b'\\';
         1 + match self {
-            FieldIndex::Text { .. } => {
+            FieldIndex::Text { .. } if value.is_ascii() => {
+                let is_in_word = |byte: u8| text::is_word_byte(byte) || byte == b'\\';
                 value.windows(2).filter(|it| !is_in_word(it[0]) & is_in_word(it[1])).count()
             }
+            FieldIndex::Text { .. } => text::spans(value).skip(1).count(),
             FieldIndex::Tag { separator: Some(separator), .. } => {
                 value.iter().filter(|it| *it == separator).count()
             }
@@ -225,7 +228,7 @@ impl FieldIndex {
             FieldIndex::Numeric(numbers) => {
                 let new = update.parse(text::number)?;
                 numbers.set(document, Some(new[0]), new.len() > 1);
-                if new.len() > 1 {
+                if new.len() > 1 || !update.is_plain {
                     body.extend(new.iter().flat_map(|it| it.to_ne_bytes()));
                 }
             }

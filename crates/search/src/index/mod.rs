@@ -28,7 +28,7 @@ pub(crate) use terms::Terms;
 use values::Compactor;
 pub use walk::IndexCursor;
 pub(crate) use walk::{Flow, Walk};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use self::column::Slab;
 use self::directory::{Directory, Name};
@@ -113,7 +113,22 @@ impl Index {
         }
     }
 
-    /// The definition that the index was created with.
+    /// Adopts a definition that [extends](Definition::extends) the present one. A document gets the
+    /// new fields when it is put again.
+    pub fn extend(&mut self, definition: Arc<Definition>) {
+        if !self.fields.is_empty() {
+            self.fields.extend(definition.fields[self.fields.len()..].iter().map(FieldIndex::new));
+        }
+        Index {
+            definition: self.definition,
+            term_copies: self.term_copies,
+            vector_value_bytes: self.vector_value_bytes,
+            ..
+        } = Index::new(definition);
+        self.measure_fields();
+    }
+
+    /// The definition that the index has.
     pub fn definition(&self) -> &Arc<Definition> {
         &self.definition
     }
@@ -166,18 +181,21 @@ impl Index {
         for (id, (field, index)) in definition.fields.iter().zip(&mut self.fields).enumerate() {
             let found =
                 if field.no_index { Ok(None) } else { content.indexed_values(field, &budget) };
-            for value in found.iter().flatten().flatten() {
+            for value in found.iter().flatten().flat_map(|it| &it.all) {
                 bytes += value.len();
                 entries += index.entries(value);
             }
             let is_too_large = bytes > INDEXED_BYTES_MAX || entries > ENTRIES_MAX;
             is_valid &= found.is_ok() && !is_too_large;
             let values = found.ok().flatten().filter(|_| is_valid);
-            let digest = (values.as_ref())
-                .map(|values| values.iter().fold(0, |seed, it| xxh3_64_with_seed(it, seed)));
+            let digest = values.as_ref().map(|values| {
+                let seed = values.unusual.map_or(0, xxh3_64);
+                values.all.iter().fold(seed, |seed, it| xxh3_64_with_seed(it, seed))
+            });
             let (body, old_body) = (record.section(digest), old.body(id));
-            let values = values.as_deref().unwrap_or_default();
-            let update = Update { definition, field, document, old_body, values };
+            let is_plain = values.as_ref().is_none_or(|it| it.unusual.is_none());
+            let values = values.as_ref().map_or(&[][..], |it| &it.all);
+            let update = Update { definition, field, document, old_body, values, is_plain };
             if digest == old.digest(id) {
                 body.extend_from_slice(old_body);
             } else if index.update(&update, body).is_err() {
@@ -205,6 +223,12 @@ impl Index {
     /// Whether the key has a document that is not hidden. It may be expired or invalid.
     pub fn contains(&self, key: &[u8]) -> bool {
         self.find(key).is_some_and(|number| !self.is_hidden(&self.documents[number]))
+    }
+
+    /// Like [`Index::contains`], if the document was put with the present definition.
+    pub fn is_current(&self, key: &[u8]) -> bool {
+        let document = self.find(key).map(|number| &self.documents[number]);
+        document.is_some_and(|it| !self.is_hidden(it) && it.record.fields() == self.fields.len())
     }
 
     /// Changes when a document expires. An unknown key is ignored.

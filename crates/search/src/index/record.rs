@@ -7,7 +7,7 @@
 //! |---|---|
 //! | TEXT | the number of words, the highest frequency of a term, and the terms in order |
 //! | TAG | the distinct terms |
-//! | NUMERIC | the numbers, if there are several |
+//! | NUMERIC | the numbers, if there are several or they are in an array |
 //! | GEO | the longitude and latitude of each point |
 //! | VECTOR | nothing |
 
@@ -35,7 +35,18 @@ impl Record {
     #[inline]
     fn part(&self, at: usize) -> &[u8] {
         let offset = |at: usize| u32::from_ne_bytes(self.0.as_chunks().0[at]) as usize;
-        if self.0.is_empty() { &[] } else { &self.0[offset(at)..offset(at + 1)] }
+        if at > self.fields() || self.0.is_empty() {
+            &[]
+        } else {
+            &self.0[offset(at)..offset(at + 1)]
+        }
+    }
+
+    /// The number of its sections. Those of fields that FT.ALTER has added since are missing.
+    #[inline]
+    pub(super) fn fields(&self) -> usize {
+        let table_bytes = self.0.first_chunk().map_or(0, |first| u32::from_ne_bytes(*first));
+        (table_bytes as usize / OFFSET_BYTES).saturating_sub(2)
     }
 
     pub(crate) fn key(&self) -> &[u8] {

@@ -1,10 +1,12 @@
 //! The terms of one TEXT or TAG field, and the documents that have each of them.
 
 use std::borrow::Cow;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::column::Slab;
 use super::directory::{Directory, Name};
 use super::heap;
+use super::limits::PAGE_LEN;
 use super::postings::Postings;
 use super::walk::{Flow, Walk};
 use crate::text::{self, Language};
@@ -13,17 +15,19 @@ use crate::text::{self, Language};
 struct Term {
     /// The term, followed by its stem if that differs.
     spelling: Box<[u8]>,
-    len: usize,
+    len: u32,
+    /// The low bits of [`Terms::added`] when it was added.
+    stamp: u32,
     postings: Postings,
 }
 
 impl Term {
     fn text(&self) -> &[u8] {
-        &self.spelling[..self.len]
+        &self.spelling[..self.len as usize]
     }
 
     fn stem(&self) -> &[u8] {
-        &self.spelling[self.len..]
+        &self.spelling[self.len as usize..]
     }
 }
 
@@ -37,9 +41,40 @@ pub(crate) struct Terms {
     by_stem: Directory,
     term_bytes: usize,
     posting_count: usize,
+    /// Tells these terms from those of an earlier index, whose numbers meant something else.
+    serial: u64,
+    /// The number of terms that were ever added, …
+    added: u64,
+    /// … and what it was when each page last got a new term.
+    stamps: Vec<u64>,
 }
 
 impl Terms {
+    pub(super) fn new() -> Terms {
+        static CREATED: AtomicU64 = AtomicU64::new(1);
+        Terms { serial: CREATED.fetch_add(1, Ordering::Relaxed), ..Terms::default() }
+    }
+
+    /// The serial number and the latest stamp.
+    pub(crate) fn version(&self) -> (u64, u64) {
+        (self.serial, self.added)
+    }
+
+    pub(crate) fn stamps(&self) -> &[u64] {
+        &self.stamps
+    }
+
+    /// Whether a term may have been added after this stamp.
+    pub(crate) fn is_newer(&self, term: u32, stamp: u64) -> bool {
+        let age = (self.added as u32).wrapping_sub(self.terms[term].stamp);
+        u64::from(age) < self.added - stamp
+    }
+
+    /// The bits of the numbers in a page that have a term.
+    pub(crate) fn used(&self, page: usize) -> u64 {
+        self.terms.column().used(page)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.by_hash.len()
     }
@@ -50,7 +85,7 @@ impl Terms {
 
     pub(super) fn bytes(&self) -> usize {
         let directories = self.by_hash.bytes() + self.by_text.bytes() + self.by_stem.bytes();
-        self.terms.bytes() + directories + self.term_bytes
+        self.terms.bytes() + directories + self.term_bytes + heap::buffer(&self.stamps)
     }
 
     pub(crate) fn text(&self, term: u32) -> &[u8] {
@@ -84,7 +119,11 @@ impl Terms {
         let len = text.len();
         let spelling = with_stem.unwrap_or_else(|| text.into_owned()).into_boxed_slice();
         self.term_bytes += heap::allocation(spelling.len());
-        let number = self.terms.add(Term { spelling, len, postings: Postings::Empty });
+        self.added += 1;
+        let (len, stamp) = (len as u32, self.added as u32);
+        let number = self.terms.add(Term { spelling, len, stamp, postings: Postings::Empty });
+        self.stamps.resize(self.terms.column().page_count(), 0);
+        self.stamps[number as usize / PAGE_LEN] = self.added;
         let terms = &self.terms;
         let (text, stem) = (terms[number].text(), terms[number].stem());
         self.by_hash.insert(Name::hashed(text), number, |it| terms[it].text());
@@ -107,6 +146,7 @@ impl Terms {
     }
 
     pub(super) fn compact(&mut self, walk: &mut Walk<'_>) -> Flow {
+        walk.vec(&mut self.stamps);
         walk.parts(4, |walk, part| match part {
             0 => self.by_hash.compact(walk),
             1 => self.by_text.compact(walk),
@@ -140,5 +180,7 @@ impl Terms {
         }
         self.term_bytes -= heap::allocation(term.spelling.len());
         self.terms.remove(number);
+        self.stamps.truncate(self.terms.column().page_count());
+        heap::trim(&mut self.stamps);
     }
 }

@@ -63,6 +63,11 @@ impl Expression {
         parser.scanner.expect_end().map(|()| expression)
     }
 
+    /// Whether a column is not null.
+    pub(crate) fn exists(column: usize) -> Expression {
+        Expression::Call(Function::Exists, vec![Expression::Column(column)])
+    }
+
     pub(super) fn bytes(&self) -> usize {
         let parts = match self {
             Expression::Constant(value) => value.bytes(),

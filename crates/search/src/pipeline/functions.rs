@@ -2,9 +2,14 @@
 
 use std::borrow::Cow;
 
+use chrono::Datelike;
+
+use super::dates;
 use crate::arguments::{bad, keyword, unsupported};
 use crate::error::{Error, check_limit, excerpt};
-use crate::limits::{FORMATTED_BYTES_MAX, PARTS_MAX};
+use crate::execution::metres_between;
+use crate::limits::{FORMATTED_BYTES_MAX, PARTS_MAX, TIME_FORMAT_BYTES_MAX};
+use crate::text;
 use crate::value::Value;
 
 type Args<'a> = [Cow<'a, Value>];
@@ -16,6 +21,7 @@ pub(crate) enum Function {
     Numeric(fn(f64) -> f64),
     /// It receives its first argument as a string, and then the others.
     String(fn(&[u8], &Args<'_>) -> Result<Value, Error>),
+    Other(fn(&Args<'_>) -> Result<Value, Error>),
 }
 
 impl Function {
@@ -35,6 +41,17 @@ impl Function {
             "MINUTE" => numeric(|seconds| seconds - seconds.rem_euclid(60.0)),
             "HOUR" => numeric(|seconds| seconds - seconds.rem_euclid(3600.0)),
             "DAY" => numeric(|seconds| seconds - seconds.rem_euclid(86_400.0)),
+            "MONTH" => numeric(|it| dates::part(it, dates::start_of_month)),
+            "YEAR" => numeric(|it| dates::part(it, |time| time.year().into())),
+            "MONTHOFYEAR" => numeric(|it| dates::part(it, |time| time.month0().into())),
+            "DAYOFYEAR" => numeric(|it| dates::part(it, |time| time.ordinal0().into())),
+            "DAYOFMONTH" => numeric(|it| dates::part(it, |time| time.day().into())),
+            "DAYOFWEEK" => {
+                numeric(|it| dates::part(it, |time| time.weekday().num_days_from_sunday().into()))
+            }
+            "TIMEFMT" => (1..=2, Function::Other(format_time)),
+            "PARSETIME" => (2..=2, Function::String(parse_time)),
+            "GEODISTANCE" => (2..=4, Function::Other(distance)),
             "TO_STR" => (1..=1, Function::String(|s, _| Ok(Value::Text(s.to_vec())))),
             "LOWER" => (1..=1, Function::String(|s, _| Ok(Value::Text(s.to_ascii_lowercase())))),
             "UPPER" => (1..=1, Function::String(|s, _| Ok(Value::Text(s.to_ascii_uppercase())))),
@@ -57,6 +74,7 @@ impl Function {
             Function::Exists => Ok((!args[0].is_null()).into()),
             _ if args.iter().any(|arg| arg.is_null()) => Ok(Value::Null),
             Function::Numeric(function) => Ok(Value::Number(function(number(&args[0])?))),
+            Function::Other(function) => function(args),
             Function::String(function) => function(&string(&args[0])?, &args[1..]),
         }
     }
@@ -68,6 +86,27 @@ pub(super) fn number(value: &Value) -> Result<f64, Error> {
 
 fn string(value: &Value) -> Result<Cow<'_, [u8]>, Error> {
     value.text().ok_or_else(|| Error::invalid("a list cannot be used as a string"))
+}
+
+fn format_time(args: &Args<'_>) -> Result<Value, Error> {
+    let format = args.get(1).map_or(Ok(dates::DEFAULT_FORMAT.into()), |arg| string(arg))?;
+    check_limit("the length of a time's format", format.len(), TIME_FORMAT_BYTES_MAX)?;
+    dates::format(number(&args[0])?, &format)
+}
+
+fn parse_time(text: &[u8], args: &Args<'_>) -> Result<Value, Error> {
+    Ok(dates::parse(text, &string(&args[0])?).map_or(Value::Null, Value::Number))
+}
+
+/// The metres between two points, each of which is one text or two numbers.
+fn distance(args: &Args<'_>) -> Result<Value, Error> {
+    let mut args = args.iter();
+    let mut point = || match args.next()? {
+        longitude if longitude.number().is_some() => longitude.number().zip(args.next()?.number()),
+        both => text::point(&both.text()?),
+    };
+    let metres = point().zip(point()).map(|(from, to)| metres_between(from, to));
+    Ok(metres.map_or(Value::Null, |metres| Value::Number((metres * 100.0).round() / 100.0)))
 }
 
 fn starts_with(text: &[u8], args: &Args<'_>) -> Result<Value, Error> {

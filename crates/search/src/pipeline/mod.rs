@@ -1,22 +1,29 @@
 //! Merges the rows of all nodes, and passes them through the stages of a request, one row at a time
 //! so that the work can be interrupted.
 
+mod dates;
 mod expression;
 mod functions;
+mod fusion;
 mod group;
+mod reducer;
+mod reduction;
 mod sort;
 
 use std::sync::Arc;
 
 pub(crate) use expression::Expression;
+pub(crate) use fusion::{Fusion, Method};
 use group::Groups;
-pub(crate) use group::Reducer;
+pub(crate) use reducer::Reducer;
+pub(crate) use reduction::Reduction;
 pub(crate) use sort::SortKey;
 use sort::Sorter;
 
 use crate::error::{Error, check_limit};
 use crate::limits::{ROWS_MAX, STEP_BYTES};
-use crate::partial::{Partial, Row, Statistics};
+use crate::partial::{LastFailure, Partial, Row, Statistics};
+use crate::results::Report;
 use crate::rows::Rows;
 use crate::value::Value;
 use crate::{Request, Results};
@@ -60,6 +67,19 @@ impl Stage {
             _ => size_of::<Stage>(),
         }
     }
+
+    /// Runs APPLY or FILTER, and returns whether the row remains. Other stages do nothing here.
+    fn transform(&self, row: &mut Row, work: &mut Work) -> Result<bool, Error> {
+        match self {
+            Stage::Apply { expression, column } => {
+                let value = expression.evaluate(row, work)?.into_owned().or_null();
+                row.set(*column, value);
+                Ok(true)
+            }
+            Stage::Filter(expression) => Ok(expression.evaluate(row, work)?.is_true()),
+            _ => Ok(true),
+        }
+    }
 }
 
 /// Combines the results of all nodes on the client's node.
@@ -70,6 +90,11 @@ pub struct Merge {
     /// The number of rows before LIMIT and MAX.
     total: u64,
     statistics: Statistics,
+    failure: Option<LastFailure>,
+    /// The rows that join the last of the stages which their nodes have run, …
+    reduced: Rows,
+    /// … and the number of rows that had reached it there.
+    reduced_total: u64,
     /// The current stage, and the number of rows that it has read.
     stage: usize,
     position: usize,
@@ -84,13 +109,28 @@ impl Merge {
     /// Begins a merge that may hold up to `bytes_max`.
     pub fn new(request: Arc<Request>, partials: Vec<Partial>, bytes_max: usize) -> Merge {
         let (mut total, mut statistics, mut inputs) = (0_u64, Statistics::default(), Vec::new());
+        let (mut reduced, mut reduced_total, mut failure) = (Rows::default(), 0_u64, None);
         for partial in partials {
             total = total.saturating_add(partial.total);
             statistics.merge(partial.statistics);
-            inputs.push(partial.rows);
+            let extras = partial.extras.unwrap_or_default();
+            failure = failure.max(extras.failure);
+            if extras.is_reduced {
+                reduced_total = reduced_total.saturating_add(partial.total);
+                reduced.append(partial.rows);
+            } else {
+                inputs.push(partial.rows);
+            }
+        }
+        if let Some(hybrid) = &request.hybrid {
+            inputs = vec![hybrid.fusion.fuse(inputs)];
+            total = inputs[0].len() as u64;
         }
         Merge {
             total: request.knn.map_or(total, |knn| total.min(knn.k as u64)),
+            failure,
+            reduced,
+            reduced_total,
             request,
             bytes_max,
             statistics,
@@ -105,7 +145,8 @@ impl Merge {
 
     /// The memory that the rows take.
     pub fn bytes(&self) -> usize {
-        let queues: usize = self.inputs.iter().chain([&self.output]).map(Rows::bytes).sum();
+        let queues: usize =
+            self.inputs.iter().chain([&self.output, &self.reduced]).map(Rows::bytes).sum();
         queues + self.sorter.bytes() + self.groups.bytes()
     }
 
@@ -122,20 +163,34 @@ impl Merge {
             check_limit("the number of rows", self.output.len(), ROWS_MAX)?;
             let stage =
                 stages.get(self.stage).unwrap_or(&Stage::Limit { offset: 0, count: usize::MAX });
-            if let Some(row) = self.inputs.iter_mut().find_map(Rows::pop) {
+            if let Some(mut row) = self.inputs.iter_mut().find_map(Rows::pop) {
+                if self.stage == 0 {
+                    request.fold_columns(&mut row);
+                }
                 work += row.bytes() + self.consume(stage, row, free)?;
                 self.position += 1;
+            } else if request.reduced_stage == Some(self.stage)
+                && let Some(row) = self.reduced.pop()
+            {
+                work += 2 * row.bytes();
+                match stage {
+                    Stage::Group { by, reducers } => self.groups.merge(row, (by, reducers))?,
+                    _ => _ = self.consume(stage, row, free)?,
+                }
             } else if let Some(bytes) = self.release(stage) {
                 work += bytes;
             } else {
                 if matches!(stage, Stage::Filter(_) | Stage::Group { .. }) {
-                    self.total = self.output.len() as u64;
+                    let is_early = request.reduced_stage > Some(self.stage);
+                    self.total =
+                        self.output.len() as u64 + u64::from(is_early) * self.reduced_total;
                 }
                 let rows = std::mem::take(&mut self.output);
                 (self.stage, self.position) = (self.stage + 1, 0);
                 self.inputs.clear();
                 if self.stage >= stages.len() {
-                    return Ok(Some(Results::new(request, self.total, self.statistics, rows)));
+                    let report = Report::new(self.statistics, self.failure.take());
+                    return Ok(Some(Results::new(request, self.total, report, rows)));
                 }
                 self.inputs.push(rows);
             }
@@ -147,20 +202,14 @@ impl Merge {
     fn consume(&mut self, stage: &Stage, mut row: Row, free: usize) -> Result<usize, Error> {
         let mut work = Work { bytes: 0, bytes_max: free.saturating_add(row.bytes()) };
         match stage {
-            Stage::Apply { expression, column } => {
-                let value = expression.evaluate(&row, &mut work)?.into_owned().or_null();
-                if row.columns.len() <= *column {
-                    row.columns.resize(column + 1, Value::Missing);
-                }
-                row.columns[*column] = value;
-                self.output.push(row);
-            }
-            Stage::Filter(expression) => {
-                if expression.evaluate(&row, &mut work)?.is_true() {
+            Stage::Apply { .. } | Stage::Filter(_) => {
+                if stage.transform(&mut row, &mut work)? {
                     self.output.push(row);
                 }
             }
-            Stage::Group { by, reducers } => self.groups.add(&row, by, reducers, &mut work)?,
+            Stage::Group { by, reducers } => {
+                self.groups.add(&row, (by, reducers), false, &mut work)?;
+            }
             Stage::Sort { keys, .. } => self.sorter.push(row, keys),
             Stage::Limit { offset, count } => {
                 if self.position >= *offset && self.output.len() < *count {

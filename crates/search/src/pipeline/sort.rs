@@ -48,20 +48,36 @@ impl Sorter {
         self.row_bytes -= row.bytes();
         Some(row)
     }
+
+    /// Whether a row would be among the first `keep`. The keys must leave no ties.
+    pub(super) fn would_keep(&self, row: &Row, keys: &[(SortKey, bool)], keep: usize) -> bool {
+        self.entries.len() < keep
+            || self.entries.last().is_some_and(|worst| compare(row, &worst.row, keys).is_lt())
+    }
+
+    /// Removes the last row if there are more than `keep`.
+    pub(super) fn pop_beyond(&mut self, keep: usize) -> Option<Row> {
+        let row = *(self.entries.len() > keep).then(|| self.entries.pop_last())??.row;
+        self.row_bytes -= row.bytes();
+        Some(row)
+    }
+}
+
+fn compare(a: &Row, b: &Row, keys: &[(SortKey, bool)]) -> Ordering {
+    let numbers = |a, b, descending| Value::Number(a).order(&Value::Number(b), descending);
+    let mut orders = keys.iter().map(|&(key, descending)| match key {
+        SortKey::Key => a.key.cmp(&b.key),
+        SortKey::Score => numbers(a.score, b.score, descending),
+        SortKey::Distance => numbers(a.distance, b.distance, descending),
+        SortKey::SortBy => a.sort.order(&b.sort, descending),
+        SortKey::Column(column) => a.column(column).order(b.column(column), descending),
+    });
+    orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
 }
 
 impl Ord for Entry {
     fn cmp(&self, other: &Entry) -> Ordering {
-        let (a, b) = (&self.row, &other.row);
-        let numbers = |a, b, descending| Value::Number(a).order(&Value::Number(b), descending);
-        let mut orders = self.keys.iter().map(|&(key, descending)| match key {
-            SortKey::Key => a.key.cmp(&b.key),
-            SortKey::Score => numbers(a.score, b.score, descending),
-            SortKey::Distance => numbers(a.distance, b.distance, descending),
-            SortKey::SortBy => a.sort.order(&b.sort, descending),
-            SortKey::Column(column) => a.column(column).order(b.column(column), descending),
-        });
-        orders.find(|order| order.is_ne()).unwrap_or(self.position.cmp(&other.position))
+        compare(&self.row, &other.row, &self.keys).then(self.position.cmp(&other.position))
     }
 }
 

@@ -123,13 +123,19 @@ impl Parser<'_> {
     fn tags(&mut self, name: &[u8]) -> Result<Query, Error> {
         let field = self.context.field(name, "TAG")?;
         let kind = field.map(|id| &self.context.definition.fields[id].kind);
+        let folds = matches!(kind, Some(FieldKind::Tag { case_sensitive: false, .. }));
         let mut any_of = Vec::new();
         while any_of.is_empty() || self.scanner.accept("|") {
             self.tags += 1;
             check_limit("the number of tags", self.tags, LISTED_MAX)?;
+            if let Some(pattern) = self.wildcard(folds)? {
+                self.count_conditions(1)?;
+                any_of.push(TagPattern::Like(pattern));
+                continue;
+            }
             let follows_star = self.scanner.accept("*");
             let mut tag = self.tag()?;
-            if matches!(kind, Some(FieldKind::Tag { case_sensitive: false, .. })) {
+            if folds {
                 text::fold(&mut tag);
             }
             if tag.is_empty() {
@@ -137,7 +143,7 @@ impl Parser<'_> {
             }
             any_of.push(if let Some(affix) = self.affix(follows_star, &tag)? {
                 self.count_conditions(1)?;
-                TagPattern::Affix(affix)
+                TagPattern::Like(affix)
             } else {
                 TagPattern::Exact(tag)
             });
@@ -147,7 +153,6 @@ impl Parser<'_> {
 
     /// Punctuation without a meaning here needs no backslash, and words are joined by one space.
     fn tag(&mut self) -> Result<Vec<u8>, Error> {
-        self.refuse_wildcard()?;
         if let Some(text) = self.parameter()? {
             return Ok(unescape(text));
         }

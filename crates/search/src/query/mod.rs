@@ -2,12 +2,14 @@
 
 mod conditions;
 mod parse;
+mod pattern;
 #[cfg(test)]
 mod tests;
 mod vectors;
 
 pub(crate) use conditions::{Bound, circle, range};
 pub(crate) use parse::{Context, Parameters, parse};
+pub(crate) use pattern::TermPattern;
 
 use crate::schema::FieldId;
 
@@ -66,6 +68,24 @@ impl Query {
             _ => false,
         }
     }
+
+    /// The last field of the schema that a condition refers to, apart from vectors.
+    pub(crate) fn last_field(&self) -> Option<FieldId> {
+        match self {
+            Query::And(parts) | Query::Or(parts) => {
+                parts.iter().filter_map(Query::last_field).max()
+            }
+            Query::Not(inner) | Query::Optional(inner) | Query::Weight(_, inner) => {
+                inner.last_field()
+            }
+            Query::Text { fields, .. } => fields.iter().copied().max(),
+            Query::Tag { field, .. }
+            | Query::Numeric { field, .. }
+            | Query::Geo { field, .. }
+            | Query::Missing(field) => Some(*field),
+            Query::All | Query::Nothing | Query::VectorRange { .. } | Query::Keys(_) => None,
+        }
+    }
 }
 
 /// Terms in the form that [`crate::text::words`] produces.
@@ -76,7 +96,7 @@ pub(crate) enum TextPattern {
         term: Vec<u8>,
         stem: Option<Vec<u8>>,
     },
-    Affix(Affix),
+    Like(TermPattern),
     /// Two or more consecutive terms. Stop words have no position.
     Phrase(Vec<Vec<u8>>),
 }
@@ -85,27 +105,7 @@ pub(crate) enum TextPattern {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum TagPattern {
     Exact(Vec<u8>),
-    Affix(Affix),
-}
-
-/// A part of a term or a tag.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Affix {
-    Prefix(Vec<u8>),
-    Suffix(Vec<u8>),
-    Infix(Vec<u8>),
-}
-
-impl Affix {
-    pub(crate) fn matches(&self, term: &[u8]) -> bool {
-        match self {
-            Affix::Prefix(part) => term.starts_with(part),
-            Affix::Suffix(part) => term.ends_with(part),
-            Affix::Infix(part) => {
-                part.len() <= term.len() && memchr::memmem::find(term, part).is_some()
-            }
-        }
-    }
+    Like(TermPattern),
 }
 
 /// A vector from which a query measures distances.

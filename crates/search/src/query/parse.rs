@@ -1,15 +1,18 @@
 //! Parses the operators and words of a query.
 //!
 //! In dialect 2, `-`, `~` and `@field:` apply to one operand, and `|` binds more weakly than a
-//! sequence. In dialect 1, a run of words is one operand, `|` binds more strongly than a sequence,
-//! and `-` and `~` apply to the rest of their group. Only dialect 2 has parameters.
+//! sequence. In dialect 1, a run of plain words is one operand, and `|` binds more strongly than a
+//! sequence. There, `~` applies to the rest of its group up to the next `~`, and `-` up to the next
+//! `-` or `~`. Only dialect 2 has parameters.
 
 use std::collections::BTreeMap;
 
-use super::{Affix, Knn, Probe, Query, TagPattern, TextPattern};
+use wildmatch::WildMatch;
+
+use super::{Knn, Probe, Query, TagPattern, TermPattern, TextPattern};
 use crate::arguments::{keyword, magnitude, unsupported};
 use crate::error::{Error, check_limit, excerpt};
-use crate::limits::{CONDITIONS_MAX, DEPTH_MAX, QUERY_BYTES_MAX};
+use crate::limits::{CONDITIONS_MAX, DEPTH_MAX, EDITS_MAX, PATTERN_CHARS_MAX, QUERY_BYTES_MAX};
 use crate::scanner::{Scanner, unescape};
 use crate::schema::{Definition, FieldId, FieldKind};
 use crate::text::{self, Language, StopWords, is_word_byte};
@@ -46,6 +49,10 @@ pub(super) struct Parser<'a> {
     pub tags: usize,
     /// The fields in which words are currently searched.
     scope: Vec<FieldId>,
+    /// The depth of the optional parts that are being read.
+    optional: usize,
+    /// Whether a stop word was left out that is not in such a part.
+    lacks_condition: bool,
     depth: usize,
     conditions: usize,
     bytes: usize,
@@ -58,12 +65,14 @@ pub(crate) fn parse(text: &[u8], context: &Context<'_>) -> Result<ParsedQuery, E
         probes: Vec::new(),
         scope: (0..context.definition.fields.len()).filter(|&id| context.searches(id)).collect(),
         tags: 0,
+        optional: 0,
+        lacks_condition: false,
         depth: 0,
         conditions: 0,
         bytes: 0,
     };
     parser.count_bytes(text.len())?;
-    let query = if parser.peek().is_some() { parser.group()? } else { None };
+    let query = if parser.peek().is_some() { parser.group()? } else { Some(Query::Nothing) };
     let knn = parser.scanner.accept_pair("=>", "[").then(|| parser.knn()).transpose()?;
     parser.scanner.expect_end()?;
     let condition_bytes = 2 * size_of::<Query>() + size_of_val(&parser.scope[..]);
@@ -71,7 +80,10 @@ pub(crate) fn parse(text: &[u8], context: &Context<'_>) -> Result<ParsedQuery, E
     let bytes = 2 * (parser.bytes + parser.tags * size_of::<TagPattern>())
         + parser.conditions * condition_bytes
         + parser.probes.iter().map(|probe| size_of_val(&probe.vector[..])).sum::<usize>();
-    Ok(ParsedQuery { query: query.unwrap_or(Query::Nothing), probes: parser.probes, knn, bytes })
+    // Optional stop words are no filter, but one for a stop word must not let everything pass.
+    let is_unfiltered = knn.is_some() && !parser.lacks_condition;
+    let query = query.unwrap_or(if is_unfiltered { Query::All } else { Query::Nothing });
+    Ok(ParsedQuery { query, probes: parser.probes, knn, bytes })
 }
 
 impl<'a> Context<'a> {
@@ -154,18 +166,23 @@ impl<'a> Parser<'a> {
 
     fn group(&mut self) -> Parsed {
         if self.context.is_dialect_1 {
-            self.sequence(|parser| parser.alternatives(Self::operand))
+            self.sequence_until(b"")
         } else {
-            self.alternatives(|parser| parser.sequence(Self::operand))
+            self.alternatives(|parser| {
+                parser.join(Self::operand, |it| it.continues(b""), Query::And)
+            })
         }
     }
 
-    fn sequence(&mut self, part: fn(&mut Self) -> Parsed) -> Parsed {
-        self.join(
-            part,
-            |parser| !matches!(parser.peek(), None | Some(b')' | b'|' | b'=')),
-            Query::And,
-        )
+    /// Reads a sequence of dialect 1, which ends before one of these operators.
+    fn sequence_until(&mut self, operators: &[u8]) -> Parsed {
+        let part = |parser: &mut Self| parser.alternatives(Self::operand);
+        self.join(part, |parser| parser.continues(operators), Query::And)
+    }
+
+    fn continues(&mut self, operators: &[u8]) -> bool {
+        let is_end = |byte| b")|=".contains(&byte) || operators.contains(&byte);
+        self.peek().is_some_and(|byte| !is_end(byte) || self.is_at_term())
     }
 
     fn alternatives(&mut self, part: fn(&mut Self) -> Parsed) -> Parsed {
@@ -175,7 +192,7 @@ impl<'a> Parser<'a> {
     fn join(
         &mut self,
         part: fn(&mut Self) -> Parsed,
-        continues: fn(&mut Self) -> bool,
+        continues: impl Fn(&mut Self) -> bool,
         combine: fn(Vec<Query>) -> Query,
     ) -> Parsed {
         let first = part(self)?;
@@ -203,8 +220,8 @@ impl<'a> Parser<'a> {
         let query = if !self.is_at_term() {
             self.count_conditions(1)?;
             self.compound()?
-        } else if self.context.is_dialect_1 {
-            self.join(Self::term, Self::is_at_term, Query::And)?
+        } else if self.context.is_dialect_1 && self.is_at_plain_word() {
+            self.join(Self::term, Self::is_at_plain_word, Query::And)?
         } else {
             self.term()?
         };
@@ -219,11 +236,17 @@ impl<'a> Parser<'a> {
     }
 
     fn compound(&mut self) -> Parsed {
-        let operand = if self.context.is_dialect_1 { Self::group } else { Self::operand };
+        let [excluded, optional]: [fn(&mut Self) -> Parsed; 2] = match self.context.is_dialect_1 {
+            true => [|parser| parser.sequence_until(b"-~"), |parser| parser.sequence_until(b"~")],
+            false => [Self::operand; 2],
+        };
         if self.scanner.accept("-") {
-            Ok(self.nested(operand)?.map(|query| Query::Not(Box::new(query))))
+            Ok(self.nested(excluded)?.map(|query| Query::Not(Box::new(query))))
         } else if self.scanner.accept("~") {
-            Ok(self.nested(operand)?.map(|query| Query::Optional(Box::new(query))))
+            self.optional += 1;
+            let query = self.nested(optional)?;
+            self.optional -= 1;
+            Ok(query.map(|query| Query::Optional(Box::new(query))))
         } else if self.scanner.accept("(") {
             let query = self.nested(Self::group)?;
             self.scanner.expect(")").map(|()| query)
@@ -237,8 +260,8 @@ impl<'a> Parser<'a> {
             self.phrase(b"")
         } else if self.scanner.accept("*") {
             self.refuse_inner_star().map(|()| Some(Query::All))
-        } else if self.scanner.accept("%") {
-            Err(Error::unsupported("fuzzy matching"))
+        } else if self.scanner.peek() == Some(b'%') {
+            self.fuzzy().map(Some)
         } else {
             Err(self.scanner.error())
         }
@@ -305,11 +328,22 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Whether a term follows that is no pattern.
+    fn is_at_plain_word(&mut self) -> bool {
+        if !self.is_at_term() {
+            return false;
+        }
+        let mut ahead = self.scanner;
+        !ahead.accept("w'")
+            && (ahead.number().is_some() || ahead.word().is_ok())
+            && !ahead.accept_adjacent("*")
+    }
+
     /// Fails if text follows the `*` that was just read.
     fn refuse_inner_star(&self) -> Result<(), Error> {
         match self.scanner.rest.first() {
             Some(&byte) if begins_term(byte) || byte == b'"' => {
-                Err(Error::unsupported("a `*` inside a word or before a phrase"))
+                Err(Error::unsupported("a `*` inside a word without w'…', or before a phrase,"))
             }
             _ => Ok(()),
         }
@@ -320,41 +354,70 @@ impl<'a> Parser<'a> {
         &mut self,
         follows_star: bool,
         text: &[u8],
-    ) -> Result<Option<Affix>, Error> {
+    ) -> Result<Option<TermPattern>, Error> {
         if !self.scanner.accept_adjacent("*") {
-            return Ok(follows_star.then(|| Affix::Suffix(text.to_vec())));
+            return Ok(follows_star.then(|| TermPattern::Suffix(text.to_vec())));
         }
         self.refuse_inner_star()?;
-        let affix = if follows_star { Affix::Infix } else { Affix::Prefix };
+        let affix = if follows_star { TermPattern::Infix } else { TermPattern::Prefix };
         Ok(Some(affix(text.to_vec())))
     }
 
-    pub(super) fn refuse_wildcard(&mut self) -> Result<(), Error> {
-        if self.scanner.accept("w'") {
-            Err(Error::unsupported("wildcard matching"))
-        } else {
-            Ok(())
+    /// Reads `w'pattern'`, if that follows.
+    pub(super) fn wildcard(&mut self, folds: bool) -> Result<Option<TermPattern>, Error> {
+        if !self.scanner.accept("w'") {
+            return Ok(None);
         }
+        let text = self.parameter()?.unwrap_or_else(|| self.scanner.take_escaped(|it| it != b'\''));
+        self.scanner.expect("'")?;
+        let letters = pattern_text(unescape(text), folds)?;
+        Ok(Some(TermPattern::Wildcard(WildMatch::new(&letters))))
+    }
+
+    /// Reads a word between one, two or three pairs of `%`.
+    fn fuzzy(&mut self) -> Result<Query, Error> {
+        let edits = self.scanner.take_while(|byte| byte == b'%').len();
+        check_limit("the number of edits of a fuzzy term", edits, EDITS_MAX)?;
+        let letters = pattern_text(unescape(self.value()?), true)?.chars().collect();
+        self.scanner.expect(&"%".repeat(edits))?;
+        Ok(self.in_scope(TextPattern::Like(TermPattern::Fuzzy(letters, edits))))
     }
 
     fn term(&mut self) -> Parsed {
         self.count_conditions(1)?;
-        self.refuse_wildcard()?;
-        let follows_star = self.scanner.accept("*");
-        let mut term = unescape(self.value()?);
-        text::fold(&mut term);
-        if let Some(affix) = self.affix(follows_star, &term)? {
-            return Ok(Some(self.in_scope(TextPattern::Affix(affix))));
+        if let Some(pattern) = self.wildcard(true)? {
+            return Ok(Some(self.in_scope(TextPattern::Like(pattern))));
         }
-        if term.is_empty() {
+        let follows_star = self.scanner.accept("*");
+        let is_parameter = self.scanner.peek() == Some(b'$');
+        let mut word = unescape(self.value()?);
+        text::fold(&mut word);
+        let (mut parts, mut all) = (text::parts(&word), Vec::new());
+        self.count_conditions(parts.len().saturating_sub(1))?;
+        // A `*` belongs to the part that it touches.
+        if follows_star && parts.len() > 1 {
+            let suffix = TermPattern::Suffix(parts.remove(0));
+            all.push(self.in_scope(TextPattern::Like(suffix)));
+        }
+        let last = parts.last().unwrap_or(&word);
+        if let Some(pattern) = self.affix(follows_star && all.is_empty(), last)? {
+            all.push(self.in_scope(TextPattern::Like(pattern)));
+            parts.pop();
+        } else if word.is_empty() {
             return self.phrase(b"");
         }
-        if self.context.stop_words.contains(&term) {
-            return Ok(None);
+        for term in parts.into_iter().filter(|it| !self.context.stop_words.contains(it)) {
+            let stem = || text::stem(&term, self.context.language).into_owned();
+            let stem = (!self.context.verbatim).then(stem);
+            all.push(self.in_scope(TextPattern::Word { term, stem }));
         }
-        let stem =
-            (!self.context.verbatim).then(|| text::stem(&term, self.context.language).into_owned());
-        Ok(Some(self.in_scope(TextPattern::Word { term, stem })))
+        self.lacks_condition |= all.is_empty() && self.optional == 0;
+        Ok(match all.len() {
+            // A user's input must not remove the filter that it is a part of.
+            0 => is_parameter.then_some(Query::Nothing),
+            1 => all.pop(),
+            _ => Some(Query::And(all)),
+        })
     }
 
     fn phrase(&mut self, text: &[u8]) -> Parsed {
@@ -397,4 +460,13 @@ impl<'a> Parser<'a> {
 
 fn begins_term(byte: u8) -> bool {
     is_word_byte(byte) || matches!(byte, b'$' | b'\\')
+}
+
+/// The text of a fuzzy or wildcard term.
+fn pattern_text(mut text: Vec<u8>, folds: bool) -> Result<String, Error> {
+    if folds {
+        text::fold(&mut text);
+    }
+    let text = String::from_utf8(text).map_err(|_| Error::invalid("a pattern must be UTF-8"))?;
+    check_limit("the length of a pattern", text.chars().count(), PATTERN_CHARS_MAX).map(|()| text)
 }

@@ -1,7 +1,7 @@
 //! Tests the parser of queries.
 
 use super::parse::ParsedQuery;
-use super::{Affix, Context, Query, TagPattern, TextPattern, parse};
+use super::{Context, Query, TagPattern, TermPattern, TextPattern, parse};
 use crate::Definition;
 
 const SCHEMA: &str = "i SCHEMA t TEXT u TEXT g TAG INDEXEMPTY INDEXMISSING c TAG CASESENSITIVE \
@@ -37,11 +37,13 @@ fn string(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into()
 }
 
-fn show_affix(affix: &Affix) -> String {
+fn show_affix(affix: &TermPattern) -> String {
     match affix {
-        Affix::Prefix(part) => format!("{}*", string(part)),
-        Affix::Suffix(part) => format!("*{}", string(part)),
-        Affix::Infix(part) => format!("*{}*", string(part)),
+        TermPattern::Prefix(part) => format!("{}*", string(part)),
+        TermPattern::Suffix(part) => format!("*{}", string(part)),
+        TermPattern::Infix(part) => format!("*{}*", string(part)),
+        TermPattern::Wildcard(pattern) => format!("w'{pattern}'"),
+        TermPattern::Fuzzy(word, edits) => format!("{}~{edits}", String::from_iter(word)),
     }
 }
 
@@ -58,13 +60,13 @@ fn show(query: &Query) -> String {
                 TextPattern::Word { term, stem } => {
                     format!("{scope}{}", string(stem.as_ref().unwrap_or(term)))
                 }
-                TextPattern::Affix(affix) => format!("{scope}{}", show_affix(affix)),
+                TextPattern::Like(affix) => format!("{scope}{}", show_affix(affix)),
                 TextPattern::Phrase(terms) => format!("{scope}{}", string(&terms.join(&b'+'))),
             }
         }
         Query::Tag { any_of, .. } => String::from_iter(any_of.iter().map(|tag| match tag {
             TagPattern::Exact(tag) => format!("<{}>", string(tag)),
-            TagPattern::Affix(affix) => show_affix(affix),
+            TagPattern::Like(affix) => show_affix(affix),
         })),
         Query::Numeric { min, max, .. } => format!("[{min} {max}]"),
         Query::Geo { longitude, latitude, metres, .. } => {
@@ -131,10 +133,10 @@ fn mistakes_missing_features_and_limits_are_named() {
         }
     }
     for (text, error) in [
-        ("%x%", "fuzzy matching is not supported"),
+        ("%%%%x%%%%", "edits of a fuzzy term exceeds the limit of 3"),
         ("@t:x*y", "inside a word"),
         ("@g:{x*y}", "inside a word"),
-        ("w'x?'", "wildcard matching is not supported"),
+        (&format!("w'{}'", "x?".repeat(200)), "exceeds the limit of 256"),
         ("x=>{$slop:1}", "slop is not supported"),
         ("@other:{x}", "Unknown field `other`"),
         ("@t:{x}", "`t` is not a TAG field"),
@@ -158,8 +160,8 @@ fn mistakes_missing_features_and_limits_are_named() {
 
 #[test]
 fn affixes_match_their_part_of_a_term() {
-    let matches = |affix: Affix| [b"abx", b"xab", b"axb"].map(|term| affix.matches(term));
-    assert_eq!(matches(Affix::Prefix(b"ab".into())), [true, false, false]);
-    assert_eq!(matches(Affix::Suffix(b"ab".into())), [false, true, false]);
-    assert_eq!(matches(Affix::Infix(b"ab".into())), [true, true, false]);
+    let matches = |affix: TermPattern| [b"abx", b"xab", b"axb"].map(|term| affix.matches(term));
+    assert_eq!(matches(TermPattern::Prefix(b"ab".into())), [true, false, false]);
+    assert_eq!(matches(TermPattern::Suffix(b"ab".into())), [false, true, false]);
+    assert_eq!(matches(TermPattern::Infix(b"ab".into())), [true, true, false]);
 }

@@ -1,6 +1,6 @@
 //! Parses KNN and VECTOR_RANGE.
 
-use super::parse::Parser;
+use super::parse::{Context, Parser};
 use super::{Knn, Probe, Query};
 use crate::arguments::{bad, count, is, keyword, magnitude, unsupported};
 use crate::error::{Error, check_limit, excerpt};
@@ -8,6 +8,26 @@ use crate::limits::{PROBES_MAX, ROWS_MAX};
 use crate::scanner::unescape;
 use crate::schema::{FieldKind, Source};
 use crate::vector;
+
+impl Context<'_> {
+    /// Checks a vector against the field with this name.
+    pub(crate) fn probe(&self, name: &[u8], blob: &[u8]) -> Result<Probe, Error> {
+        let fields = &self.definition.fields;
+        let found = self.field(name, "VECTOR")?.map(|id| (id, &fields[id].kind));
+        let Some((field, FieldKind::Vector(options))) = found else {
+            return Err(Error::invalid(format!("`{}` is not indexed", excerpt(name))));
+        };
+        let (given, expected) = (blob.len(), options.dimensions * options.element.bytes());
+        if given != expected {
+            return Err(Error::invalid(format!(
+                "the query vector has {given} bytes, but the field's vectors have {expected}"
+            )));
+        }
+        let vector = vector::decode(options, Source::Hash, blob)
+            .ok_or_else(|| Error::invalid("the query vector has an element that is not finite"))?;
+        Ok(Probe { field, vector, name: None })
+    }
+}
 
 impl Parser<'_> {
     /// Reads what follows `=>[`.
@@ -43,20 +63,7 @@ impl Parser<'_> {
     fn probe(&mut self, name: &[u8]) -> Result<usize, Error> {
         check_limit("the number of vectors in the query", self.probes.len() + 1, PROBES_MAX)?;
         let blob = self.parameter()?.ok_or_else(|| self.scanner.error())?;
-        let fields = &self.context.definition.fields;
-        let found = self.context.field(name, "VECTOR")?.map(|id| (id, &fields[id].kind));
-        let Some((field, FieldKind::Vector(options))) = found else {
-            return Err(Error::invalid(format!("`{}` is not indexed", excerpt(name))));
-        };
-        let (given, expected) = (blob.len(), options.dimensions * options.element.bytes());
-        if given != expected {
-            return Err(Error::invalid(format!(
-                "the query vector has {given} bytes, but the field's vectors have {expected}"
-            )));
-        }
-        let vector = vector::decode(options, Source::Hash, blob)
-            .ok_or_else(|| Error::invalid("the query vector has an element that is not finite"))?;
-        self.probes.push(Probe { field, vector, name: None });
+        self.probes.push(self.context.probe(name, blob)?);
         Ok(self.probes.len() - 1)
     }
 

@@ -7,12 +7,13 @@ use crate::arguments::{Arguments, bad, keyword};
 use crate::error::{Error, check_limit, excerpt};
 use crate::limits::{CURSOR_IDLE_MS_MAX, DEFAULT_CURSOR_ROWS, DEFAULT_ROWS, ROWS_MAX, STAGES_MAX};
 use crate::pipeline::{Expression, Reducer, SortKey, Stage};
+use crate::schema::{FieldId, FieldKind, Source};
 
 type Words<'a> = &'a [&'a [u8]];
 
 /// A step as it was written. Its names can be resolved only after the query, which names distances
 /// and whose parameters may come last.
-enum Step<'a> {
+pub(super) enum Step<'a> {
     Load(Words<'a>),
     Apply { text: &'a [u8], alias: Option<&'a [u8]> },
     Filter(&'a [u8]),
@@ -21,30 +22,35 @@ enum Step<'a> {
     Limit { offset: usize, count: usize },
 }
 
-struct Reduce<'a> {
+pub(super) struct Reduce<'a> {
     function: &'a [u8],
     args: Words<'a>,
     alias: Option<&'a [u8]>,
 }
 
-pub(super) fn parse<'a>(
-    request: &mut Request,
-    mut common: CommonOptions<'a>,
-    mut args: Arguments<'a>,
-) -> Result<(), Error> {
-    let text = args.value("FT.AGGREGATE")?;
-    let (mut steps, mut adds_scores) = (Vec::new(), false);
-    while let Some(word) = args.next() {
-        let option = &*keyword(word);
+/// The steps of a request, in order.
+#[derive(Default)]
+pub(super) struct Steps<'a> {
+    pub all: Vec<Step<'a>>,
+    pub loads_all: bool,
+}
+
+impl<'a> Steps<'a> {
+    /// Reads the step or the common option that begins with `word`.
+    pub(super) fn read(
+        &mut self,
+        word: &[u8],
+        args: &mut Arguments<'a>,
+        common: &mut CommonOptions<'a>,
+    ) -> Result<(), Error> {
+        let (option, steps) = (&*keyword(word), &mut self.all);
         match option {
-            "ADDSCORES" => adds_scores = true,
-            "WITHCURSOR" => request.cursor = Some(cursor(&mut args)?),
             "WITHSCHEMA" => return Err(Error::unsupported(option)),
-            "LOAD" if args.accept("*") => request.projection.everything = true,
+            "LOAD" if args.accept("*") => self.loads_all = true,
             "LOAD" => steps.push(Step::Load(args.list(option)?)),
             "APPLY" => steps.push(Step::Apply { text: args.value(option)?, alias: args.alias()? }),
             "FILTER" => steps.push(Step::Filter(args.value(option)?)),
-            "GROUPBY" => steps.push(Step::Group(args.list(option)?, reducers(&mut args)?)),
+            "GROUPBY" => steps.push(Step::Group(args.list(option)?, reducers(args)?)),
             "SORTBY" => {
                 let keys = args.list(option)?;
                 let max = args.accept("MAX").then(|| args.count("MAX")).transpose()?;
@@ -56,9 +62,25 @@ pub(super) fn parse<'a>(
             "LIMIT" => {
                 steps.push(Step::Limit { offset: args.count(option)?, count: args.count(option)? });
             }
-            _ => common.read(word, &mut args)?,
+            _ => common.read(word, args)?,
         }
-        check_limit("the number of steps", steps.len(), STAGES_MAX)?;
+        check_limit("the number of steps", steps.len(), STAGES_MAX)
+    }
+}
+
+pub(super) fn parse<'a>(
+    request: &mut Request,
+    mut common: CommonOptions<'a>,
+    mut args: Arguments<'a>,
+) -> Result<(), Error> {
+    let text = args.value("FT.AGGREGATE")?;
+    let (mut steps, mut adds_scores) = (Steps::default(), false);
+    while let Some(word) = args.next() {
+        match &*keyword(word) {
+            "ADDSCORES" => adds_scores = true,
+            "WITHCURSOR" => request.cursor = Some(cursor(&mut args)?),
+            _ => steps.read(word, &mut args, &mut common)?,
+        }
     }
     common.apply(text, request)?;
     request.add_distances(|_| true)?;
@@ -66,12 +88,46 @@ pub(super) fn parse<'a>(
         request.scorer = Some(common.scorer);
         request.projection.add(b"__score", Origin::Score)?;
     }
-    let mut planner = Planner { request, grouped: None };
-    for (position, step) in steps.iter().enumerate() {
-        planner.add(step, &steps[position + 1..], &common)?;
-    }
-    planner.finish();
+    Planner::plan(request, &steps, &common)?;
+    select_rows(request);
     Ok(())
+}
+
+/// FT.TAGVALS groups all documents by their tags.
+pub(super) fn tag_values(request: &mut Request, mut args: Arguments<'_>) -> Result<(), Error> {
+    let name = args.value("FT.TAGVALS")?;
+    let id = request.definition.find(name).ok_or(Error::Exactly("No such field"))?;
+    if !matches!(request.definition.fields[id].kind, FieldKind::Tag { .. }) {
+        return Err(Error::Exactly("Not a tag field"));
+    }
+    let column = request.projection.add(name, Origin::Tags(id))?;
+    let has_tag = Expression::exists(0);
+    let group = Stage::Group { by: vec![column], reducers: Vec::new() };
+    request.output.stages = vec![group, Stage::Filter(has_tag)];
+    select_rows(request);
+    Ok(())
+}
+
+/// Decides which rows each node returns, and which stages it runs on them first.
+fn select_rows(request: &mut Request) {
+    let stages = &mut request.output.stages;
+    let needed = match stages.iter().find(|stage| !matches!(stage, Stage::Apply { .. })) {
+        Some(Stage::Limit { offset, count }) => offset.saturating_add(*count),
+        _ => usize::MAX,
+    };
+    let is_on_one_row = |stage: &Stage| matches!(stage, Stage::Apply { .. } | Stage::Filter(_));
+    let next = stages.iter().take_while(|stage| is_on_one_row(stage)).count();
+    let is_reducible = match stages.get_mut(next).filter(|_| request.knn.is_none()) {
+        Some(Stage::Group { .. }) => true,
+        Some(Stage::Sort { keys, keep }) if *keep <= ROWS_MAX => {
+            *keys = keys.iter().copied().chain([(SortKey::Key, false)]).collect();
+            true
+        }
+        _ => false,
+    };
+    // One more row than is allowed lets the merge fail instead of omitting rows.
+    request.select(Order::Key, needed.min(ROWS_MAX + 1));
+    request.reduced_stage = is_reducible.then_some(next + 1);
 }
 
 fn cursor(args: &mut Arguments<'_>) -> Result<CursorOptions, Error> {
@@ -110,13 +166,33 @@ impl Reduce<'_> {
     }
 }
 
-struct Planner<'a> {
+pub(super) struct Planner<'a> {
     request: &'a mut Request,
     /// The columns since the last GROUPBY.
     grouped: Option<Projection>,
 }
 
 impl Planner<'_> {
+    /// Adds the columns and the stages for these steps to a request.
+    pub(super) fn plan(
+        request: &mut Request,
+        steps: &Steps<'_>,
+        common: &CommonOptions<'_>,
+    ) -> Result<(), Error> {
+        request.projection.everything = steps.loads_all;
+        let mut planner = Planner { request, grouped: None };
+        for (position, step) in steps.all.iter().enumerate() {
+            planner.add(step, &steps.all[position + 1..], common)?;
+        }
+        let Projection { names, origins, .. } = planner.columns();
+        let is_hidden = |column: &usize| matches!(origins[*column], Origin::Compared(_));
+        let (names, hidden) = (names.clone(), (0..names.len()).filter(is_hidden).collect());
+        let Planner { request, grouped } = planner;
+        (request.output.names, request.output.hidden) = (names, hidden);
+        request.projection.everything &= grouped.is_none();
+        Ok(())
+    }
+
     fn columns(&mut self) -> &mut Projection {
         self.grouped.as_mut().unwrap_or(&mut self.request.projection)
     }
@@ -132,11 +208,40 @@ impl Planner<'_> {
             return Err(Error::invalid(format!("Property `{name}` is not a result of GROUPBY")));
         }
         let origin = match self.request.origin(name)? {
-            Origin::Key => Origin::Key,
+            known @ (Origin::Key | Origin::Score) => known,
             member @ Origin::Member(_) if self.request.projection.everything => member,
-            _ => Origin::Field(self.request.definition.property(name)?),
+            _ => self.unloaded(self.request.definition.property(name)?),
         };
         self.columns().add(name, origin)
+    }
+
+    /// How a field enters the pipeline if no LOAD names it. Both rules are those of Redis.
+    fn unloaded(&self, id: FieldId) -> Origin {
+        let Request { definition, projection, .. } = &*self.request;
+        let field = &definition.fields[id];
+        let is_in_content = projection.everything && field.name == field.identifier;
+        match field.kind {
+            _ if definition.source() == Source::Json => Origin::Field(id),
+            FieldKind::Numeric if is_in_content => Origin::Compared(id),
+            FieldKind::Text { .. } | FieldKind::Tag { .. }
+                if field.is_folded() && !is_in_content =>
+            {
+                Origin::Folded(id)
+            }
+            _ => Origin::Field(id),
+        }
+    }
+
+    /// Like [`Projection::add`], for a column that replies have as it is.
+    fn add_named(&mut self, name: &[u8], origin: Origin) -> Result<usize, Error> {
+        let is_loaded = origin.field().is_some();
+        let column = self.columns().add(name, origin)?;
+        match &mut self.columns().origins[column] {
+            origin @ &mut Origin::Compared(id) => *origin = Origin::Field(id),
+            origin @ &mut Origin::Folded(id) if is_loaded => *origin = Origin::Field(id),
+            _ => {}
+        }
+        Ok(column)
     }
 
     fn add(
@@ -151,7 +256,7 @@ impl Planner<'_> {
             Step::Load(names) => return self.load(Arguments(names)),
             Step::Apply { text, alias } => Stage::Apply {
                 expression: parse(text)?,
-                column: self.columns().add(alias.unwrap_or(text), Origin::Nothing)?,
+                column: self.add_named(alias.unwrap_or(text), Origin::Nothing)?,
             },
             Step::Filter(text) => Stage::Filter(parse(text)?),
             Step::Group(names, ref reducers) => self.group(names, reducers)?,
@@ -169,7 +274,7 @@ impl Planner<'_> {
         check_columns(names.0.len())?;
         while let Some(name) = names.next().map(property) {
             let origin = self.request.origin(name)?;
-            self.columns().add(names.alias()?.unwrap_or(name), origin)?;
+            self.add_named(names.alias()?.unwrap_or(name), origin)?;
         }
         Ok(())
     }
@@ -214,17 +319,5 @@ impl Planner<'_> {
         }
         self.grouped = Some(columns);
         Ok(Stage::Group { by, reducers })
-    }
-
-    fn finish(mut self) {
-        self.request.output.names = self.columns().names.clone();
-        self.request.projection.everything &= self.grouped.is_none();
-        let mut stages = self.request.output.stages.iter();
-        let needed = match stages.find(|stage| !matches!(stage, Stage::Apply { .. })) {
-            Some(Stage::Limit { offset, count }) => offset.saturating_add(*count),
-            _ => usize::MAX,
-        };
-        // One more row than is allowed lets the merge fail instead of omitting rows.
-        self.request.select(Order::Key, needed.min(ROWS_MAX + 1));
     }
 }

@@ -21,7 +21,7 @@ const EXACT_INTEGER_MAX: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 pub(super) struct Projection {
     pub names: Vec<Vec<u8>>,
     /// One for each name.
-    origins: Vec<Origin>,
+    pub origins: Vec<Origin>,
     /// Whether the whole document follows the columns.
     pub everything: bool,
     /// The order of SORTBY in FT.SEARCH, which with KNN is not the order of selection.
@@ -30,16 +30,33 @@ pub(super) struct Projection {
 
 /// Where the value of a column comes from.
 #[derive(Debug)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     Key,
     Score,
     Distance(usize),
     Field(FieldId),
+    /// The field in lower case.
+    Folded(FieldId),
+    /// A number for the steps to use, while replies have the stored text.
+    Compared(FieldId),
+    /// The tags that the index has for the field.
+    Tags(FieldId),
     /// A field of the hash that need not be in the schema.
     Member(Vec<u8>),
     Path(Path),
     /// The value is missing, unless the pipeline computes it.
     Nothing,
+}
+
+impl Origin {
+    pub(super) fn field(&self) -> Option<FieldId> {
+        match *self {
+            Origin::Field(id) | Origin::Folded(id) | Origin::Compared(id) | Origin::Tags(id) => {
+                Some(id)
+            }
+            _ => None,
+        }
+    }
 }
 
 impl Projection {
@@ -82,6 +99,38 @@ impl Request {
             && !self.output.stages.iter().any(|stage| matches!(stage, Stage::Group { .. }))
     }
 
+    /// The origins of the columns, unless rows also have the whole document.
+    pub(crate) fn only_columns(&self) -> Option<&[Origin]> {
+        (!self.projection.everything).then_some(&self.projection.origins)
+    }
+
+    /// Converts the columns that enter the stages in lower case. The node that runs the first stage
+    /// does this, so that all rows are alike during an upgrade.
+    pub(crate) fn fold_columns(&self, row: &mut Row) {
+        for (origin, value) in self.projection.origins.iter().zip(&mut row.columns) {
+            if let (Origin::Folded(_), Value::Text(text)) = (origin, value) {
+                text::fold(text);
+            }
+        }
+    }
+
+    /// Each copy of a field's text in a row.
+    pub(crate) fn texts_of<'a>(&self, id: FieldId, row: &'a mut Row) -> Vec<&'a mut Vec<u8>> {
+        let identifier = &self.definition.fields[id].identifier;
+        let is_own = |origin: &Origin| match origin {
+            Origin::Member(name) => name == identifier,
+            _ => origin.field() == Some(id),
+        };
+        let columns = self.projection.origins.iter().zip(&mut row.columns);
+        let columns = columns.filter_map(|(origin, value)| match value {
+            Value::Text(text) if is_own(origin) => Some(text),
+            _ => None,
+        });
+        let is_hash = self.definition.source() == Source::Hash;
+        let content = row.content.iter_mut().filter(|(name, _)| is_hash && name == identifier);
+        columns.chain(content.map(|(_, text)| text)).collect()
+    }
+
     /// Resolves a name in RETURN or LOAD.
     pub(super) fn origin(&self, name: &[u8]) -> Result<Origin, Error> {
         let known = self.definition.find(name).map(Origin::Field);
@@ -90,6 +139,7 @@ impl Request {
         }
         Ok(match self.definition.source() {
             _ if name == b"__key" => Origin::Key,
+            _ if name == b"__score" && self.operation == Operation::Hybrid => Origin::Score,
             Source::Hash => Origin::Member(name.to_vec()),
             Source::Json if name.starts_with(b"$") => Origin::Path(Path::parse(name)?),
             Source::Json => Origin::Nothing,
@@ -126,10 +176,12 @@ impl Request {
                 Origin::Key => Value::Text(key.to_vec()),
                 Origin::Score => Value::Number(score),
                 Origin::Distance(probe) => distance_value(*probe),
-                Origin::Field(field) => reader.field(&self.definition, *field)?,
+                Origin::Field(id) | Origin::Folded(id) | Origin::Compared(id) => {
+                    reader.field(&self.definition, *id)?
+                }
                 Origin::Member(name) => reader.member(name, false)?,
                 Origin::Path(path) => reader.path(path)?,
-                Origin::Nothing => Value::Missing,
+                Origin::Tags(_) | Origin::Nothing => Value::Missing,
             });
         }
         let other_content = self.other_content(&reader)?;
@@ -153,7 +205,8 @@ impl Request {
     fn other_content(&self, reader: &Reader<'_>) -> Result<Vec<Pair>, Error> {
         let (mut pairs, mut outcome) = (Vec::new(), Ok(()));
         let mut add = |name: &[u8], value: &[u8]| {
-            if outcome.is_ok() && self.projection.find(name).is_none() {
+            let column = self.projection.find(name).map(|at| &self.projection.origins[at]);
+            if outcome.is_ok() && matches!(column, None | Some(Origin::Compared(_))) {
                 let taken = reader.take(size_of::<Pair>() + name.len() + value.len());
                 outcome = taken.map(|()| pairs.push((name.to_vec(), value.to_vec())));
             }
@@ -177,7 +230,7 @@ impl Request {
     ) -> Result<Value, Error> {
         let field = &self.definition.fields[id];
         match Reader::new(content, Form::Sorted, bytes_max).field(&self.definition, id) {
-            Ok(Value::Text(mut text)) if field.sortable && !field.unf => {
+            Ok(Value::Text(mut text)) if field.is_folded() => {
                 text::fold(&mut text);
                 Ok(Value::Text(text))
             }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Operation, Order, Output, Projection, Request, Scorer};
+use super::{Operation, Order, Output, Part, Projection, Request, Scorer};
 use crate::arguments::{Arguments, bad, keyword, unknown, unsupported};
 use crate::error::{Error, excerpt};
 use crate::limits::KEYS_PER_NODE_MAX;
@@ -20,9 +20,26 @@ impl Request {
         definition: Arc<Definition>,
         args: &[&[u8]],
     ) -> Result<Request, Error> {
-        let mut request = Request {
+        let mut request = Request::new(operation, Arc::clone(&definition));
+        request.bytes = Request::argument_bytes(args);
+        let context = Context::new(&definition);
+        let common = CommonOptions { context, scorer: Scorer::Bm25Std, timeout_ms: 0 };
+        match operation {
+            Operation::Search => super::search::parse(&mut request, common, Arguments(args))?,
+            Operation::Aggregate => super::aggregate::parse(&mut request, common, Arguments(args))?,
+            Operation::Hybrid => super::hybrid::parse(&mut request, common, Arguments(args))?,
+            Operation::TagValues => super::aggregate::tag_values(&mut request, Arguments(args))?,
+            Operation::Info => {}
+            Operation::Keys => request.keep = KEYS_PER_NODE_MAX,
+        }
+        request.bytes += request.output.stages.iter().map(Stage::bytes).sum::<usize>();
+        Ok(request)
+    }
+
+    pub(super) fn new(operation: Operation, definition: Arc<Definition>) -> Request {
+        Request {
             operation,
-            definition: Arc::clone(&definition),
+            definition,
             query: Query::All,
             probes: Vec::new(),
             knn: None,
@@ -31,20 +48,14 @@ impl Request {
             keep: 0,
             projection: Projection::default(),
             output: Output::default(),
+            reduced_stage: None,
+            highlight: None,
+            hybrid: None,
+            part: Some(Part::default()),
             timeout_ms: None,
             cursor: None,
-            bytes: Request::argument_bytes(args),
-        };
-        let context = Context::new(&definition);
-        let common = CommonOptions { context, scorer: Scorer::Bm25Std, timeout_ms: 0 };
-        match operation {
-            Operation::Search => super::search::parse(&mut request, common, Arguments(args))?,
-            Operation::Aggregate => super::aggregate::parse(&mut request, common, Arguments(args))?,
-            Operation::Info => {}
-            Operation::Keys => request.keep = KEYS_PER_NODE_MAX,
+            bytes: 0,
         }
-        request.bytes += request.output.stages.iter().map(Stage::bytes).sum::<usize>();
-        Ok(request)
     }
 
     /// The part of [`Request::bytes`] that is known before parsing. The rest has fixed limits.
@@ -77,7 +88,7 @@ pub(super) fn sort_keys(order: Order) -> Arc<[(SortKey, bool)]> {
     [first, (SortKey::Key, false)].into()
 }
 
-/// The options of both FT.SEARCH and FT.AGGREGATE.
+/// The options of all queries.
 pub(super) struct CommonOptions<'a> {
     pub context: Context<'a>,
     pub scorer: Scorer,

@@ -2,12 +2,13 @@
 
 use super::load::{Origin, check_columns};
 use super::options::{CommonOptions, property, sort_keys};
-use super::{Order, Request};
+use super::{Highlight, Order, Request};
 use crate::arguments::{Arguments, keyword};
 use crate::error::{Error, check_limit};
 use crate::limits::{DEFAULT_ROWS, FIELDS_MAX, LISTED_MAX, ROWS_MAX};
 use crate::pipeline::Stage;
 use crate::query::{Bound, Context, Query, circle, range};
+use crate::schema::{Definition, FieldKind};
 use crate::text::StopWords;
 
 static NO_STOP_WORDS: StopWords = StopWords::Custom(Vec::new());
@@ -31,6 +32,7 @@ pub(super) fn parse<'a>(
             "LIMIT" => (offset, count) = (args.count(option)?, args.count(option)?),
             "SORTBY" => sort_by = Some((property(args.value(option)?), args.is_descending())),
             "RETURN" => returned = Some(args.list(option)?),
+            "HIGHLIGHT" => request.highlight = Some(highlight(&mut args, &request.definition)?),
             "INKEYS" => keys = Some(in_keys(args.list(option)?)?),
             "FILTER" | "GEOFILTER" => {
                 filters.push(filter(option, &mut args, &common.context)?);
@@ -61,6 +63,25 @@ pub(super) fn parse<'a>(
         plan_columns(request, returned)?;
     }
     Ok(())
+}
+
+fn highlight(args: &mut Arguments<'_>, definition: &Definition) -> Result<Highlight, Error> {
+    let (mut fields, mut tags) = (Vec::new(), [b"<b>".to_vec(), b"</b>".to_vec()]);
+    loop {
+        if args.accept("FIELDS") {
+            let names = args.list("FIELDS")?;
+            check_limit("the number of fields", names.len(), FIELDS_MAX)?;
+            fields = names.iter().map(|it| definition.property(it)).collect::<Result<_, _>>()?;
+        } else if args.accept("TAGS") {
+            tags = [args.value("TAGS")?.to_vec(), args.value("TAGS")?.to_vec()];
+        } else {
+            let is_text =
+                |id: &usize| matches!(definition.fields[*id].kind, FieldKind::Text { .. });
+            let is_named = |id: &usize| fields.is_empty() || fields.contains(id);
+            let fields = (0..definition.fields.len()).filter(is_text).filter(is_named).collect();
+            return Ok(Highlight { fields, tags });
+        }
+    }
 }
 
 fn in_keys(keys: &[&[u8]]) -> Result<Query, Error> {

@@ -1,4 +1,4 @@
-//! Writes the replies of FT.SEARCH and FT.AGGREGATE, one row at a time.
+//! Writes the replies of queries, one row at a time.
 
 mod info;
 #[cfg(test)]
@@ -6,8 +6,11 @@ mod tests;
 
 use std::sync::Arc;
 
+pub use info::CursorCounts;
+pub(crate) use info::Report;
+
 use crate::limits::ACCESSES_MAX;
-use crate::partial::{Row, Statistics};
+use crate::partial::Row;
 use crate::rows::Rows;
 use crate::value::Value;
 use crate::{Operation, Request};
@@ -16,6 +19,10 @@ use crate::{Operation, Request};
 pub trait Writer {
     /// Begins an array.
     fn array(&mut self, len: usize);
+    /// Begins a set, which in RESP2 is an array.
+    fn set(&mut self, len: usize) {
+        self.array(len);
+    }
     /// Begins a map, which in RESP2 is a flat array.
     fn map(&mut self, pairs: usize);
     /// Writes a bulk string.
@@ -35,7 +42,7 @@ pub trait Writer {
 pub struct Results {
     request: Arc<Request>,
     total: u64,
-    statistics: Statistics,
+    report: Report,
     rows: Rows,
     /// The rows that the current reply still lacks.
     pending: usize,
@@ -43,13 +50,13 @@ pub struct Results {
 }
 
 impl Results {
-    pub(crate) fn new(
-        request: Arc<Request>,
-        total: u64,
-        statistics: Statistics,
-        rows: Rows,
-    ) -> Results {
-        Results { request, total, statistics, rows, pending: 0, resp3: false }
+    pub(crate) fn new(request: Arc<Request>, total: u64, report: Report, rows: Rows) -> Results {
+        Results { request, total, report, rows, pending: 0, resp3: false }
+    }
+
+    /// Sets what FT.INFO reports about cursors.
+    pub fn set_cursors(&mut self, cursors: CursorCounts) {
+        self.report.cursors = cursors;
     }
 
     /// The keys of the first 256 unwritten rows if they have content from their documents, which
@@ -66,12 +73,21 @@ impl Results {
     /// Whether all nodes had finished building the index. Only [`Operation::Info`] and
     /// [`Operation::Keys`] have results before that.
     pub fn is_index_complete(&self) -> bool {
-        self.statistics.backlog == 0.0
+        self.report.statistics.backlog == 0.0
     }
 
     /// Whether all rows have been written.
     pub fn is_exhausted(&self) -> bool {
         self.rows.len() == 0
+    }
+
+    /// How many of the next rows together take at most `bytes`.
+    pub fn rows_within(&self, bytes: usize) -> usize {
+        let names: usize = self.request.output.names.iter().map(Vec::len).sum();
+        let rest = |left: &mut usize, row: &Row| {
+            left.checked_sub(row.bytes() + names).map(|rest| *left = rest)
+        };
+        self.rows.iter().scan(bytes, rest).count()
     }
 
     /// The memory that the request and the unwritten rows take.
@@ -82,18 +98,28 @@ impl Results {
     /// Begins a reply with at most `rows_max` rows, which [`Results::write_next`] continues.
     pub fn begin(&mut self, rows_max: usize, resp3: bool, out: &mut dyn Writer) {
         (self.pending, self.resp3) = (self.rows.len().min(rows_max), resp3);
-        if self.request.operation == Operation::Info {
-            self.pending = 0;
-            info::write(&self.request.definition, self.total, self.statistics, resp3, out);
-        } else if resp3 {
-            out.map(5);
-            entry(out, "attributes").array(0);
-            entry(out, "total_results").integer(self.total as i64);
-            entry(out, "format").simple("STRING");
-            entry(out, "results").array(self.pending);
-        } else {
-            out.array(1 + self.pending * self.parts().count());
-            out.integer(self.total as i64);
+        match self.request.operation {
+            Operation::Info => {
+                self.pending = 0;
+                info::write(&self.request.definition, self.total, &self.report, resp3, out);
+            }
+            Operation::TagValues => out.set(self.pending),
+            Operation::Hybrid => {
+                out.map(4);
+                entry(out, "total_results").integer(self.total as i64);
+                entry(out, "results").array(self.pending);
+            }
+            _ if resp3 => {
+                out.map(5);
+                entry(out, "attributes").array(0);
+                entry(out, "total_results").integer(self.total as i64);
+                entry(out, "format").simple("STRING");
+                entry(out, "results").array(self.pending);
+            }
+            _ => {
+                out.array(1 + self.pending * self.parts().count());
+                out.integer(self.total as i64);
+            }
         }
     }
 
@@ -103,11 +129,23 @@ impl Results {
             && let Some(row) = self.rows.pop()
         {
             self.pending -= 1;
-            self.write_row(&row, out);
+            match self.request.operation {
+                Operation::TagValues => out.bulk(&row.column(0).text().unwrap_or_default()),
+                Operation::Hybrid => self.write_content(&row, out),
+                _ => self.write_row(&row, out),
+            }
             return true;
         }
-        if self.resp3 && self.request.operation != Operation::Info {
-            entry(out, "warning").array(0);
+        match self.request.operation {
+            Operation::Search | Operation::Aggregate if self.resp3 => {
+                entry(out, "warning").array(0)
+            }
+            Operation::Hybrid => {
+                entry(out, "warnings").array(0);
+                // Clients require it, but the slow log is what times queries.
+                entry(out, "execution_time").double(0.0);
+            }
+            _ => {}
         }
         false
     }
@@ -148,7 +186,9 @@ impl Results {
     }
 
     fn write_content(&self, row: &Row, out: &mut dyn Writer) {
-        let columns = self.request.output.names.iter().zip(&row.columns);
+        let output = &self.request.output;
+        let columns = output.names.iter().zip(&row.columns).enumerate();
+        let columns = columns.filter(|(at, _)| !output.hidden.contains(at)).map(|(_, it)| it);
         let columns = columns.filter(|(_, value)| !matches!(value, Value::Missing));
         out.map(columns.clone().count() + row.content.len());
         for (name, value) in columns {

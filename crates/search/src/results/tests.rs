@@ -135,7 +135,7 @@ fn search_sorts_pages_and_returns_fields() {
         (&format!("{nearest} NOCONTENT SORTBY n LIMIT 0 1"), "*2 :2 a"),
         (&format!("{nearest} NOCONTENT SORTBY __v_score DESC"), "*3 :2 a d"),
         ("* SORTBY other", "ERR Property `other` not loaded nor in schema"),
-        ("* HIGHLIGHT", "ERR HIGHLIGHT is not supported"),
+        ("* SUMMARIZE", "ERR SUMMARIZE is not supported"),
         ("* DIALECT 3", "ERR DIALECT 3 is not supported"),
         ("* LIMIT 1 1000000", "ERR the number of rows in LIMIT exceeds the limit of 1000000"),
     ];
@@ -161,7 +161,7 @@ fn aggregation_runs_its_steps_in_order() {
             "* GROUPBY 0 REDUCE RANDOM_SAMPLE 2 @n 1001",
             "ERR the size of a sample exceeds the limit of 1000",
         ),
-        ("* FILTER year(@n)", "ERR the function year is not supported"),
+        ("* FILTER sine(@n)", "ERR the function sine is not supported"),
         ("* FILTER @g+1", "ERR a value in a calculation is not a number"),
         (
             &format!("* FILTER 1{}", "+1".repeat(256)),
@@ -183,7 +183,7 @@ fn reducers_and_expressions_compute_values() {
         ("REDUCE QUANTILE 2 @n 0.6", "2"),
         ("REDUCE QUANTILE 2 @n 0.7", "10"),
         ("REDUCE QUANTILE 2 @n 1", "10"),
-        ("REDUCE RANDOM_SAMPLE 2 @__key 9", "*4 a b c d"),
+        ("REDUCE RANDOM_SAMPLE 2 @__key 9", "*4 d b c a"),
         ("REDUCE RANDOM_SAMPLE 2 @__key 0", "*0"),
         ("REDUCE TOLIST 1 @n", "*2 2 10"),
         ("REDUCE FIRST_VALUE 4 @__key BY @n DESC", "d"),

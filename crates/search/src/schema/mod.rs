@@ -50,7 +50,7 @@ pub(crate) struct Field {
     pub index_missing: bool,
     /// An empty text or tag is indexed as the empty term.
     pub index_empty: bool,
-    /// Every field can be sorted by. With this flag and without `unf`, FT.SEARCH ignores case.
+    /// Every field can be sorted by. See [`Field::is_folded`].
     pub sortable: bool,
     pub unf: bool,
     /// Only reported by FT.INFO.
@@ -58,6 +58,13 @@ pub(crate) struct Field {
 }
 
 impl Field {
+    /// Whether sorting ignores its case.
+    pub(crate) fn is_folded(&self) -> bool {
+        self.sortable
+            && !self.unf
+            && !matches!(self.kind, FieldKind::Tag { case_sensitive: true, .. })
+    }
+
     /// Whether its words or tags are indexed.
     pub(crate) fn has_terms(&self) -> bool {
         !self.no_index && matches!(self.kind, FieldKind::Text { .. } | FieldKind::Tag { .. })
@@ -139,6 +146,18 @@ impl Definition {
     /// A hash of [`Definition::to_bytes`], which is equal on all nodes.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
+    }
+
+    /// Whether it has all that `older` has, and further fields at the end, as after FT.ALTER.
+    pub fn extends(&self, older: &Definition) -> bool {
+        let Some(fields) = self.fields.get(..older.fields.len()) else { return false };
+        self.fields.len() > fields.len()
+            && Definition { fields: fields.to_vec(), ..self.clone() }.to_bytes() == older.to_bytes()
+    }
+
+    /// The number of its fields.
+    pub fn field_count(&self) -> usize {
+        self.fields.len()
     }
 
     pub(crate) fn find(&self, name: &[u8]) -> Option<FieldId> {

@@ -151,3 +151,71 @@ fn document_with_too_many_terms_is_left_out() {
         assert_eq!(keys(&mut node(&format!("$ AS t {kind}"), documents), "*", ""), "0");
     }
 }
+
+#[test]
+fn words_are_split_and_folded_by_the_rules_of_unicode() {
+    let texts = ["the baker’s “rye”—fresh in İzmir", "ΟΔΟΣ\u{a0}東京。Straße…", r"o\\’clock"];
+    let mut node = node("$.t AS t TEXT $.t AS g TAG", texts.map(|it| format!(r#"{{"t":"{it}"}}"#)));
+    for (query, expected) in [
+        ("baker rye fresh izmir", "0"),
+        ("baker’s", "0"),
+        (r"o\’clock o\’* -clock", "2"),
+        ("οδος 東京 STRASSE", "1"),
+        ("@g:{οδος*}", "1"),
+    ] {
+        assert_eq!(keys(&mut node, query, ""), expected, "{query}");
+    }
+}
+
+#[test]
+fn a_long_query_scores_like_the_sum_of_its_words() {
+    let score = |query: &str| {
+        let reply = keys(&mut articles(), query, "WITHSCORES INKEYS 1 1");
+        reply.split(' ').nth(1).map_or(0.0, |it| it.parse::<f64>().unwrap())
+    };
+    let words = ["crab", "sand", "sa*", "red", "crabs", "%sund%", "x", "y", "z", "sand"];
+    assert!((score(&words.join("|")) - words.map(score).iter().sum::<f64>()).abs() < 1e-9);
+}
+
+#[test]
+fn patterns_see_terms_that_change_between_the_steps() {
+    let document = |word: &str| format!(r#"{{"t":"{word}"}}"#);
+    let words = (0..30_000).map(|n| document(&format!("word{n}x")));
+    let mut node = node("$.t AS t TEXT", words);
+    for (query, expected) in [("%wort123x%", "123"), ("w'w?rd2999*8x'", "29998"), ("*d77x", "77")] {
+        let mut step = 0;
+        // The numbers of removed terms pass to terms that must not match.
+        let replace = |node: &mut Node| {
+            step += 1;
+            let word = if step % 2 == 0 { format!("other{step}") } else { "word77x".into() };
+            node.put("changing", 0, None, Stored::Json(document(&word)));
+        };
+        let reply = node.search(query, "RETURN 1 t", &[], replace).unwrap().join(" ");
+        assert!(step > 2 * SHARDS && !reply.contains("other"), "{reply}");
+        assert!(reply.contains(&format!(" {expected} t ")), "{query}: {reply}");
+    }
+}
+
+#[test]
+fn a_wildcard_that_would_hold_a_step_for_long_is_refused() {
+    let mut node = node("$.t AS t TAG", [format!(r#"{{"t":"{}"}}"#, "a".repeat(100_000))]);
+    assert_eq!(keys(&mut node, "@t:{w'a*a'}", ""), "0");
+    let query = format!("@t:{{w'*{}b'}}", "a".repeat(250));
+    assert!(matches!(node.search(&query, "", &[], |_| {}), Err(Error::Limit(..))));
+}
+
+#[test]
+fn many_patterns_finish_although_each_step_finds_new_terms() {
+    let text = |n: usize| Stored::Json(format!(r#"{{"t":"word{n} next{n} last{n}"}}"#));
+    let (mut node, mut written) = (node("$.t AS t TEXT", [r#"{"t":"patternx7"}"#]), 0);
+    let mut write = |node: &mut Node| {
+        for _ in 0..20 {
+            written += 1;
+            node.put(&format!("new{written}"), 0, None, text(written));
+        }
+        assert!(written < 20_000, "the query does not advance");
+    };
+    (0..20).for_each(|_| write(&mut node));
+    let query = Vec::from_iter((0..200).map(|n| format!("%pattern{n}%"))).join("|");
+    assert_eq!(node.search(&query, "NOCONTENT", &[], write).unwrap(), ["1", "0"]);
+}

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use search::{
     Content, Definition, Error, Execution, HashFields, Index, IndexCursor, Merge, Operation,
-    Request, Shard, Writer,
+    Partial, PartialDecoder, Request, Shard, Writer,
 };
 use values::Compactor;
 
@@ -131,20 +131,39 @@ impl Node {
         let args: Vec<_> = words.map(str::as_bytes).chain([vector]).collect();
         let definition = self.indexes[0].definition().clone();
         let request = Arc::new(Request::parse(Operation::Search, definition, &args)?);
+        let partial = self.execute(&request, &mut between)?;
+        merge(request, vec![partial])
+    }
+
+    /// Returns the result as another node receives it.
+    pub(crate) fn execute(
+        &mut self,
+        request: &Arc<Request>,
+        mut between: impl FnMut(&mut Node),
+    ) -> Result<Partial, Error> {
         let mut execution = Execution::new(request.clone(), SHARDS, self.bytes_max);
         while let Some(shard) = execution.next_shard() {
             execution.step(&self.indexes[shard], self)?;
             between(self);
         }
-        let mut merge = Merge::new(request, vec![execution.finish()], usize::MAX);
-        let mut results = loop {
-            if let Some(results) = merge.step()? {
-                break results;
-            }
-        };
-        let mut reply = Reply::default();
-        results.begin(usize::MAX, false, &mut reply);
-        while results.write_next(&mut reply) {}
-        Ok(reply.0)
+        let (mut partial, mut bytes) = (execution.finish(), Vec::new());
+        partial.begin_encoding(&mut bytes);
+        while partial.encode_step(&mut bytes) {}
+        let (mut decoder, mut partial) = PartialDecoder::begin(&bytes)?;
+        while decoder.step(&mut partial)? {}
+        Ok(partial)
     }
+}
+
+pub(crate) fn merge(request: Arc<Request>, partials: Vec<Partial>) -> Result<Vec<String>, Error> {
+    let mut merge = Merge::new(request, partials, usize::MAX);
+    let mut results = loop {
+        if let Some(results) = merge.step()? {
+            break results;
+        }
+    };
+    let mut reply = Reply::default();
+    results.begin(usize::MAX, false, &mut reply);
+    while results.write_next(&mut reply) {}
+    Ok(reply.0)
 }

@@ -33,7 +33,7 @@ pub(super) const ROWS: &[Spec] = &[
         &[INDEX, OPTIONS, SCHEMA, FIELDS],
     )),
     row("ft.alter", -2, SearchOp::Alter, ADDS).docs(&docs(
-        "Adds fields to an index, and rebuilds it.",
+        "Adds fields to an index.",
         "1.0.0",
         &[INDEX, SCHEMA, Argument::flag("add", "ADD"), FIELDS],
     )),
@@ -76,6 +76,22 @@ pub(super) const ROWS: &[Spec] = &[
         "Groups, transforms and sorts the documents that match a query.",
         "1.1.0",
         &[INDEX, QUERY, OPTIONS],
+    )),
+    row("ft.hybrid", -7, SearchOp::Hybrid, READS).docs(&docs(
+        "Combines the rankings of a query and of a vector.",
+        "8.4.0",
+        &[
+            INDEX,
+            QUERY.token("SEARCH"),
+            Argument::string("field").token("VSIM"),
+            Argument::string("vector"),
+            OPTIONS,
+        ],
+    )),
+    row("ft.tagvals", 3, SearchOp::TagValues, READS).docs(&docs(
+        "Returns the distinct tags of a field.",
+        "1.0.0",
+        &[INDEX, Argument::string("field")],
     )),
     row("ft.cursor", -4, SearchOp::Cursor, READS).docs(&docs(
         "Reads the next rows of an aggregation, or deletes its cursor.",

@@ -1,13 +1,22 @@
 //! Fills a new search index with the keys that a shard already has, in bounded steps.
 //!
 //! Writes always update the keys that the build has passed or the index contains, so every entry is
-//! current. No step runs while a node loads its data, so an index never takes memory that the data
-//! needs at a restart.
+//! current. After a restart, a node first loads its data and then builds its indexes, so that an
+//! index takes no memory that the data needs, and new writes none that an index needs.
 
 use crate::engine::pool::signed;
 use crate::engine::{Full, Key, Store};
 use crate::limits::{INDEX_BUILD_BYTES_MAX, INDEX_DOCUMENT_WORK_BYTES, INDEX_NAME_WORK_BYTES};
 use crabcache_protocol::command::Time;
+
+/// What a build may take when the node has no free memory and cannot evict.
+#[derive(Clone, Copy)]
+pub(super) enum Allowance {
+    /// It continues while its valid documents take less than this.
+    Bytes(usize),
+    /// It takes the overdraft, like an operation that must not fail halfway.
+    Overdraft,
+}
 
 /// How far a build has come.
 #[derive(Default)]
@@ -45,21 +54,29 @@ impl Store {
 
     /// Performs a step of the first build that can continue, and returns whether there was one.
     pub(in crate::engine::store) fn build_indexes_step(&mut self, now: Time) -> bool {
+        self.build_any_step(Allowance::Bytes(0), now)
+    }
+
+    /// The same for the indexes that the node had before it was restarted.
+    pub(in crate::engine) fn rebuild_indexes_step(&mut self, now: Time) -> bool {
+        self.build_any_step(Allowance::Overdraft, now)
+    }
+
+    fn build_any_step(&mut self, allowance: Allowance, now: Time) -> bool {
         self.search.date_failures(now);
         (0..self.search.entries.len()).any(|at| {
-            self.search.entries[at].build.is_some() && self.build_step(at, 0, now).is_ok()
+            self.search.entries[at].build.is_some() && self.build_step(at, allowance, now).is_ok()
         })
     }
 
-    /// Continues to build the index at this position. It may overdraw while its valid documents
-    /// take less than `allowance` bytes.
+    /// Continues to build the index at this position.
     ///
     /// # Errors
     /// [`Full`] when the node has no memory for the next document and cannot evict.
     pub(super) fn build_step(
         &mut self,
         at: usize,
-        allowance: usize,
+        allowance: Allowance,
         now: Time,
     ) -> Result<(), Full> {
         let Some(mut build) = self.search.entries[at].build.take() else { return Ok(()) };
@@ -75,7 +92,7 @@ impl Store {
     fn advance(
         &mut self,
         at: usize,
-        allowance: usize,
+        allowance: Allowance,
         build: &mut Build,
         now: Time,
     ) -> Result<bool, Full> {
@@ -110,12 +127,12 @@ impl Store {
     fn index_listed(
         &mut self,
         at: usize,
-        allowance: usize,
+        allowance: Allowance,
         name: &[u8],
         now: Time,
     ) -> Result<usize, Full> {
         let entry = &self.search.entries[at];
-        if entry.index.contains(name) {
+        if entry.index.is_current(name) {
             return Ok(0);
         }
         let key = self.key(name);
@@ -126,9 +143,12 @@ impl Store {
         let growth = growth as u64;
         let fits = excess.is_ok()
             && (self.acquire(growth) || self.is_within_overdraft(0) && self.is_repayable(growth));
-        if !fits && self.search.entries[at].index.valid_bytes() >= allowance {
-            return Err(Full);
-        }
+        let fits = match allowance {
+            _ if fits => true,
+            Allowance::Overdraft if self.is_within_overdraft(growth) => true,
+            Allowance::Bytes(most) if self.search.entries[at].index.valid_bytes() < most => false,
+            _ => return Err(Full),
+        };
         self.index_key(&key, Time(0), |entry| entry.serial == serial);
         if !fits {
             // FT.DROPINDEX DD keeps invalid documents, so their entries would never be repaid.

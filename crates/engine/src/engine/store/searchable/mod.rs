@@ -38,10 +38,21 @@ struct Entry {
     serial: u64,
     /// `None` once all keys are indexed.
     build: Option<Build>,
+    /// During a build after FT.ALTER, the number of older fields, which queries can still use.
+    complete_fields: Option<usize>,
     failure: Option<IndexFailure>,
 }
 
 impl Entry {
+    /// Keeps the documents, and starts a build that adds their new fields.
+    fn extended(mut self, definition: &Arc<Definition>) -> Entry {
+        if self.build.replace(Build::default()).is_none() {
+            self.complete_fields = Some(self.index.definition().field_count());
+        }
+        self.index.extend(definition.clone());
+        self
+    }
+
     fn applies_to(&self, key: &[u8], kind: Kind) -> bool {
         let definition = self.index.definition();
         source_of(kind) == Some(definition.source()) && definition.matches_key(key)
@@ -100,17 +111,21 @@ impl Store {
         let indexes = &mut self.search;
         let mut old = std::mem::take(&mut indexes.entries);
         for &definition in wanted {
-            let entry = match old.iter().position(|it| it.index.definition() == definition) {
-                Some(at) => old.swap_remove(at),
-                None => {
-                    indexes.created += 1;
-                    let index = Index::new(definition.clone());
-                    Entry {
-                        index,
-                        serial: indexes.created,
-                        build: Some(Build::default()),
-                        failure: None,
-                    }
+            let is_same = |it: &Entry| it.index.definition() == definition;
+            let is_earlier = |it: &Entry| definition.extends(it.index.definition());
+            let entry = if let Some(at) = old.iter().position(is_same) {
+                old.swap_remove(at)
+            } else if let Some(at) = old.iter().position(is_earlier) {
+                old.swap_remove(at).extended(definition)
+            } else {
+                indexes.created += 1;
+                let (index, build) = (Index::new(definition.clone()), Some(Build::default()));
+                Entry {
+                    index,
+                    serial: indexes.created,
+                    build,
+                    complete_fields: None,
+                    failure: None,
                 }
             };
             indexes.entries.push(entry);

@@ -1,12 +1,13 @@
 //! Runs the steps of a query on a shard's search index.
 
+use super::build::Allowance;
 use super::content::with_content;
 use crate::engine::{Full, Query, QueryStop, Store};
 use crate::limits::INDEX_DROP_BYTES_MAX;
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
 use crabcache_protocol::command::Time;
-use search::{Content, Operation};
+use search::{Content, LastFailure, Operation};
 
 /// The items of a locked shard, as a query sees them.
 struct Documents<'a> {
@@ -43,11 +44,13 @@ impl Store {
             self.search.entries.iter().map(|it| it.index.definition().fingerprint());
         let at = fingerprints.position(|it| it == query.fingerprint).ok_or(QueryStop::NoIndex)?;
         let clears = query.groups.as_ref().map_or(Ok(0), |groups| self.clears_of_led(groups))?;
-        if self.search.entries[at].build.is_some() && query.needs_whole_index {
+        let entry = &self.search.entries[at];
+        let lacks_fields = entry.complete_fields.is_none_or(|fields| fields < query.fields_needed);
+        if entry.build.is_some() && lacks_fields && query.needs_whole_index {
             query.is_building = true;
             let allowance =
                 if query.operation == Operation::Keys { INDEX_DROP_BYTES_MAX } else { 0 };
-            match (self.build_step(at, allowance, now), query.operation) {
+            match (self.build_step(at, Allowance::Bytes(allowance), now), query.operation) {
                 // These report how far the build has come, together with their results.
                 (Err(Full), Operation::Info | Operation::Keys) => {}
                 (outcome, _) => return outcome.map_err(|Full| QueryStop::BuildPaused),
@@ -64,6 +67,12 @@ impl Store {
         let entry = &self.search.entries[at];
         let progress = entry.build.as_ref().map_or(1.0, |it| it.progress(self.groups.len()));
         query.note_visit((entry.serial, clears), progress)?;
+        if let Some(last) = entry.failure.as_ref().filter(|_| query.operation == Operation::Info) {
+            let reason = last.cause.explain(entry.index.definition()).into();
+            let failure =
+                LastFailure { at_ms: last.at.unwrap_or(now).0, key: last.key.clone(), reason };
+            query.failure = query.failure.take().max(Some(failure));
+        }
         query.counts_accesses |= self.tracking;
         let documents = Documents { store: self, groups: query.groups.as_ref(), now };
         query.execution.step(&entry.index, &documents).map_err(QueryStop::Failed)
