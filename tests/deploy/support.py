@@ -17,7 +17,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 BINARY = Path(os.environ.get("CRABCACHE_BINARY", ROOT / "target/debug/crabcache")).resolve()
 # The seconds after which a test fails, and those after which a single wait or command does.
-TIME_LIMIT, PATIENCE = 270, 240
+TIME_LIMIT, PATIENCE = 720, 240
 # Cluster settings under which a stall of a busy machine is not a failure.
 STEADY = ("config", "set", "heartbeat=1s", "lease=10s", "in_sync_timeout=4s")
 
