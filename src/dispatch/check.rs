@@ -3,6 +3,7 @@
 
 use super::admission::{Admission, ExecutedAt, NodeState, REPLICA_ADDRESS, STANDBY, admission};
 use super::{Dispatch, EXEC, Elsewhere, NodeContext, NodeFlags};
+use crate::limits::PATTERN_BYTES_MAX;
 use crate::script::ScriptRun;
 use crabcache_common::acl::Denial;
 use crabcache_common::clock;
@@ -12,7 +13,7 @@ use crabcache_protocol::command::parse::{self, Action, Request};
 use crabcache_protocol::command::reply::errors;
 use crabcache_protocol::command::session::{SessionOp, TransactionOp};
 use crabcache_protocol::command::spec::{self, CommandId, Flag, Spec};
-use crabcache_protocol::command::{Args, Command, KeyOp};
+use crabcache_protocol::command::{Args, Command, KeyOp, ScanOp, SpaceOp};
 use std::borrow::Cow;
 
 pub(super) const NOT_IN_SCRIPT: &str = "ERR This Redis command is not allowed from script";
@@ -209,6 +210,12 @@ impl Dispatch<'_> {
         match command {
             Command::Key(key, _) => self.check_key(key),
             Command::Keys(op) => op.keys().try_for_each(|key| self.check_key(key)),
+            Command::Space(
+                SpaceOp::Keys { pattern } | SpaceOp::Scan(ScanOp { pattern: Some(pattern), .. }),
+            ) if pattern.len() > PATTERN_BYTES_MAX => {
+                Err(format!("ERR pattern is too long: the limit is {PATTERN_BYTES_MAX} bytes")
+                    .into())
+            }
             Command::Space(_) => Ok(()),
         }
     }

@@ -2,9 +2,12 @@
 //! replies, those of scripts from when they end, and long replies until they are delivered.
 
 use super::{Buffers, MessageBuffer, NodeContext};
-use crate::limits::{FORWARD_HELD_BYTES_MAX, FORWARD_HELD_REPLY_PART};
+use crate::limits::{
+    FORWARD_HELD_BYTES_MAX, FORWARD_HELD_REPLY_PART, FORWARD_UNRESERVED_BYTES_MAX,
+};
 use bytes::Bytes;
-use crabcache_engine::engine::{Charge, MemoryClass};
+use crabcache_common::clock;
+use crabcache_engine::engine::{Charge, Full, MemoryClass};
 
 struct HeldReply(MessageBuffer<Bytes>);
 
@@ -20,6 +23,14 @@ impl NodeContext {
         let part = bytes.min(self.peer_bytes_max() / FORWARD_HELD_REPLY_PART);
         let rest = self.engine.charges().counted(MemoryClass::Transfers, bytes - part);
         [self.hold_for_peer(part), rest]
+    }
+
+    /// Counts a copy of a request that is about to be made. A huge one must find space.
+    pub(crate) fn reserve_copy(&self, bytes: usize) -> Result<Charge, Full> {
+        match bytes > FORWARD_UNRESERVED_BYTES_MAX {
+            true => self.engine.reserve_transfer(bytes, clock::now()),
+            false => Ok(self.engine.charges().counted(MemoryClass::Transfers, bytes)),
+        }
     }
 
     /// Counts a reply until its last part is dropped. QUIC keeps a part until it is acknowledged.

@@ -77,8 +77,8 @@ pub use remote_waiters::{Notice, Registration, RemoteWait};
 pub use replica_ledger::ReplicaLedger;
 pub(crate) use route::{Elsewhere, NOT_IN_CLUSTER};
 pub(crate) use search::{
-    Charged, MessageBuffer, NodeResults, Pace, Queries, QueryFailure, decode_parts, is_query_part,
-    query_part, results_freed,
+    Charged, MessageBuffer, NodeResults, Pace, Queries, QueryFailure, QueryPart, decode_parts,
+    is_query_part, results_freed,
 };
 pub use slot_maps::ListenerMap;
 pub(crate) use stats::{Tally, command_index, uses_database};

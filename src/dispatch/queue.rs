@@ -25,6 +25,8 @@ pub(crate) struct Queue {
     pub(crate) has_scripts: bool,
     /// Whether a command is for the session.
     pub(crate) has_session: bool,
+    /// Whether a command reads a search index.
+    pub(crate) has_query: bool,
     /// Whether a command may change which reads are tracked.
     pub(crate) changes_tracking: bool,
     /// In a cluster, the slot of all keys so far.
@@ -72,6 +74,7 @@ impl Queue {
         self.flushes_all |= spec.id == FLUSHALL;
         self.has_scripts |= is_script;
         self.has_session |= !is_on_data;
+        self.has_query |= matches!(spec.session_op(), Some(SessionOp::Search(_)));
         self.changes_tracking |= spec.session_op().is_some_and(is_about_tracking);
     }
 

@@ -13,11 +13,11 @@ use super::caller::NOT_FORWARDED;
 use super::{
     Admission, Answer, Caller, ClientSession, Dispatch, Elsewhere, ExecFailure, ExecutedAt,
     NodeContext, Origin, Plan, Queue, ReplyCondition, Retry, Rules, Tally, Wakeup, WorkerParts,
-    exec_aborted, has_woken_clients, spare_buffers,
+    encoded, exec_aborted, has_woken_clients, spare_buffers,
 };
 use crate::limits::{
     FORWARD_FRAME_BYTES_MAX, FORWARD_REPLY_BYTES_MAX, FORWARD_SCAN_COUNT_MAX,
-    FORWARD_SPARE_BYTES_MAX,
+    FORWARD_SPARE_BYTES_MAX, FORWARD_UNRESERVED_BYTES_MAX,
 };
 use bytes::Bytes;
 use cluster::database::Database;
@@ -32,7 +32,7 @@ use crabcache_protocol::command::{Arg, Args, Command, KeysOp, SpaceOp, Time};
 use crabcache_protocol::limits::{
     BATCH_COMMANDS_MAX, SHARED_VALUE_BYTES_MIN, VALUE_BYTES_MAX_RELAXED,
 };
-use crabcache_protocol::resp::{DecodeLimits, Decoder, Output, Step, Version};
+use crabcache_protocol::resp::{DecodeLimits, Decoder, Mark, Output, Step, Version};
 use std::cell::Cell;
 
 /// Commands on one group each, one command on all keys of some groups, or a transaction.
@@ -91,6 +91,15 @@ impl From<Retry> for Undone {
             Retry::Unserved => Undone::Elsewhere,
             Retry::Paused => Undone::Paused,
         }
+    }
+}
+
+impl RemoteReplies {
+    /// The reply to a request that has failed without an effect.
+    pub(crate) fn of_error(text: &str) -> RemoteReplies {
+        let replies = encoded(Version::Resp2, |out| out.error(text)).into();
+        let condition = ReplyCondition::new(clock::monotonic_nanos());
+        RemoteReplies { replies, condition, wakeup: None, nanos: 0, is_slow: false }
     }
 }
 
@@ -164,6 +173,7 @@ impl RemoteRequest<'_> {
         if words.ends.len() > 1 && !self.is_transaction {
             words.prefetch(dispatch.engine);
         }
+        let mut last_read = None;
         let out = &mut Answer::uncounted(output, self.caller.version);
         let first = words.commands().next().filter(|_| self.is_transaction);
         let executed = match first.map(|args| (args.get(0), args)) {
@@ -171,15 +181,18 @@ impl RemoteRequest<'_> {
             Some((b"EXEC" | b"EXECSCRIPTS", args)) => {
                 dispatch.exec_remotely(args.from(1), words.commands().skip(1), client, out)
             }
-            Some(_) | None => {
-                dispatch.execute_each(words.commands(), self.reply_bytes_max, client, out)
-            }
+            Some(_) | None => dispatch.execute_each(
+                words.commands(),
+                self.reply_bytes_max,
+                client,
+                (out, &mut last_read),
+            ),
         };
         let lacks_replicas = dispatch.lacks_replicas.get();
         executed.map_err(|retry| if lacks_replicas { Undone::NoReplicas } else { retry.into() })?;
         let mut replies = spare_buffers::take();
         if output.len() > FORWARD_FRAME_BYTES_MAX {
-            self.make_room_for_replies(node, &words, output.len(), dispatch.now)?;
+            self.make_room_for_replies(node, &words, (output, last_read), dispatch.now)?;
             replies.reserve_exact(output.len() + FORWARD_SPARE_BYTES_MAX);
         }
         output.move_to(&mut replies);
@@ -188,24 +201,30 @@ impl RemoteRequest<'_> {
         Ok(RemoteReplies { replies, condition, wakeup: Wakeup::take(), nanos, is_slow: false })
     }
 
-    /// Makes space for a copy of long replies. If there is none while other long ones are on their
-    /// way, the sender of a request that only reads must repeat it.
+    /// Makes space for long replies and their copy. If there is none, a request that only reads is
+    /// repeated once other long replies are gone. A read with a huge reply is refused.
     #[cold]
     fn make_room_for_replies(
         &self,
         node: &NodeContext,
         words: &Words<'_>,
-        bytes: usize,
+        (output, last_read): (&mut Output, Option<Mark>),
         now: Time,
     ) -> Result<(), Undone> {
+        let bytes = output.len() + output.unshared_bytes();
         let reads =
             |args| parse(args, now, 0).is_ok_and(|it| it.spec.flags.contains(Flag::ReadOnly));
         if node.engine.reserve_transfer(bytes, now).is_ok() {
             return Ok(());
         }
-        let has_long_replies = node.peer_bytes() > FORWARD_FRAME_BYTES_MAX;
-        if has_long_replies && !self.is_transaction && words.commands().all(reads) {
+        let only_reads = !self.is_transaction && words.commands().all(reads);
+        if only_reads && node.peer_bytes() > FORWARD_FRAME_BYTES_MAX {
             return Err(Undone::Paused);
+        }
+        if let Some(start) = last_read {
+            output.rollback(start);
+            Answer::uncounted(output, self.caller.version).error(node.engine.no_working_memory());
+            return Ok(());
         }
         node.engine.make_room_for_transfer(bytes, now);
         Ok(())
@@ -236,16 +255,17 @@ impl NodeContext {
 
 impl Dispatch<'_> {
     /// Executes commands in order, until one has to be retried, a blocked client is woken, or the
-    /// replies are long.
+    /// replies are long. If the last is a huge reply to a read, `last_read` is its start.
     fn execute_each<'c>(
         &mut self,
         commands: impl Iterator<Item = Args<'c>>,
         reply_bytes_max: usize,
         client: &mut dyn ClientSession,
-        out: &mut Answer<'_>,
+        (out, last_read): (&mut Answer<'_>, &mut Option<Mark>),
     ) -> Result<(), Retry> {
         let mut random = clock::random_source();
         for (i, args) in commands.enumerate() {
+            let (start, before) = (out.output().mark(), out.output().len());
             let mut plan = self.check(args, random());
             if let Plan::Data { spec, command: Command::Space(op), .. } = &mut plan {
                 if self.scope.is_none() {
@@ -267,7 +287,10 @@ impl Dispatch<'_> {
                 // The sender then asks for one group at a time, so that less is copied at once.
                 return Err(Retry::Unserved);
             }
-            if out.output().len() >= reply_bytes_max || has_woken_clients() {
+            let is_huge = out.output().len() > before + FORWARD_UNRESERVED_BYTES_MAX;
+            if is_huge || out.output().len() >= reply_bytes_max || has_woken_clients() {
+                let reads = plan.spec().is_some_and(|spec| spec.flags.contains(Flag::ReadOnly));
+                *last_read = (is_huge && reads).then_some(start);
                 break;
             }
         }

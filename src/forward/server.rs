@@ -262,7 +262,12 @@ impl ForwardServer {
         let run_now = |from| self.access.run_script_now(caller, from, commands);
         let done = match sender.filter(|_| are_short).and_then(run_now) {
             Some(executed) => executed?,
-            None => self.access.run_script(caller, sender, commands.to_vec()).await?,
+            None => {
+                let Ok(_copy) = self.node().reserve_copy(commands.len()) else {
+                    return Ok(RemoteReplies::of_error(self.node().engine.no_working_memory()));
+                };
+                self.access.run_script(caller, sender, commands.to_vec()).await?
+            }
         };
         // An update that another thread overwrites does no harm.
         let (average, nanos) = (self.script_nanos.load(order), done.nanos);

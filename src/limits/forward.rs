@@ -42,7 +42,7 @@ pub const FORWARD_CALLS_MAX: usize = 8;
 
 /// Most long replies that wait for space on one channel. Further requests stay unread meanwhile.
 pub(crate) const FORWARD_LONG_REPLIES_MAX: usize = 8;
-/// A command that adds no data is forwarded up to this size even if no memory can be freed for it.
+/// Replies, and commands that add no data, are forwarded up to this size even without free memory.
 pub(crate) const FORWARD_UNRESERVED_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A lane reads no further replies while this many bytes of them wait for their connections.
 pub(crate) const FORWARD_UNTAKEN_BYTES_MAX: u64 = 2 * 1024 * 1024;

@@ -31,3 +31,13 @@ pub const COMPACTION_CHECKS: u32 = 10;
 /// What Raft and the links to other nodes add to an idle process. It cannot be measured, because
 /// data may arrive while the node joins.
 pub const CLUSTER_IDLE_BYTES: u64 = 9 * 1024 * 1024;
+
+/// How often a command about connections or the node copies names and sources in its arguments.
+pub(crate) const NAME_COPIES: usize = 4;
+/// The same for arguments that it reads as text, and may quote in an error. An invalid byte becomes
+/// a character of three bytes.
+pub(crate) const TEXT_COPIES: usize = 3 * NAME_COPIES;
+/// What each of these arguments takes in lists and tables.
+pub(crate) const WORD_BYTES: usize = 320;
+/// Longest pattern of KEYS and SCAN, which is copied for each node.
+pub(crate) const PATTERN_BYTES_MAX: usize = 1024 * 1024;

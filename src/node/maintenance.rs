@@ -15,7 +15,7 @@ use crabcache_common::clock;
 use crabcache_common::free_memory;
 use crabcache_common::insight::Collector;
 use crabcache_common::vitals::{MemorySample, Overhead};
-use crabcache_engine::engine::Engine;
+use crabcache_engine::engine::{Engine, MemoryClass};
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -119,6 +119,7 @@ impl OverheadMeter {
             resident: self.resident.bytes(),
             data: engine.accounted_bytes() + engine.fragmented_bytes() + simulation_bytes,
             requests: engine.budget().requests(),
+            unreserved: engine.charges().bytes(MemoryClass::Unreserved),
             large_collections: engine.large_collection_bytes() + engine.search_bytes(),
             known: shared.scripting.runtime_bytes()
                 + shared.buffers.used()

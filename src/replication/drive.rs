@@ -207,7 +207,7 @@ impl Drive {
             None => receive(shared, &mut shared.lock(), from, &body),
         };
         let awaits_log = || shared.source.expects_space();
-        while let Ok(Some(body)) = receiver.next().await {
+        while let Ok(Some(body)) = receiver.next_with(|| shared.make_room_for_arrivals()).await {
             while awaits_log() {
                 tokio::time::sleep(RETRY).await;
             }

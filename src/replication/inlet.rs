@@ -37,6 +37,7 @@ impl Inlet {
                 return Ok(None);
             }
             let Some(body) = channel.next().map_err(|_| Invalid)? else {
+                shared.make_room_for_arrivals();
                 let left_ms = acknowledge_when_due(shared, &mut shared.lock(), node);
                 left_ms.inspect(|ms| channel.wake_after(Duration::from_millis(*ms)));
                 return Ok(None);

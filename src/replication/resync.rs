@@ -154,7 +154,8 @@ fn message(of: &Message<'_>) -> Bytes {
 /// Receives a copy of a group.
 pub(super) async fn receive(drive: Rc<Drive>, from: NodeId, mut receiver: Receiver) {
     let (mut incoming, mut is_refused) = (IncomingResync::new(from), false);
-    while !is_refused && let Ok(Some(body)) = receiver.next().await {
+    let make_room = || drive.shared.make_room_for_arrivals();
+    while !is_refused && let Ok(Some(body)) = receiver.next_with(make_room).await {
         incoming.push(body);
         is_refused = take_message(&drive, &mut incoming).await.is_err();
     }

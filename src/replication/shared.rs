@@ -4,13 +4,14 @@ use super::Event;
 use super::batching::Batching;
 use super::source::Source;
 use super::streams::Session;
+use crate::limits::flows::INLINE_BYTES_MAX;
 use cluster::record::Seq;
 use cluster::replication::Commit;
 use cluster::slot::Group;
 use cluster::time::Millis;
 use crabcache_common::clock;
 use crabcache_control::peer::{Batch, Lanes};
-use crabcache_engine::engine::Collect;
+use crabcache_engine::engine::{Collect, MemoryClass};
 use crabcache_protocol::command::Time;
 use crabcache_replication::replication::{self as driver, DiscardReply, Host};
 use crabcache_wal::wal::commits::Commits;
@@ -93,6 +94,14 @@ impl DerefMut for Locked<'_> {
 }
 
 impl Shared {
+    /// A long message cannot be refused, so it displaces data while it arrives.
+    pub(super) fn make_room_for_arrivals(&self) {
+        let engine = &self.driver.engine;
+        if engine.charges().bytes(MemoryClass::Transfers) > INLINE_BYTES_MAX as u64 {
+            engine.make_room_for_transfer(0, clock::now());
+        }
+    }
+
     /// Runs a job that would hold up a worker.
     pub(super) fn run_in_pool(&self, job: impl FnOnce() + Send + 'static) {
         if self.lanes.as_ref().is_some_and(|lanes| lanes.current().is_some()) {

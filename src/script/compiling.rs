@@ -1,6 +1,6 @@
 //! Reserves the memory that Luau's compiler takes for a source, outside of any runtime's limit.
 
-use super::Edit;
+use super::{Edit, payload};
 use crabcache_common::clock;
 use crabcache_engine::engine::{Charge, Engine, MemoryClass};
 use scripts::SOURCE_BYTES_MAX;
@@ -10,6 +10,8 @@ use std::sync::{Arc, OnceLock, Weak};
 const BYTES_PER_TOKEN: usize = 144;
 /// A source is translated and masked, and its strings are copied into the tree and the bytecode.
 const SOURCE_COPIES: usize = 6;
+/// A restored library is decoded, and then kept as source and as bytecode.
+const RESTORED_COPIES: usize = 3;
 
 const NO_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'. Compiling this \
     source needs more memory than the node can free for it: shorten it, or raise \
@@ -26,18 +28,23 @@ impl CompilerMemory {
 
     /// Reserves memory until the result is dropped. The error is the text of a reply.
     pub(super) fn for_source(&self, source: &[u8]) -> Result<Option<Charge>, String> {
+        self.reserve(needed_bytes(source))
+    }
+
+    fn reserve(&self, bytes: usize) -> Result<Option<Charge>, String> {
         let Some(engine) = self.0.get().and_then(Weak::upgrade) else { return Ok(None) };
         let mut charge = engine.charges().charge(MemoryClass::Working);
-        engine.grow_charge(&mut charge, needed_bytes(source), clock::now()).or(Err(NO_MEMORY))?;
+        engine.grow_charge(&mut charge, bytes, clock::now()).or(Err(NO_MEMORY))?;
         Ok(Some(charge))
     }
 
-    /// Like [`CompilerMemory::for_source`], for the library that an edit loads.
+    /// Like [`CompilerMemory::for_source`], for the libraries that an edit loads.
     pub(super) fn for_edit(&self, edit: &Edit) -> Result<Option<Charge>, String> {
         match edit {
             Edit::Load { source, .. } => self.for_source(source),
             Edit::Repeatable(edit) => self.for_edit(edit),
-            Edit::Delete(_) | Edit::Flush | Edit::Restore(..) => Ok(None),
+            Edit::Restore(payload, _) => self.reserve(restored_bytes(&payload::sources(payload)?)),
+            Edit::Delete(_) | Edit::Flush => Ok(None),
         }
     }
 }
@@ -50,4 +57,10 @@ fn needed_bytes(source: &[u8]) -> usize {
     let pieces = source.chunk_by(|a, b| a.is_ascii_alphabetic() && b.is_ascii_alphanumeric());
     let tokens = pieces.filter(|piece| piece[0].is_ascii_graphic()).count();
     tokens * BYTES_PER_TOKEN + source.len() * SOURCE_COPIES
+}
+
+/// What restoring these libraries takes. They are compiled one at a time.
+fn restored_bytes(sources: &[Vec<u8>]) -> usize {
+    let largest = sources.iter().map(|source| needed_bytes(source)).max().unwrap_or(0);
+    largest + RESTORED_COPIES * sources.iter().map(Vec::len).sum::<usize>()
 }

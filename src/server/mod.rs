@@ -4,6 +4,7 @@
 mod acl;
 mod admin;
 mod admin_cluster;
+mod arguments;
 mod audit;
 mod backup;
 mod balance;
@@ -274,6 +275,10 @@ impl Server {
 
 impl Sessions for Server {
     fn run(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause> {
+        let Ok(_copies) = arguments::reserve(&self.shared.engine, call) else {
+            out.error(self.shared.engine.no_working_memory());
+            return None;
+        };
         // These commands may turn the audit log on.
         let may_configure = matches!(call.op, SessionOp::Config(_) | SessionOp::Crabcache(_));
         let is_audited = |kind: &Kind| {

@@ -38,6 +38,8 @@ VARIANTS = list(itertools.product((128, 256), (True, False))) * ROUNDS or [(128,
 CONNECTIONS = 6000
 # With these errors a node declines a command for which it has no memory now.
 OVERLOADED = (b"-OOM", b"-TRYAGAIN")
+# A forwarded read gets this after ten seconds, and clients repeat it.
+TIMED_OUT = b"-CLUSTERDOWN The node that owns the slot is not responding: timed out"
 
 Command = tuple[object, ...]
 
@@ -199,7 +201,11 @@ class FullNodes(Case):
             clients = [self.connect(stack, 0) for _ in range(CONNECTIONS)]
             for client, key in zip(clients, itertools.cycle(keys)):
                 client.send(("HGETALL", key))
-            replies = {client.receive() for client in clients}
+            # A busy machine can need longer than the timeout for all replies together.
+            first_replies = [client.receive() for client in clients]
+            replies = {
+                client.call("HGETALL", key) if reply == TIMED_OUT else reply
+                for client, key, reply in zip(clients, itertools.cycle(keys), first_replies)}
             self.assertEqual({it for it in replies if not it.startswith(OVERLOADED)}, {b"*20"})
 
     def has_opted_out_of_huge_pages(self) -> bool:

@@ -133,6 +133,14 @@ fn scripts_get_integers_or_booleans_by_their_protocol() {
 }
 
 #[test]
+fn filter_above_the_memory_limit_gets_an_error_that_says_so() {
+    let node = Node::start(&["memory.max_memory=32MiB"]);
+    let replies =
+        node.connect().run_all(&[&["SELECT", "1"][..], &["BF.RESERVE", "k", "0.01", "40000000"]]);
+    assert!(format!("{:?}", replies[1]).contains("larger than its database may be"), "{replies:?}");
+}
+
+#[test]
 fn transaction_is_refused_as_a_whole_if_its_layers_do_not_fit() {
     let node = Node::start(&["memory.max_memory=32MiB", "memory.policy=noeviction"]);
     let mut client = node.connect();

@@ -251,6 +251,12 @@ fn assert_indexes_and_typed_keys(nodes: &Nodes, last: u16) {
             eventually(&format!("all documents in {index}"), || {
                 call(&mut client, &["FT.SEARCH", &index, "@n:[7 7]", "LIMIT", "0", "0"]) == count
             });
+            // Nodes of 0.1.2 neither send nor read the rows of groups.
+            let groups = format!("[:1 [n 7 count {}]]", (last + 1) * TYPED_KEYS);
+            let line = format!("FT.AGGREGATE {index} * GROUPBY 1 @n REDUCE COUNT 0 AS count");
+            eventually("one group", || {
+                call(&mut client, &Vec::from_iter(line.split(' '))) == groups
+            });
         }
     }
 }

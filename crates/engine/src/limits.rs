@@ -130,6 +130,8 @@ pub(crate) const LOG_SMALL_PIECE_BYTES_MAX: usize = 4 * 1024;
 pub(crate) const LOG_MERGED_BYTES_MAX: usize = 16 * 1024;
 /// Changes that wait for the next step of a walk; with more, the walk starts again.
 pub const WALK_FORWARD_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// A walk passes on a document or filter of this size without a copy.
+pub const WALK_SHARED_BYTES_MIN: usize = 1 << 20;
 /// While large collections are copied, changes may take one in so many of their bytes, if that is
 /// more: those of the collections themselves wait until they are complete.
 pub const WALK_HELD_PART: usize = 16;
@@ -147,6 +149,8 @@ pub const LOG_SPLICE_BYTES_MIN: usize = 64 * 1024;
 pub const SHORT_EFFECT_SAVING_BYTES_MIN: usize = 48;
 /// Items of a flushed group that one step frees, rounded up to whole index leaves.
 pub const CLEAR_ITEMS_PER_LOCK: usize = 256;
+/// A replica decodes this many short effects of a record before it locks the shard.
+pub const DECODED_SHORT_EFFECTS_MAX: usize = 4096;
 /// Items of a group that a digest covers while a lock is held.
 pub const DIGEST_ITEMS_PER_LOCK: usize = 512;
 

@@ -1,6 +1,7 @@
 //! A few nodes as processes that are one real cluster, for tests that kill, damage and restart
 //! them. Every node keeps its data in a folder of its own.
 
+use crate::cgroup::Cgroup;
 use crate::length::next_placement;
 use crate::process::QUERY_TIMEOUT;
 use crate::{Client, Running, Slots, binary, crabcache, eventually, ports, resp};
@@ -249,7 +250,7 @@ impl Nodes {
     pub fn start_program(&mut self, number: u16, program: &Path, unknown: &[&str]) {
         let mut sets = self.settings(number);
         sets.retain(|set| !unknown.iter().any(|name| set.starts_with(name)));
-        self.spawn(number, program, &sets);
+        self.spawn(number, Command::new(program), &sets);
     }
 
     /// Starts a node with settings that override the common ones.
@@ -259,12 +260,18 @@ impl Nodes {
 
     /// Like [`Nodes::start_with_more`], from another binary.
     pub fn start_program_with_more(&mut self, number: u16, program: &Path, more: &[String]) {
-        self.spawn(number, program, &[&self.settings(number), more].concat());
+        self.spawn(number, Command::new(program), &[&self.settings(number), more].concat());
     }
 
-    fn spawn(&mut self, number: u16, program: &Path, sets: &[String]) {
+    /// Starts a node in a cgroup.
+    pub fn start_in(&mut self, number: u16, cgroup: &Cgroup) {
+        let mut command = cgroup.command();
+        command.arg(binary());
+        self.spawn(number, command, &self.settings(number));
+    }
+
+    fn spawn(&mut self, number: u16, mut command: Command, sets: &[String]) {
         let log = File::options().create(true).append(true).open(self.log(number)).expect("a file");
-        let mut command = Command::new(program);
         command.arg("server").env_clear().envs(self.timeouts.iter().copied()).stdin(Stdio::null());
         command.envs([QUERY_TIMEOUT]);
         command.envs(self.environments.get(&number).into_iter().flatten().cloned());

@@ -171,6 +171,8 @@ pub(super) fn process_resp(
     state.session.client.heard_nanos.set(began);
     let mut batches = Batches::new(state.session.database, began);
     let done = run_batches(worker, tools, state, buffer, out, &mut batches);
+    // Large values must not stay until this worker's next command, which may be far off.
+    tools.args.clear();
     worker.time_batches(&state.session.client, batches, done.next, tools.held.is_some());
     done
 }

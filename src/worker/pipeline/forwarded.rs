@@ -50,7 +50,7 @@ impl Batch<'_> {
             Elsewhere::NoPrimary(_) if self.patient => return Some(Pause::Primary),
             Elsewhere::NoPrimary(text) => self.refuse(spec, text),
             Elsewhere::Forward(_) if !self.make_room_to_forward(spec, args) => {
-                self.refuse(spec, self.dispatch.engine.out_of_memory());
+                self.refuse(spec, self.dispatch.engine.no_working_memory());
             }
             Elsewhere::Forward(scope) => {
                 if let Some(SessionOp::Run(op)) = spec.session_op() {
@@ -80,15 +80,28 @@ impl Batch<'_> {
         None
     }
 
-    /// Makes space for the copy of a long command in a request, and returns whether there is some.
-    /// Its message later takes the place of the arguments. A command that adds no data, such as
-    /// DEL, is forwarded in any case unless it is huge.
     #[inline]
     fn make_room_to_forward(&self, spec: &Spec, args: Args<'_>) -> bool {
         let bytes = args.iter().map(<[u8]>::len).sum();
+        let is_script = matches!(spec.session_op(), Some(SessionOp::Run(_)));
+        self.make_room_for_request(bytes, spec.flags.contains(Flag::DenyOom), is_script)
+    }
+
+    /// Makes space for the copy of long commands in a request, and returns whether there is some.
+    /// Its message later takes the place of the arguments. Commands that add no data, such as DEL,
+    /// are forwarded in any case unless they are huge.
+    #[inline]
+    pub(super) fn make_room_for_request(
+        &self,
+        bytes: usize,
+        adds_data: bool,
+        has_scripts: bool,
+    ) -> bool {
+        // A second copy is kept in case the primary lacks a script.
+        let copies = 1 + usize::from(has_scripts);
         bytes <= FORWARD_FRAME_BYTES_MAX
-            || self.dispatch.engine.reserve_transfer(bytes, self.dispatch.now).is_ok()
-            || !spec.flags.contains(Flag::DenyOom) && bytes <= FORWARD_UNRESERVED_BYTES_MAX
+            || self.dispatch.engine.reserve_transfer(copies * bytes, self.dispatch.now).is_ok()
+            || !adds_data && bytes <= FORWARD_UNRESERVED_BYTES_MAX
     }
 
     /// Counts a read that is forwarded or redirected, by its first key.

@@ -11,6 +11,7 @@ use crate::dispatch::{Caller, first_name};
 use crate::script::Scripting;
 use crate::worker::{Client, Later, Shared, Worker, traced};
 use crabcache_common::clock;
+use crabcache_engine::engine::MemoryClass;
 use crabcache_protocol::command::Args;
 use crabcache_protocol::command::session::RunOp;
 use crabcache_protocol::resp::{Forwarding, split_command, value_end, write_command};
@@ -105,9 +106,10 @@ pub(crate) fn supply_sources(
     if !forwarding.is_transaction || first_name(&forwarding.requests) != BY_HASH {
         return first(forwarding);
     }
+    let copy = shared.engine.charges().counted(MemoryClass::Transfers, forwarding.requests.len());
     let (mut attempt, shared) = (first(forwarding.clone()), shared.clone());
     let replies = async move {
-        let reply = attempt.next().await;
+        let (reply, _copy) = (attempt.next().await, copy);
         let is_missing = |it: &Header<'_>| reply.as_deref() == Some(&missing(it.token)[..]);
         let Some(header) = Header::of(&forwarding.requests).filter(is_missing) else {
             return Box::pin(stream::iter(reply).chain(attempt)) as Later;

@@ -1,7 +1,7 @@
 //! Runs units against the nodes and asserts that each result is one that the model allows.
 
 use super::LIMIT;
-use super::data::{Depth, Key, Keyspace, Observed, Value};
+use super::data::{Depth, Key, Keyspace, Kind, Observed, Value};
 use super::report::{Causes, Report, added};
 use super::servers::{Port, Servers};
 use super::unit::Unit;
@@ -25,6 +25,8 @@ const SHORT_BYTES: u64 = LIMIT / 8 * 7;
 const REQUESTS_BYTES: u64 = 16 << 20;
 /// The most copies of a value that a node holds in commands, replies, messages and working memory.
 const REQUEST_COPIES_MAX: u64 = 4;
+/// Under so small a limit, collections let overhead count up to this part of their size.
+const SLACK_PART: u64 = 2;
 
 /// What a client knows about a unit after its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,6 +144,15 @@ impl Checker {
         self.reports.remove(&node);
     }
 
+    /// Notes the peak of a node that is not ready yet, and may evict before its first sample. It
+    /// counts no overhead while it loads, when its usage would justify any eviction.
+    pub(super) fn watch_start(&mut self, node: u16) {
+        if let Some(now) = self.servers.try_report(node).filter(|it| it.usage.overhead_bytes > 0) {
+            let peak = &mut self.reports.entry(node).or_default().usage;
+            peak.bytes = peak.bytes.max(now.usage.bytes);
+        }
+    }
+
     fn stop_using(&mut self, node: u16) {
         self.servers.disconnect(node);
         if self.servers.factor > 1 {
@@ -249,9 +260,17 @@ impl Checker {
     /// Reads the report of each node, and checks its evictions since the last call. Returns the
     /// node and the cause of each new refusal, or no cause for a stopping node that has ended.
     fn sample(&mut self, mut working_bytes: u64, unit: &dyn Debug) -> Vec<(u16, Option<String>)> {
+        let mut slack_bytes = 0;
         if self.is_disrupted {
-            // Any value may have arrived on a node, or been evicted there, between two samples.
-            working_bytes += self.value_sizes().max().unwrap_or(0);
+            // Any value may have arrived on a node, or been evicted there, between two samples. An
+            // evicted collection also takes its overhead with it.
+            let largest = self.value_sizes().map(|(_, bytes)| bytes).max().unwrap_or(0);
+            let with_slack = self.value_sizes().map(|(kind, bytes)| match kind {
+                Kind::String | Kind::Bitmap => bytes,
+                _ => bytes + bytes / SLACK_PART,
+            });
+            working_bytes += largest;
+            slack_bytes = with_slack.max().unwrap_or(0) - largest;
         }
         let mut refusals = Vec::new();
         for node in self.servers.connected().into_iter().chain(self.stopping) {
@@ -267,7 +286,7 @@ impl Checker {
             let loose_bytes = before.usage.loose_bytes.max(now.usage.loose_bytes);
             let bytes = before.usage.bytes.max(now.usage.bytes) + loose_bytes + working_bytes;
             let demand = self.demand.entry(node).or_default();
-            demand.push_front(Demand { bytes, working_bytes });
+            demand.push_front(Demand { bytes: bytes + slack_bytes, working_bytes });
             demand.truncate(RECENT_SAMPLES);
             for (cause, count) in added(&before.evicted_for, &now.evicted_for) {
                 assert!(
@@ -288,8 +307,8 @@ impl Checker {
         refusals
     }
 
-    fn value_sizes(&self) -> impl Iterator<Item = u64> {
-        self.data.iter().map(|(key, value)| value.bytes() * key.kind.copies())
+    fn value_sizes(&self) -> impl Iterator<Item = (Kind, u64)> {
+        self.data.iter().map(|(key, value)| (key.kind, value.bytes() * key.kind.copies()))
     }
 
     /// Whether the model confirms the cause that a node reports for its latest evictions.
@@ -300,7 +319,7 @@ impl Checker {
             "requests" => recent.any(|demand| demand.is_full_with_requests(0)),
             "replicas" => {
                 // The model still has the keys, except for one that the unit has just written.
-                let huge_keys = self.value_sizes().filter(|bytes| *bytes >= HUGE_KEY_BYTES).count();
+                let huge_keys = self.value_sizes().filter(|it| it.1 >= HUGE_KEY_BYTES).count();
                 self.servers.factor > 1
                     && self.policy.starts_with("allkeys")
                     && count <= huge_keys as u64 + 1

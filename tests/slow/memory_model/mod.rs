@@ -198,17 +198,19 @@ impl Run {
     }
 
     fn start(&mut self, node: u16) {
-        let servers = &mut self.checker.servers;
-        servers.nodes.start_with_more(node, &[format!("memory.policy={}", self.checker.policy)]);
+        let checker = &mut self.checker;
+        checker.servers.nodes.start_with_more(node, &[format!("memory.policy={}", checker.policy)]);
         eventually("a node that is ready", || {
-            if !servers.nodes.is_running(node) {
-                let log = servers.nodes.said(node);
+            checker.watch_start(node);
+            let nodes = &mut checker.servers.nodes;
+            if !nodes.is_running(node) {
+                let log = nodes.said(node);
                 let last: Vec<&str> = log.lines().rev().take(5).collect();
                 panic!("node {node} has ended; its last lines, the newest first: {last:#?}");
             }
-            servers.nodes.is(node, "--ready")
+            nodes.is(node, "--ready")
         });
-        servers.connect(node);
+        checker.servers.connect(node);
     }
 }
 

@@ -99,7 +99,7 @@ impl Servers {
         Report::parse(&self.at(Port::Direct(node)).text(&USAGE_REQUEST))
     }
 
-    /// The report of a node that is stopping, unless it no longer replies.
+    /// The report of a node that is starting or stopping, if it replies.
     pub(super) fn try_report(&self, node: u16) -> Option<Report> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.nodes.port(node))).ok()?;
         stream.set_read_timeout(Some(testkit::PATIENCE)).ok()?;

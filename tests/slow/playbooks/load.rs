@@ -1,6 +1,6 @@
 //! Repairs for too many clients, slow commands and uneven load.
 
-use super::{Single, finding, start_with_fast_pulse, until_finding};
+use super::{Single, finding, until_finding};
 use crate::long_scripts::{ON_ALL_SHARDS, begin};
 use crate::stalls::move_databases;
 use crate::synchronous::select;
@@ -109,36 +109,6 @@ fn moved_databases_balance_the_load() {
     until_steady(&nodes, "imbalanced", false, &mut load);
 }
 
-/// One MGET of many keys in the slot of `{big}`.
-fn long_read(keys: usize) -> Vec<u8> {
-    resp(&[&["MGET"][..], &vec!["{big}"; keys]].concat())
-}
-
-#[test]
-fn high_latency_follows_a_moved_group_and_ends_with_its_slow_commands() {
-    const KEYS: usize = 120_000;
-    let nodes = start_with_fast_pulse(2, &["data.dir="]);
-    let read = long_read(KEYS);
-    let slot = nodes.plain(1).number(&["CLUSTER", "KEYSLOT", "{big}"]).to_string();
-    let others = Vec::from_iter((0..20).map(|key| ["GET".into(), key.to_string()]));
-    for (owner, slow) in [(1, &[1][..]), (2, &[2]), (2, &[])] {
-        nodes.operate(1, &["move", &slot, "--to", &owner.to_string()]);
-        let mut client = nodes.plain(owner);
-        eventually(&format!("nodes {slow:?} are slow"), || {
-            client.run_all(&others);
-            if !slow.is_empty() {
-                client.send(&read);
-                client.expect(format!("*{KEYS}\r\n{}", "$-1\r\n".repeat(KEYS)));
-            }
-            let status = nodes.status(1).unwrap_or_default();
-            let findings = status["findings"].as_array().into_iter().flatten();
-            let found =
-                findings.filter(|it| it["code"] == "slow").filter_map(|it| it["node"].as_u64());
-            status.is_object() && found.eq(slow.iter().copied())
-        });
-    }
-}
-
 #[test]
 fn a_rate_limit_slows_a_noisy_client_down() {
     const KEYS: usize = 3000;
@@ -200,4 +170,40 @@ fn busy_replies_end_with_function_kill() {
     admin.check(&["FUNCTION", "KILL"], "+OK\r\n");
     assert!(running.line().starts_with("-ERR"));
     writer.check(&["SET", "key", "v"], "+OK\r\n");
+}
+
+/// The finding needs a slow command about every half second, which a busy machine does not manage.
+mod quiet {
+    use super::super::start_with_fast_pulse;
+    use testkit::{eventually, resp};
+
+    /// One MGET of many keys in the slot of `{big}`.
+    fn long_read(keys: usize) -> Vec<u8> {
+        resp(&[&["MGET"][..], &vec!["{big}"; keys]].concat())
+    }
+
+    #[test]
+    fn high_latency_follows_a_moved_group_and_ends_with_its_slow_commands() {
+        const KEYS: usize = 240_000;
+        let nodes = start_with_fast_pulse(2, &["data.dir="]);
+        let (read, reply) = (long_read(KEYS), format!("*{KEYS}\r\n{}", "$-1\r\n".repeat(KEYS)));
+        let slot = nodes.plain(1).number(&["CLUSTER", "KEYSLOT", "{big}"]).to_string();
+        let others = Vec::from_iter((0..20).map(|key| ["GET".into(), key.to_string()]));
+        for (owner, slow) in [(1, &[1][..]), (2, &[2]), (2, &[])] {
+            nodes.operate(1, &["move", &slot, "--to", &owner.to_string()]);
+            let mut client = nodes.plain(owner);
+            eventually(&format!("nodes {slow:?} are slow"), || {
+                client.run_all(&others);
+                if !slow.is_empty() {
+                    client.send(&read);
+                    client.expect(&reply);
+                }
+                let status = nodes.status(1).unwrap_or_default();
+                let findings = status["findings"].as_array().into_iter().flatten();
+                let found =
+                    findings.filter(|it| it["code"] == "slow").filter_map(|it| it["node"].as_u64());
+                status.is_object() && found.eq(slow.iter().copied())
+            });
+        }
+    }
 }

@@ -20,6 +20,8 @@ pub struct MemorySample {
     pub data: u64,
     /// What the engine counts for requests in flight. They may not have allocated all of it.
     pub requests: u64,
+    /// What running commands may have allocated in addition.
+    pub unreserved: u64,
     /// The part of the data in large collections, which live in the general allocator.
     pub large_collections: u64,
     /// Script runtimes, connection buffers and unread messages.
@@ -37,11 +39,12 @@ pub struct Overhead {
 impl Overhead {
     /// Adds a sample and returns the overhead.
     pub fn update(&mut self, sample: &MemorySample) -> u64 {
-        let MemorySample { limit, resident, data, requests, large_collections, known } = *sample;
+        let MemorySample { limit, resident, data, requests, large_collections, known, .. } =
+            *sample;
         let previous = self.recent[OVERHEAD_SAMPLES - 1];
         // Requests explain anything from none of this memory to all that they count for.
         let most = resident.saturating_sub(data).saturating_sub(allowance(limit));
-        let excess = previous.clamp(most.saturating_sub(requests), most);
+        let excess = previous.clamp(most.saturating_sub(requests + sample.unreserved), most);
         let is_growing = self.peak.growth(resident, limit) > 0;
         self.recent.rotate_left(1);
         self.recent[OVERHEAD_SAMPLES - 1] = if is_growing { excess } else { excess.min(previous) };
@@ -127,6 +130,12 @@ mod tests {
         let beside = |resident| MemorySample { requests: 300 * MIB, ..sample(resident, 1200) };
         assert_eq!(settle(&mut overhead, beside(1325)), 50, "they are only reserved");
         assert_eq!(settle(&mut overhead, beside(1625)), 50, "they are resident");
+    }
+
+    #[test]
+    fn the_copies_of_a_slow_command_are_no_overhead() {
+        let copying = MemorySample { unreserved: 300 * MIB, ..sample(1575, 1200) };
+        assert_eq!(settle(&mut Overhead::default(), copying), 0);
     }
 
     #[test]

@@ -280,7 +280,8 @@ async fn streams(core: &Arc<Core>, connection: &Connection, node: NodeId) {
     while let Ok(stream) = connection.accept_uni().await {
         let core = core.clone();
         tokio::spawn(async move {
-            let mut receiver = Receiver::new(stream, core.message_bytes_max);
+            let mut receiver =
+                Receiver::new(stream, core.message_bytes_max).counted_in(&core.charges);
             if let Ok(Some(kind)) = receiver.kind().await {
                 core.handler.on_stream(node, kind, receiver);
             }

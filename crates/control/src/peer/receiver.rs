@@ -48,10 +48,19 @@ impl Receiver {
     /// When the stream broke, or the peer announces a message that is too long, or ends within
     /// one; there is nothing after that.
     pub async fn next(&mut self) -> Result<Option<Bytes>, PeerError> {
+        self.next_with(|| {}).await
+    }
+
+    /// Like [`Receiver::next`], and calls `between` whenever it has to read more.
+    ///
+    /// # Errors
+    /// As [`Receiver::next`].
+    pub async fn next_with(&mut self, between: impl Fn()) -> Result<Option<Bytes>, PeerError> {
         loop {
             if let Some(message) = self.splitter.next()? {
                 return Ok(Some(message));
             }
+            between();
             let mut pieces = [const { Bytes::new() }; limits::PEER_CHUNKS_PER_READ];
             match self.stream.read_chunks(&mut pieces).await {
                 Ok(Some(read)) => {

@@ -26,6 +26,9 @@ pub enum MemoryClass {
     /// Long messages between nodes, and bodies of the REST API. They are copies of values that
     /// count elsewhere, so they take the machine's spare memory before they displace data.
     Transfers,
+    /// What running commands copy without a reservation, because a shard will count it or the
+    /// machine has it to spare. It displaces nothing, and must not be mistaken for overhead.
+    Unreserved,
     /// What running commands have reserved.
     Working,
 }
@@ -62,7 +65,7 @@ impl Charges {
             MemoryClass::Buffers | MemoryClass::Peers | MemoryClass::Working => {
                 self.transient.fetch_add(difference, Relaxed);
             }
-            MemoryClass::Transfers => {}
+            MemoryClass::Transfers | MemoryClass::Unreserved => {}
             MemoryClass::Subscriptions
             | MemoryClass::Tracking
             | MemoryClass::Watches

@@ -3,7 +3,9 @@
 //! database. See `docs/internals/memory.md`.
 
 use super::BLOCKS_PER_SHARD_LEAST;
-use super::budget::{self, Budget, Sample, budget, headroom_bytes, overhead_max};
+use super::budget::{
+    self, Budget, Sample, budget, headroom_bytes, overhead_max, transient_allowance,
+};
 use super::cause::ByCause;
 use super::charges::{Charges, MemoryClass};
 use super::compaction::Turnover;
@@ -267,6 +269,13 @@ impl Pool {
     pub(super) fn headroom(&self) -> u64 {
         let loading = self.loading_extra.load(Relaxed).min(self.limit());
         headroom_bytes(self.limit(), self.usable()).max(loading)
+    }
+
+    /// Whether the process has memory for a copy of a received value that could not be reserved.
+    pub(super) fn survives_copy(&self, bytes: u64) -> bool {
+        let (limit, allowance) = (self.limit(), transient_allowance(self.limit()));
+        let used = self.charged() + self.budget().lasting() + self.charges.transient_bytes();
+        bytes <= allowance || used + bytes <= limit.saturating_add(allowance + self.headroom())
     }
 
     /// Notes that a transaction counts on `bytes`, and returns what others count on.

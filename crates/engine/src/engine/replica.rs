@@ -6,7 +6,7 @@ use super::apply::apply_one;
 use super::journal::Journal;
 use super::prebuilt::prebuild;
 use super::{ApplyError, Engine, Full, ItemValue, Key, Role, ShardGuard, Store};
-use crate::limits::{DIGEST_ITEMS_PER_LOCK, REPLAY_LATE_MS};
+use crate::limits::{DECODED_SHORT_EFFECTS_MAX, DIGEST_ITEMS_PER_LOCK, REPLAY_LATE_MS};
 use bytes::Bytes;
 use cluster::control::Position;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
@@ -225,9 +225,11 @@ impl Engine {
         let mut effects = self.read(group, payload)?;
         // A part of a large collection is enough work for one lock.
         let is_part = |ready: &Ready<'_>| matches!(ready.effect, Effect::Change { .. });
-        effects.split_inclusive_mut(is_part).try_for_each(|effects| {
-            Engine::replay(self.lock(self.shard_of_group(group)).store(), group, effects, now)
-        })
+        let lock = || self.lock(self.shard_of_group(group));
+        for part in effects.ready.split_inclusive_mut(is_part) {
+            Engine::replay_part(lock().store(), group, (part, &[]), now)?;
+        }
+        Engine::replay_part(lock().store(), group, (&mut [], effects.rest), now)
     }
 
     /// The copy is whole: the group as it was at this record of its log.
@@ -299,44 +301,38 @@ impl Engine {
         group: Group,
         payload: &'p [u8],
     ) -> Result<Effects<'p>, FollowError> {
-        let (mut rest, mut effects) = (payload, Effects::new());
+        let (mut rest, mut effects, mut short) = (payload, Effects::default(), 0);
         while !rest.is_empty() {
             let bad = |error| FollowError::Payload(ApplyError::Effect(error));
+            let unread = rest;
             let effect = Effect::decode(&mut rest).map_err(bad)?;
             let key = self.key_of_effect(&effect, group).map_err(FollowError::Payload)?;
+            effects.has_flush |= matches!(effect, Effect::Flush);
             let large = match effect {
                 Effect::Set { value, .. } | Effect::SetWith { value, .. }
                     if value.len() >= SHARED_VALUE_BYTES_MIN =>
                 {
-                    let copy = self.extents.copy(value).ok_or(FollowError::Memory)?;
-                    self.pool
-                        .share(group.database())
-                        .raise_ceiling(self.value_bytes_of(value.len()));
-                    Some(copy)
+                    let share = self.pool.share(group.database());
+                    share.raise_ceiling(self.value_bytes_of(value.len()));
+                    Some(value)
                 }
-                Effect::Set { .. }
-                | Effect::SetWith { .. }
-                | Effect::Put { .. }
-                | Effect::Change { .. }
-                | Effect::Patch { .. }
-                | Effect::Copy { .. }
-                | Effect::CopyString { .. }
-                | Effect::Splice { .. }
-                | Effect::FieldDeadline { .. }
-                | Effect::Delete { .. }
-                | Effect::Deadline { .. }
-                | Effect::ExpireUpTo { .. }
-                | Effect::Flush
-                | Effect::Upstream { .. } => None,
+                _ => None,
             };
-            effects.push(Ready { effect, key, large, built: None });
+            short += usize::from(unread.len() - rest.len() < size_of::<Ready<'_>>());
+            if short <= DECODED_SHORT_EFFECTS_MAX {
+                let copy = |value| self.extents.copy(value).ok_or(FollowError::Memory);
+                let large = large.map(copy).transpose()?;
+                effects.ready.push(Ready { effect, key, large, built: None });
+            } else if effects.rest.is_empty() {
+                effects.rest = unread;
+            }
         }
         Ok(effects)
     }
 
     /// Replaces the parts of each large collection with one effect that has the whole of it.
     pub(super) fn prebuild_collections(effects: &mut Effects<'_>, seed: impl Fn() -> Option<u64>) {
-        let (mut next, mut kept) = (0, 0);
+        let (effects, mut next, mut kept) = (&mut effects.ready, 0, 0);
         while next < effects.len() {
             let built = prebuild(effects[next..].iter().map(|ready| &ready.effect), &seed);
             let (built, changes) = built.unzip();
@@ -351,14 +347,23 @@ impl Engine {
     pub(super) fn replay(
         store: &mut Store,
         group: Group,
-        effects: &mut [Ready<'_>],
+        effects: &mut Effects<'_>,
+        now: Time,
+    ) -> Result<(), FollowError> {
+        Engine::replay_part(store, group, (&mut effects.ready, effects.rest), now)
+    }
+
+    fn replay_part(
+        store: &mut Store,
+        group: Group,
+        (ready, mut rest): (&mut [Ready<'_>], &[u8]),
         now: Time,
     ) -> Result<(), FollowError> {
         if let Some(journal) = store.journal() {
             journal.set_replaying(true);
         }
         let mut done = Ok(());
-        for Ready { effect, key, large, built } in effects {
+        let mut apply = |store: &mut Store, Ready { effect, key, large, built }: &mut Ready<'_>| {
             let applied = match (*effect, key.as_ref(), built.take()) {
                 (Effect::Put { deadline, .. }, Some(key), Some(built)) => {
                     store.replaying(|store| store.put_collection(key, built, deadline, now))
@@ -373,6 +378,12 @@ impl Engine {
             {
                 store.set_clock(group, up_to);
             }
+        };
+        ready.iter_mut().for_each(|ready| apply(store, ready));
+        while !rest.is_empty() {
+            let effect = Effect::decode(&mut rest).expect("all effects were checked");
+            let key = effect.key().map(|name| store.key(name));
+            apply(store, &mut Ready { effect, key, large: None, built: None });
         }
         if let Some(journal) = store.journal() {
             journal.set_replaying(false);
@@ -404,12 +415,19 @@ fn digest_elements(
     }
 }
 
-/// The effects of a record. Most records have one, which then needs no allocation.
-pub(super) type Effects<'p> = SmallVec<Ready<'p>, 1>;
+/// The valid effects of a record.
+#[derive(Default)]
+pub(super) struct Effects<'p> {
+    /// Most records have one, which then needs no allocation.
+    ready: SmallVec<Ready<'p>, 1>,
+    /// Those that follow many short ones stay encoded, which takes a fraction of the memory.
+    rest: &'p [u8],
+    pub(super) has_flush: bool,
+}
 
 /// An effect, with its value if that is large.
-pub(super) struct Ready<'p> {
-    pub(super) effect: Effect<'p>,
+struct Ready<'p> {
+    effect: Effect<'p>,
     key: Option<Key<'p>>,
     large: Option<Bytes>,
     /// For a Put, the collection with the changes that followed it.

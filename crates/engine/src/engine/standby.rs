@@ -229,7 +229,7 @@ fn write(
     let follow = |store: &mut Store, is_followed| {
         store.journal().into_iter().for_each(|journal| journal.set_followed(group, is_followed));
     };
-    if effects.iter().any(|ready| ready.effect == Effect::Flush) {
+    if effects.has_flush {
         store.tell_emptied(group);
     }
     // Eviction waits until the shard is unlocked, so that its records come after this one.

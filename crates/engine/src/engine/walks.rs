@@ -8,6 +8,7 @@ use super::journal::Scope;
 use super::{Engine, Item, ItemValue, Key};
 use crate::limits::{
     WALK_ADDED_FEW, WALK_ADDED_MAX, WALK_FORWARD_BYTES_MAX, WALK_HELD_PART, WALK_ITEMS_PER_LOCK,
+    WALK_SHARED_BYTES_MIN,
 };
 use bytes::Bytes;
 use cluster::record::{Epoch, GroupTime, Seq};
@@ -181,7 +182,13 @@ impl Walk {
         self.waiting_bytes -= self.behind.len();
         out.append(&mut self.behind);
         let Some(inner) = self.inner.front_mut() else { return false };
-        let step = |export: &mut Export| export.step(|effect| out.push(effect, None));
+        let step = |export: &mut Export| match export.shared_run() {
+            Some(run) if run.len() >= WALK_SHARED_BYTES_MIN => {
+                out.push(&export.put(&run), Some(&run));
+                false
+            }
+            _ => export.step(|effect| out.push(effect, None)),
+        };
         if !inner.export.as_mut().is_some_and(step) {
             self.waiting_bytes -= inner.held.len();
             out.append(&mut inner.held);

@@ -53,6 +53,7 @@ pub struct Working {
     bytes: usize,
     reserved_bytes: usize,
     charge: Option<Charge>,
+    unreserved: Option<Charge>,
     /// Whether it has exceeded the allowance, and so has taken memory that data will use again.
     has_displaced: bool,
 }
@@ -72,6 +73,7 @@ impl Working {
             bytes: 0,
             reserved_bytes: WORKING_STEP_BYTES,
             charge: None,
+            unreserved: None,
             has_displaced: false,
             ..*self
         }
@@ -109,6 +111,13 @@ impl Working {
         if let Some(charge) = &mut self.charge {
             charge.set(self.reserved_bytes);
         }
+    }
+
+    /// Notes that the command allocates `bytes` in all, including those that it has reserved.
+    pub(super) fn expect(&mut self, bytes: usize) {
+        let more = bytes.saturating_sub(self.bytes);
+        let count = |engine: Arc<Engine>| engine.charges().counted(MemoryClass::Unreserved, more);
+        self.unreserved = self.engine.upgrade().map(count);
     }
 
     /// Appends an item to a list whose memory this counts.
@@ -201,6 +210,7 @@ impl Store {
             bytes: 0,
             reserved_bytes: WORKING_STEP_BYTES,
             charge: None,
+            unreserved: None,
             has_displaced: false,
         };
         working.add(bytes).map(|()| working)
@@ -331,15 +341,32 @@ impl Engine {
         RETURN_FREED.get_or_init(|| callback);
     }
 
-    /// Raises a charge for a request in flight to `bytes`, and makes space for them. The caller may
+    /// Raises a charge of working memory to `bytes`, and makes space for them. The caller may
     /// hold shards, which then evict nothing.
     ///
     /// # Errors
     /// [`Full`] if there is not enough space. The charge is then unchanged.
     pub fn grow_charge(&self, charge: &mut Charge, bytes: usize, now: Time) -> Result<(), Full> {
-        self.grow(charge, bytes, self.spare_bytes(false), now, &mut |shard, step| {
+        self.grow_working(charge, bytes, self.spare_bytes(false), now, &mut |shard, step| {
             self.with_free_shard(shard, step)
         })
+    }
+
+    /// The error for a request whose working memory was refused. Each call counts a refusal.
+    pub fn no_working_memory(&self) -> &'static str {
+        self.count_refusal();
+        NO_WORKING_MEMORY
+    }
+
+    /// The most working memory that an admitted unit could reserve after storing `stored` bytes.
+    pub(super) fn reservable_bytes(&self, stored: u64) -> u64 {
+        let (limit, others) = (self.pool.limit(), self.pool.charges.transient_bytes());
+        if limit == NO_LIMIT {
+            return u64::MAX;
+        }
+        let obtainable = self.pool.obtainable().max(0).unsigned_abs().saturating_sub(stored);
+        let beyond = obtainable.min(limit / LOOSE_PART).saturating_add(self.spare_bytes(true));
+        transient_allowance(limit).saturating_add(beyond.saturating_sub(others))
     }
 
     /// See [`Transaction::reserve`](super::Transaction::reserve).

@@ -583,3 +583,17 @@ fn what_is_evicted_is_gone_everywhere() {
         }
     }
 }
+
+#[test]
+fn a_record_with_many_effects_is_applied_whole() {
+    let mut pair = Pair::new(&EngineOptions::default());
+    let mut words = vec![b"MSET".to_vec()];
+    for number in 0..10_000 {
+        let len = if number % 1000 == 999 { 20_000 } else { 1 };
+        words.extend([format!("{{a}}{}", number % 9000).into_bytes(), vec![number as u8; len]]);
+    }
+    run(&pair.primary, &words, Time(pair.now));
+    pair.pass();
+    pair.check();
+    assert_eq!(run(&pair.primary, &[b"DBSIZE".to_vec()], Time(pair.now)), Reply::Integer(9000));
+}

@@ -16,4 +16,5 @@ mod engine_scripts;
 mod engine_search;
 mod engine_standby;
 mod engine_whole_collections;
+mod huge_walks;
 mod redis;

@@ -347,10 +347,14 @@ impl<'a> Effect<'a> {
         at
     }
 
-    /// Number of bytes after the string in an effect that begins with this byte, for callers that
+    /// Number of bytes after the string in an effect that begins with these bytes, for callers that
     /// store the value elsewhere.
-    pub fn bytes_behind_value(first: u8) -> usize {
-        if matches!(first, SET_UNTIL | SET_WITH_UNTIL) { size_of::<u64>() } else { 0 }
+    pub fn bytes_behind_value(head: &[u8]) -> usize {
+        match head {
+            [SET_UNTIL | SET_WITH_UNTIL, ..] => size_of::<u64>(),
+            [PUT, kind, ..] if kind & UNTIL != 0 => size_of::<u64>(),
+            _ => 0,
+        }
     }
 
     /// The key that changed, or `None` if the effect is about the whole group.
@@ -628,7 +632,7 @@ mod tests {
             e.encode(&mut whole);
             let at = e.encode_around(&mut around);
             if let Effect::Set { value, .. } | Effect::SetWith { value, .. } = e {
-                assert_eq!(around.len() - at, Effect::bytes_behind_value(around[0]));
+                assert_eq!(around.len() - at, Effect::bytes_behind_value(&around));
                 around.splice(at..at, value.iter().copied());
             } else if let Effect::Put { run, .. } = e {
                 around.splice(at..at, run.iter().copied());

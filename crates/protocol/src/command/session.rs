@@ -123,6 +123,8 @@ operations! {
         Search: "FT.SEARCH.",
         Aggregate: "FT.AGGREGATE.",
         Cursor: "FT.CURSOR.",
+        Hybrid: "FT.HYBRID.",
+        TagValues: "FT.TAGVALS.",
     }
 
     /// Commands about channels.

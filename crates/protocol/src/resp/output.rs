@@ -86,6 +86,14 @@ impl Output {
         self.buffer.capacity() + self.full.own_len()
     }
 
+    /// The pending bytes that exist only here: those that were copied, and values that were built
+    /// for a reply.
+    pub fn unshared_bytes(&self) -> usize {
+        let earlier = self.full.pieces().filter_map(|(bytes, is_value)| is_value.then_some(bytes));
+        let values = earlier.chain(self.splices.iter().map(|splice| &splice.bytes));
+        self.copied_bytes() + values.filter(|it| it.is_unique()).map(Bytes::len).sum::<usize>()
+    }
+
     /// Everything to be sent, if it is one piece: for write(2).
     #[inline]
     pub fn as_one(&self) -> Option<&[u8]> {

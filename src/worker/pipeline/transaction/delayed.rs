@@ -14,6 +14,7 @@ pub(crate) fn delays_exec(op: SessionOp) -> bool {
         SessionOp::Client(op) => matches!(op, ClientOp::List | ClientOp::Kill | ClientOp::Unblock),
         SessionOp::Config(op) => matches!(op, ConfigOp::Get | ConfigOp::Set),
         SessionOp::Message(op) => op.changes_subscriptions(),
+        SessionOp::Search(_) => true,
         _ => op.may_delay_exec(),
     }
 }

@@ -24,7 +24,7 @@ use cluster::slot::{Group, Slot};
 use crabcache_protocol::command::parse::{self, number};
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::session::{
-    ClientOp, ConnectionOp, MessageOp, SessionOp, TransactionOp,
+    ClientOp, ConnectionOp, MessageOp, SearchOp, SessionOp, TransactionOp,
 };
 use crabcache_protocol::command::spec::{self, Flag, Spec};
 use crabcache_protocol::command::{Args, Command};
@@ -51,8 +51,10 @@ pub struct Transaction {
 const NESTED: &str = "ERR MULTI calls can not be nested";
 const WATCH_INSIDE: &str = "ERR WATCH inside MULTI is not allowed";
 const NO_MULTI: &str = "ERR Command not allowed inside a transaction";
-const NO_SEARCH: &str = "ERR Command not allowed inside a transaction: search commands cannot be \
-    queued, so send them without MULTI";
+const NO_SEARCH: &str = "ERR Command not allowed inside a transaction: indexes cannot be \
+    changed in one, so send this without MULTI";
+const WRITE_AFTER_QUERY: &str = "ERR Command not allowed inside a transaction: search queries run \
+    after all other commands, so no write may follow one";
 const TOO_LONG: &str = "ERR transaction is too long: not enough memory to queue its commands";
 
 impl Transaction {
@@ -132,8 +134,9 @@ fn may_be_queued(spec: &Spec, op: SessionOp) -> bool {
         | SessionOp::Shutdown
         | SessionOp::Debug
         | SessionOp::Backup(_)
-        | SessionOp::Search(_)
         | SessionOp::Standby(_) => false,
+        // A cursor is in use until its reply is written, which may be after the next command.
+        SessionOp::Search(op) => !spec.is_write() && op != SearchOp::Cursor,
         SessionOp::Help
         | SessionOp::Wait
         | SessionOp::Command(_)
@@ -150,6 +153,11 @@ fn may_be_queued(spec: &Spec, op: SessionOp) -> bool {
         | SessionOp::Script(_)
         | SessionOp::Function(_) => true,
     }
+}
+
+fn may_write(spec: &Spec) -> bool {
+    let is_script = matches!(spec.session_op(), Some(SessionOp::Run(_)));
+    spec.is_write() || is_script && !spec.flags.contains(Flag::ReadOnly)
 }
 
 /// Replies to a queued command once another node has said whether it would refuse it.
@@ -190,7 +198,10 @@ impl Batch<'_> {
                 queue.abort();
                 return self.execute_one(session, plan);
             }
-            Plan::Session { op: SessionOp::Search(_), .. } => Some(NO_SEARCH),
+            Plan::Session { op: SessionOp::Search(_), spec, .. } if spec.is_write() => {
+                Some(NO_SEARCH)
+            }
+            _ if queue.has_query && plan.spec().is_some_and(may_write) => Some(WRITE_AFTER_QUERY),
             Plan::Session { spec, op, .. } if !may_be_queued(spec, *op) => Some(NO_MULTI),
             Plan::Session { op: SessionOp::Connection(ConnectionOp::Select), .. }
                 if selected().is_some_and(|selected| selected != database) =>

@@ -18,11 +18,11 @@ use bytes::Bytes;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
-use crabcache_protocol::command::Time;
 use crabcache_protocol::command::parse::{self, Action, Request};
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::session::{RunOp, ScriptOp, SessionOp};
 use crabcache_protocol::command::spec::{self, CommandId, Spec};
+use crabcache_protocol::command::{Args, Time};
 use crabcache_protocol::resp::{Scope, number, outcomes, value_end, write_command};
 use std::sync::Arc;
 
@@ -103,6 +103,11 @@ impl Batch<'_> {
         let transaction = session.transaction.as_ref()?;
         let queue = transaction.queue.as_ref()?;
         let (writes, has_scripts) = (queue.writes, queue.has_scripts);
+        let bytes = queue.commands().flat_map(Args::iter).map(<[u8]>::len).sum();
+        if !self.make_room_for_request(bytes, false, has_scripts) {
+            self.refuse_exec(session, self.dispatch.engine.no_working_memory());
+            return None;
+        }
         let (scripting, mut request) = (&self.worker.shared.scripting, self.new_request());
         if transaction.write_request(scripting, &mut request.commands.requests).is_none() {
             session.end_transaction();

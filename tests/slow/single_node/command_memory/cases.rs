@@ -1,8 +1,8 @@
 //! Large and adverse inputs for each command.
 //!
 //! A space separates words, and `\r` commands. `~count~text~` repeats the text, with `%` as the
-//! number of the repetition. `BIG` is a long string. A case that begins with `!` must not get OOM,
-//! and one with `+` must not get it from a node that evicts.
+//! number of the repetition. `BIG` is a string of 58 MB, and `LONG` one of 20 kB. A case that
+//! begins with `!` must not get OOM from a single node, and one with `+` not from one that evicts.
 
 /// Cases that run on the same data.
 pub(super) struct Group {
@@ -40,6 +40,8 @@ pub(super) const GROUPS: &[Group] = &[
         "blmpop 1 1 k right count 4000000", "!lrem k 0 1", "!ltrim k 1 2", "+rpush k~260000~ %~",
         "lpush k BIG", "lpushx k BIG", "rpushx k BIG", "lset k 9 BIG", "linsert k before 1 BIG",
         "multi\rincr knew\rlrange k 0 -1\rexec", "multi\rsort k limit 0 1\rexec",
+        "multi\rincr knew\rsort k limit 0 1\rexec", "multi\rsort k limit 0 1\rlpop k\rexec",
+        "!multi\rsort_ro k by nosort limit 0 1\rlpop k\rexec",
     ] },
     Group { test: "lists", parts: NO_PARTS, data: "rpush k ~40000000~x~", cases: &[
         "!lindex k 0", "!lrange k 0 -1", "+lpop k", "+blpop k 1", "+brpop k 1", "sort k alpha",
@@ -52,6 +54,7 @@ pub(super) const GROUPS: &[Group] = &[
         "!sintercard 2 k k", "sunionstore knew k k2", "sinterstore knew k k",
         "sdiffstore knew k k2", "sunion~260000~ k2~", "!smismember k~260000~ %~", "spop k 1400000",
         "+sadd k~260000~ %~", "!srem k~20000~ 1000%~~240000~ 1001%~", "sadd k BIG", "!dump k",
+        "multi\rsunionstore knew k k2\rdel k2\rexec", "+multi\rsinterstore knew k k2\rdel k2\rexec",
     ] },
     Group { test: "sets", parts: NO_PARTS, data: "sadd k ~40000000~x~", cases: &[
         "!smembers k", "srandmember k", "srandmember k -3", "sscan k 0", "spop k", "sunion k",
@@ -90,6 +93,9 @@ pub(super) const GROUPS: &[Group] = &[
         "+georadius k 1 1 999 km count 1", "georadius_ro k 1 1 999 km withcoord",
         "georadiusbymember k 10001 999 km store knew", "+georadiusbymember_ro k 10001 999 km",
         "geosearchstore knew k fromlonlat 1 1 byradius 999 km",
+        "multi\rincr knew\rzinterstore k2 2 k k\rexec", "+multi\rzdiffstore knew 2 k k\rexec",
+        "multi\rincr k2\rgeosearchstore knew k fromlonlat 1 1 byradius 999 km\rexec",
+        "!multi\rgeosearch k fromlonlat 9 9 byradius 1 km\rzpopmin k\rexec",
     ] },
     Group { test: "sorted_sets", parts: NO_PARTS, data: "zadd k 1 ~30000000~x~", cases: &[
         "!zrange k 0 -1", "+bzpopmin k 1", "+bzpopmax k 1", "zunionstore knew 1 k",
@@ -130,6 +136,7 @@ pub(super) const GROUPS: &[Group] = &[
         "json.arrappend k $.samples \"BIG\"", "json.arrinsert k $.samples 0~260000~ 1~",
         "json.objlen k $.samples[*]", "json.objkeys k $.samples[*]",
         "json.debug memory k $.samples[*]", "dump k",
+        "multi\rjson.del k $.samples[::2]\rdel k2\rexec", "+multi\rjson.set k $.samples[0] 2\rexec",
     ] },
     Group { test: "documents", parts: NO_PARTS, data: "json.set k $ [~1100000~1,~0]", cases: &[
         "json.get k $..*",
@@ -141,7 +148,10 @@ pub(super) const GROUPS: &[Group] = &[
         "bf.mexists k2~260000~ %~", "dump k2",
     ] },
     Group { test: "search", parts: (5, "~10000~hset kPART% t word\r~"),
-        data: "ft.create i prefix 1 k schema t text", cases: &[
+        data: "ft.create i prefix 1 k schema t text t as g tag \
+            v vector flat 6 type uint8 dim 1 distance_metric l2", cases: &[
+        "ft.tagvals i g", "ft.hybrid i search word vsim v a combine rrf 2 window 2000 load *",
+        "ft.hybrid i search BIG vsim v a", "ft.search i word highlight tags ~9000000~x~ x",
         "ft.search i * limit 0 10000", "ft.search i ~130000~w%|~word", "ft.search i BIG",
         "ft.aggregate i * load * groupby 1 @__key reduce count 0",
         "ft.create j schema~130000~ % tag~", "ft.alter i schema add~130000~ % tag~",
@@ -174,6 +184,17 @@ pub(super) const GROUPS: &[Group] = &[
         "info~260000~ all~", "latency histogram~260000~ get~", "client setname BIG\rclient list",
         "client tracking on bcast~130000~ prefix %-~", "multi\r~130000~get k\r~exec",
         "multi\r~2000~command docs\r~exec",
+        "pubsub numsub BIG", "pubsub numsub~500~ %LONG~", "subscribe BIG",
+        "psubscribe~500~ %LONG~", "keys BIG", "scan 0 match BIG", "config get BIG", "info BIG",
+        "hello 3 setname BIG",
+    ] },
+    Group { test: "forwarded", parts: NO_PARTS, data: "", cases: &[
+        "set knew BIG", "set knew ~20000000~x~\rget knew", "rpush knew ~15000000~x~\rlpop knew",
+        "multi\r~500~rpush knew LONG\r~exec", "eval return(ARGV[1]) 1 knew ~20000000~x~",
+        "lpush knew BIG", "eval return(1) 0 BIG", "msetnx~130000~ n% v~", "publish c BIG",
+        "select 0\rmset~500~ n% LONG~", "select 0\rmset n1 ~12000000~x~ n2 ~12000000~x~",
+        "select 0\rmset~130000~ n% v~", "select 0\rdel~500~ %LONG~",
+        "select 0\rmget~260000~ f{%}~", "select 0\rpubsub numsub~500~ %LONG~",
     ] },
 ];
 

@@ -2,140 +2,24 @@
 //! checks that its memory stays within that container. `cases` has the inputs.
 
 mod cases;
+mod full;
 
 use cases::{BOUNDED, GROUPS, Group};
 use crabcache_protocol::command::spec::{self, Spec};
-use std::io::{Read, Write};
-use testkit::cgroup::Cgroup;
-use testkit::replies::Reply;
-use testkit::resident::Growth;
-use testkit::{Client, Node, resp};
+use crabcache_protocol::command::{Arg, Args};
+use crabcache_protocol::resp::write_command;
+use full::{FullNodes, Setup};
+use testkit::{resp, variable};
 
-const CONTAINER_BYTES: u64 = 256 << 20;
 /// The length of `BIG`. One copy of it is more than a full node has to spare.
 const BIG_BYTES: usize = 58_000_000;
-/// The keys that the cases use. The node never evicts them.
-const KEYS: [&str; 3] = ["k", "k2", "knew"];
 /// Errors which show that a case does not test what it was written for.
 const MISTAKES: [&str; 6] =
     ["ERR wrong number", "ERR syntax", "ERR unknown", "WRONGTYPE", "NOGROUP", "free buffer memory"];
 
-/// A node that has seen the limit of its container. That limit is then lifted, so that a peak is
-/// measured instead of ending the test.
-struct FullNode {
-    node: Node,
-    _cgroup: Cgroup,
-    client: Client,
-    evicts: bool,
-    /// The commands that create the data.
-    data: Vec<u8>,
-    fillers: usize,
-    failures: Vec<String>,
-}
-
-impl FullNode {
-    fn start(name: &str, evicts: bool, data: &[u8]) -> Option<FullNode> {
-        let cgroup = Cgroup::new(&format!("commands-{name}"))?;
-        cgroup.set_limit(CONTAINER_BYTES);
-        let mut command = cgroup.command();
-        command.arg(env!("CARGO_BIN_EXE_crabcache"));
-        let policy = if evicts { "memory.policy=auto" } else { "memory.policy=noeviction" };
-        let settings = [policy, "memory.keep_prefixes=k", "server.script_time=1h"];
-        let node = Node::run(command, None, &settings);
-        let mut client = node.connect();
-        assert!(client.info("maxmemory") < CONTAINER_BYTES);
-        cgroup.set_limit(16 * CONTAINER_BYTES);
-        let (data, fillers, failures) = (data.to_vec(), 0, Vec::new());
-        let mut full = FullNode { node, _cgroup: cgroup, client, evicts, data, fillers, failures };
-        full.create_data();
-        Some(full)
-    }
-
-    fn create_data(&mut self) {
-        self.client.check(&["FLUSHALL"], "+OK\r\n");
-        testkit::eventually("the old data is freed", || {
-            self.client.info("used_memory") < CONTAINER_BYTES / 8
-        });
-        let replies = exchange(&self.node, &self.data, usize::MAX);
-        let error = replies.lines().find(|line| line.starts_with('-'));
-        assert_eq!(error, None, "the data was not created");
-    }
-
-    /// Writes strings until the node evicts or refuses one.
-    fn fill(&mut self) {
-        const BATCH: usize = 100;
-        let (value, evicted) = ("f".repeat(10_000), self.client.info("evicted_keys"));
-        for _ in 0..CONTAINER_BYTES as usize / (BATCH * value.len()) {
-            let names = (self.fillers..self.fillers + BATCH).map(|i| format!("f{i}"));
-            let names: Vec<String> = names.collect();
-            self.fillers += BATCH;
-            let batch: Vec<_> = names.iter().map(|name| ["SET", name, &value]).collect();
-            if self.client.run_all(&batch).iter().any(|reply| *reply != Reply::ok())
-                || self.evicts && self.client.info("evicted_keys") > evicted
-            {
-                return;
-            }
-        }
-        panic!("the node does not become full");
-    }
-
-    /// Sends a case to the full node, notes what is wrong, and returns the start of the reply.
-    fn check(&mut self, case: &str, request: &[u8]) -> String {
-        self.fill();
-        let sizes = |client: &mut Client| client.run_all(&KEYS.map(|key| ["MEMORY", "USAGE", key]));
-        let before = sizes(&mut self.client);
-        self.client.check(&[&["WATCH"], &KEYS[..]].concat(), "+OK\r\n");
-        let mut memory = Growth::from_zero(self.node.process());
-        let reply = exchange(&self.node, request, 200);
-        let peak = memory.peak_bytes();
-        let is_touched = self.client.run_all(&[["MULTI"], ["EXEC"]])[1] == Reply::Null;
-        let after = sizes(&mut self.client);
-        let is_changed = is_touched || after != before;
-        let is_refused = reply.contains("OOM ");
-        let must_run = case.starts_with('!') || self.evicts && case.starts_with('+');
-        let outcome =
-            format!("{} MiB, evicts: {}, {case:.90}: {reply:.70?}", peak >> 20, self.evicts);
-        println!("{outcome:.220}");
-        let faults = [
-            (peak > CONTAINER_BYTES, "too much memory"),
-            (is_refused && is_changed, "refused after a change"),
-            (is_refused && must_run, "refused"),
-        ];
-        let faults = faults.iter().filter(|(is_found, _)| *is_found);
-        self.failures.extend(faults.map(|(_, fault)| format!("{fault}: {outcome:.220}")));
-        let has_only_added = after[..2] == before[..2] && self.client.number(&["DEL", KEYS[2]]) > 0;
-        if is_changed && !has_only_added {
-            self.create_data();
-        }
-        reply
-    }
-}
-
-/// Sends commands on a new connection, reads all replies, and returns their first bytes.
-fn exchange(node: &Node, request: &[u8], kept_bytes: usize) -> String {
-    let mut client = node.connect();
-    let mut socket = &*client.stream();
-    let (mut kept, mut buffer) = (Vec::new(), vec![0; 1 << 20]);
-    std::thread::scope(|scope| {
-        // The node closes the connection after a command that is too long.
-        scope.spawn(move || {
-            socket.write_all(request)?;
-            socket.write_all(b"RESET\r\nQUIT\r\n")
-        });
-        loop {
-            match socket.read(&mut buffer) {
-                Ok(0) => break,
-                Ok(len) => kept.extend_from_slice(&buffer[..len.min(kept_bytes - kept.len())]),
-                Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => break,
-                Err(error) => panic!("no reply: {error}"),
-            }
-        }
-    });
-    String::from_utf8_lossy(&kept).into_owned()
-}
-
 /// Repeats the parts of a case that are written as `~count~text~`.
 fn expand(line: &str) -> String {
+    let line = line.replace("LONG", &"x".repeat(20_000));
     let (mut parts, mut text) = (line.split('~'), String::new());
     while let Some(plain) = parts.next() {
         text +=
@@ -188,11 +72,16 @@ fn restore(payload: &[u8]) -> Vec<u8> {
     [head.as_bytes(), payload, b"\r\n"].concat()
 }
 
-/// Runs `check` with a node that evicts and with one that does not.
-fn on_both_nodes(name: &str, data: &[u8], check: impl Fn(&mut FullNode)) {
+/// Whether all cases also run on a cluster, which takes too long for the gate.
+fn is_thorough() -> bool {
+    variable("CRABCACHE_MEMORY_ROUNDS").is_some()
+}
+
+fn on_all_setups(name: &str, data: &[u8], check: impl Fn(&mut FullNodes)) {
     let mut failures = Vec::new();
-    for evicts in [true, false] {
-        let Some(mut node) = FullNode::start(name, evicts, data) else { return };
+    let cluster = (name == "forwarded" || is_thorough()).then_some(Setup::Cluster);
+    for setup in [Setup::Default, Setup::NoEviction].into_iter().chain(cluster) {
+        let Some(mut node) = FullNodes::start(name, setup, data) else { return };
         check(&mut node);
         failures.append(&mut node.failures);
     }
@@ -204,7 +93,7 @@ fn check_groups(name: &str) {
     assert!(!groups.is_empty());
     for group in groups {
         let requests: Vec<_> = group.cases.iter().map(|case| (case, encode(case))).collect();
-        on_both_nodes(name, &encode_data(group), |node| {
+        on_all_setups(name, &encode_data(group), |node| {
             for (case, request) in &requests {
                 let reply = node.check(case, request);
                 if MISTAKES.iter().any(|text| reply.contains(text)) {
@@ -227,7 +116,19 @@ macro_rules! tests {
     };
 }
 
-tests!(strings, lists, sets, hashes, sorted_sets, streams, documents, filters, search, others);
+tests!(
+    strings,
+    lists,
+    sets,
+    hashes,
+    sorted_sets,
+    streams,
+    documents,
+    filters,
+    search,
+    others,
+    forwarded
+);
 
 #[cfg(feature = "scripts")]
 #[test]
@@ -245,29 +146,44 @@ fn restored_values() {
         ("restore of a string", restore(&rdb::dump(&rdb::Value::String(vec![b'x'; BIG_BYTES])))),
         ("+restore of a set", restore(&rdb::dump(&rdb::Value::Set(numbers().collect())))),
     ];
-    on_both_nodes("restore", &[], |node| {
+    on_all_setups("restore", &[], |node| {
         for (case, request) in &cases {
             assert!(!node.check(case, request).contains("ERR Bad data"), "{case}");
         }
     });
 }
 
-#[test]
-fn commands_that_need_no_memory() {
-    let Some(mut node) = FullNode::start("bounded", true, &[]) else { return };
-    let last = "x".repeat(BIG_BYTES / 16);
-    for name in BOUNDED.split_whitespace() {
-        let spec = spec::lookup_full(name.as_bytes()).expect("a command");
-        let mut words: Vec<&str> = name.split('|').collect();
-        let len = usize::from(spec.arity.unsigned_abs());
-        // The last argument is long. A command whose arguments are optional gets one too.
-        if len > words.len() || spec.arity < 0 {
-            words.resize(words.len().max(len - 1), "%");
-            words.push(&last);
+/// Sends each command with one long argument that is not valid UTF-8, at each position in turn.
+/// Keys are left out, since their length is limited.
+fn check_long_arguments<'a>(name: &str, specs: impl Iterator<Item = &'a Spec>, len: usize) {
+    let Some(mut node) = FullNodes::start(name, Setup::Default, &[]) else { return };
+    let long = vec![0xff; len];
+    for spec in specs {
+        let mut words = Vec::from_iter(spec.name.split('|').map(str::as_bytes));
+        let (named, arity) = (words.len(), usize::from(spec.arity.unsigned_abs()));
+        // A command whose arguments are optional gets one too.
+        words.resize(arity.max(named + usize::from(spec.arity < 0)), b"1");
+        let blanks = vec![Arg::Span { start: 0, end: 0 }; words.len()];
+        let keys = Vec::from_iter(spec.key_positions(Args::new(&[], &blanks)));
+        for at in (named..words.len()).filter(|at| !keys.contains(at)) {
+            let (mut words, mut request) = (words.clone(), Vec::new());
+            words[at] = &long;
+            write_command(words.into_iter(), &mut request);
+            node.check(&format!("{} with a long word at {at}", spec.name), &request);
         }
-        node.check(name, &resp(&words));
     }
     assert!(node.failures.is_empty(), "{}", node.failures.join("\n"));
+}
+
+#[test]
+fn commands_that_need_no_memory() {
+    let spec = |name: &str| spec::lookup_full(name.as_bytes()).expect("a command");
+    check_long_arguments("bounded", BOUNDED.split_whitespace().map(spec), BIG_BYTES / 16);
+}
+
+#[test]
+fn any_argument_may_be_huge() {
+    check_long_arguments("huge", spec::all().iter(), BIG_BYTES);
 }
 
 fn spec_of(command: &str) -> Option<&'static Spec> {

@@ -294,9 +294,12 @@ impl Store {
         deadline: Option<Time>,
         now: Time,
     ) -> Result<(), Full> {
-        if kind.is_buffer() {
-            // This evicts before the copy is made. Storing it then decides whether it fits.
-            drop(self.reserve_copy(run.len(), now));
+        // This evicts before the copy is made. Storing it then decides whether it fits.
+        if kind.is_buffer()
+            && self.reserve_copy(run.len(), now).is_err()
+            && !self.account.pool.survives_copy(run.len() as u64)
+        {
+            return Err(Full);
         }
         let packed = Packed::from_run(kind, run);
         let new = match kind {

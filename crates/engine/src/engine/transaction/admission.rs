@@ -113,7 +113,8 @@ impl Transaction<'_> {
     /// may grow is not admitted yet, because these are checked at their first write.
     ///
     /// # Errors
-    /// The text of the error, if there is no space for its replies, its data or its log records.
+    /// The text of the error, if there is no space for its replies, its data, its working memory or
+    /// its log records.
     pub fn admit_planned(
         &mut self,
         needs: &Requirements<'_>,
@@ -124,11 +125,16 @@ impl Transaction<'_> {
         let implied = forecast.stored_bytes(overdraft);
         if forecast.reply_bytes > replies.bytes
             || implied > 0 && !self.has_plenty(implied.saturating_add(small_bytes))
+            || !self.can_reserve(forecast.temporary_bytes, implied)
         {
             forecast = self.forecast(needs, Some(replies));
         }
         if forecast.reply_bytes > replies.bytes {
             return Err(LONG_TRANSACTION);
+        }
+        let bytes = small_bytes.saturating_add(forecast.stored_bytes(overdraft));
+        if !self.can_reserve(forecast.temporary_bytes, bytes) {
+            return Err(self.engine.no_working_memory());
         }
         if needs.added_bytes == 0 {
             if !needs.has_scripts {
@@ -136,7 +142,6 @@ impl Transaction<'_> {
             }
             return Ok(());
         }
-        let bytes = small_bytes.saturating_add(forecast.stored_bytes(overdraft));
         if !self.promise(bytes) {
             return Err(self.out_of_memory());
         }
@@ -147,6 +152,11 @@ impl Transaction<'_> {
         }
         self.admit();
         Ok(())
+    }
+
+    /// Whether a command could reserve `bytes` of working memory once `stored` bytes were added.
+    fn can_reserve(&self, bytes: u64, stored: u64) -> bool {
+        bytes == 0 || bytes <= self.engine.reservable_bytes(stored)
     }
 
     /// Whether `bytes` fit so easily that a better forecast would make no difference.

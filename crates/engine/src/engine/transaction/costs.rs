@@ -1,5 +1,5 @@
-//! Classifies commands by what they return and store beyond the size of their arguments. A new
-//! command that can return or copy stored data needs an entry here.
+//! Classifies commands by what they return, store and reserve beyond the size of their arguments.
+//! A new command that can return or copy stored data needs an entry here.
 
 use crate::limits::DOCUMENT_RESULT_BYTES;
 use crabcache_protocol::command::types::json::{
@@ -11,7 +11,7 @@ use crabcache_protocol::command::types::{
     SetsOp, SeveralLists, SeveralOp, SeveralSets, SeveralSorted, SeveralStreams, SketchesOp,
     SortedOp, StreamCommand, StreamOp, Take, TypedOp, WaitOp, field_op,
 };
-use crabcache_protocol::command::{Args, Command, KeyOp, KeysOp, SetOp, SpaceOp};
+use crabcache_protocol::command::{Args, Command, KeyOp, KeysOp, Names, SetOp, SpaceOp};
 use std::collections::HashSet;
 use values::stream::{Id, Stream};
 
@@ -64,6 +64,60 @@ pub(super) enum Stored<'c> {
         values: u64,
         reads_others: bool,
     },
+}
+
+/// The working memory of a command, as far as it depends on the stored data. The reply of a command
+/// that only copies elements is limited as a reply.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Temporary<'c> {
+    Nothing,
+    /// Lists and tables of the elements that it selects from its source. It may select few, which
+    /// [`as_read`] shows.
+    Selected,
+    /// The same for all elements of a combination of the keys after the first.
+    Combined(Combine),
+    /// A copy of its documents, and an edit for each value that this path matches.
+    Edited(Option<&'c [u8]>),
+}
+
+pub(super) fn temporary<'c>(command: &Command<'c>) -> Temporary<'c> {
+    let several = match command {
+        Command::Key(_, op) => return temporary_by_key(op),
+        Command::Keys(KeysOp::Typed(_, op)) => op,
+        Command::Keys(_) | Command::Space(_) => return Temporary::Nothing,
+    };
+    match *several {
+        SeveralOp::Sets(SeveralSets::Combine { how, is_stored: true })
+        | SeveralOp::Sorted(SeveralSorted::Combine { how, is_stored: true, .. }) => {
+            Temporary::Combined(how)
+        }
+        SeveralOp::Sets(SeveralSets::Combine { .. })
+        | SeveralOp::Sorted(SeveralSorted::Combine { .. } | SeveralSorted::StoreRange(_))
+        | SeveralOp::Geo(_)
+        | SeveralOp::Sort(_) => Temporary::Selected,
+        SeveralOp::Json(SeveralJson::Set(_)) => Temporary::Edited(None),
+        _ => Temporary::Nothing,
+    }
+}
+
+#[inline]
+pub(super) fn temporary_by_key<'c>(op: &KeyOp<'c>) -> Temporary<'c> {
+    match *op {
+        KeyOp::Typed(TypedOp::Geo(GeoOp::Search(_)) | TypedOp::Serialised(SerialisedOp::Dump)) => {
+            Temporary::Selected
+        }
+        KeyOp::Typed(TypedOp::Json(op)) => temporary_by_document(op),
+        _ => Temporary::Nothing,
+    }
+}
+
+fn temporary_by_document(op: JsonOp<'_>) -> Temporary<'_> {
+    match (returned_by_document(op), op.path().0) {
+        (Returned::Read(_), _) => Temporary::Selected,
+        (_, path) if is_pattern(path) => Temporary::Edited(Some(path)),
+        _ if added_per_match(op).is_some() => Temporary::Edited(None),
+        _ => Temporary::Nothing,
+    }
 }
 
 pub(super) fn returned(command: &Command<'_>) -> Returned {
@@ -234,16 +288,22 @@ pub(super) fn stored<'c>(command: &Command<'c>) -> Stored<'c> {
 
 /// What a command stores beyond its arguments, which cover one match of its path.
 pub(super) fn stored_by_document(op: JsonOp<'_>) -> Stored<'_> {
+    match (op.path().0, added_per_match(op)) {
+        (path, Some(bytes)) if is_pattern(path) => Stored::PerMatch(path, bytes as u64),
+        _ => Stored::Nothing,
+    }
+}
+
+/// The most text that a command adds for each match; `None` if it adds none.
+fn added_per_match(op: JsonOp<'_>) -> Option<usize> {
     use JsonCommand::{Add, ArrayAppend, ArrayInsert, Merge, Multiply, Power, Set, StringAppend};
-    let (path, values) = op.path();
-    let bytes = match op.command {
+    match op.command {
         Set | Merge | StringAppend | ArrayAppend | ArrayInsert => {
-            values.iter().map(|value| value.len() + 1).sum()
+            Some(op.path().1.iter().map(|value| value.len() + 1).sum())
         }
-        Add | Multiply | Power => DOCUMENT_RESULT_BYTES,
-        _ => return Stored::Nothing,
-    };
-    if is_pattern(path) { Stored::PerMatch(path, bytes as u64) } else { Stored::Nothing }
+        Add | Multiply | Power => Some(DOCUMENT_RESULT_BYTES),
+        _ => None,
+    }
 }
 
 /// Whether a path is valid and can match several values.
@@ -252,7 +312,7 @@ pub(super) fn is_pattern(path: &[u8]) -> bool {
 }
 
 /// A command that changes nothing, and returns what this one returns or stores. Only for
-/// [`Returned::Read`], [`Stored::Members`] and [`Stored::Sorted`].
+/// [`Returned::Read`], [`Stored::Members`], [`Stored::Sorted`] and [`Temporary::Combined`].
 pub(super) fn as_read<'c>(command: &Command<'c>) -> Command<'c> {
     let typed = |name, op| Command::Key(name, KeyOp::Typed(op));
     match *command {
@@ -270,6 +330,18 @@ pub(super) fn as_read<'c>(command: &Command<'c>) -> Command<'c> {
                 SeveralOp::Sort(mut sort) => {
                     sort.is_stored = false;
                     Command::Keys(KeysOp::Typed(names, SeveralOp::Sort(sort)))
+                }
+                SeveralOp::Sets(SeveralSets::Combine { how, is_stored: true }) => {
+                    let op = SeveralOp::Sets(SeveralSets::Combine { how, is_stored: false });
+                    let sources = Names { first: None, words: names.words.from(1) };
+                    Command::Keys(KeysOp::Typed(sources, op))
+                }
+                SeveralOp::Sorted(mut op @ SeveralSorted::Combine { is_stored: true, .. }) => {
+                    if let SeveralSorted::Combine { is_stored, .. } = &mut op {
+                        *is_stored = false;
+                    }
+                    let sources = Names { first: None, ..names };
+                    Command::Keys(KeysOp::Typed(sources, SeveralOp::Sorted(op)))
                 }
                 _ => *command,
             }

@@ -1,20 +1,22 @@
-//! Predicts what a transaction will store and return, under its locks and before its first write.
+//! Predicts what a transaction will store, return and reserve, under its locks and before its first
+//! write.
 //!
 //! A rough forecast takes one lookup per key, and assumes that each command uses its whole key.
 //! Only if that does not fit, a measured forecast executes the reads without keeping their replies.
 
-use super::costs::{self, ANY, Returned, Stored};
+use super::costs::{self, ANY, Returned, Stored, Temporary};
 use super::filters::{self, Filters, Restored};
 use super::{Requirements, Transaction};
 use crate::engine::store::Unit;
 use crate::engine::{Access, ItemValue, Key, types};
+use crate::limits::TRANSIENT_BYTES_MIN;
 use bytes::Bytes;
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::{Combine, SerialisedOp, TypedOp};
 use crabcache_protocol::command::{Command, KeyOp};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
-use values::Large;
+use values::{Kind, Large};
 
 /// About what a value takes in a reply or a collection beyond its length.
 const VALUE_OVERHEAD_BYTES: u64 = 8;
@@ -22,6 +24,12 @@ const VALUE_OVERHEAD_BYTES: u64 = 8;
 const NUMBER_BYTES: usize = 8;
 /// The value of a compressed payload is rarely more than this many times as large.
 const RESTORED_FACTOR: u64 = 128;
+/// The most that a sort, combination or search takes for each element, …
+const SELECTED_ELEMENT_BYTES: u64 = 192;
+/// … and how often it copies their bytes.
+const SELECTED_COPIES: u64 = 3;
+/// What an edit of a document takes for each match, beside its text.
+const EDIT_BYTES: u64 = 32;
 /// The size of a dense HyperLogLog.
 const SKETCH_BYTES: u64 = 12 * 1024 + 16;
 
@@ -42,6 +50,8 @@ pub(super) struct Forecast {
     /// Results of combinations and searches, which may be smaller than this.
     possible_bytes: u64,
     pub(super) reply_bytes: u64,
+    /// The most working memory of one command.
+    pub(super) temporary_bytes: u64,
 }
 
 impl Forecast {
@@ -78,7 +88,7 @@ impl Transaction<'_> {
     pub fn reply_bytes_max(&mut self, key: &Key<'_>, op: &KeyOp<'_>, added_bytes: u64) -> u64 {
         match *op {
             KeyOp::Typed(TypedOp::Serialised(SerialisedOp::Restore(_))) => return u64::MAX,
-            _ if filters::may_grow(op) => return u64::MAX,
+            _ if filters::may_grow(op) || self.may_reserve_much(key, op) => return u64::MAX,
             KeyOp::Typed(TypedOp::Json(op))
                 if matches!(costs::stored_by_document(op), Stored::PerMatch(..)) =>
             {
@@ -90,6 +100,13 @@ impl Transaction<'_> {
             0 => 0,
             factor => self.item_bytes(key).saturating_add(added_bytes).saturating_mul(factor),
         }
+    }
+
+    /// Whether a command may need more working memory than it always gets.
+    #[inline]
+    fn may_reserve_much(&mut self, key: &Key<'_>, op: &KeyOp<'_>) -> bool {
+        !matches!(costs::temporary_by_key(op), Temporary::Nothing)
+            && self.item_bytes(key) > TRANSIENT_BYTES_MIN / SELECTED_ELEMENT_BYTES
     }
 
     /// Makes a rough forecast, or with a limit a measured one, which ends once it exceeds that.
@@ -124,12 +141,17 @@ impl Transaction<'_> {
 
     /// The size of what a command returns or stores, on the data as it is now.
     fn measure(&mut self, command: &Command<'_>, limit: ReplyLimit) -> u64 {
-        let (mut counter, before) = (Counter { bytes: 0, limit }, (self.unit, self.when.access));
+        self.count(command, limit).bytes
+    }
+
+    fn count(&mut self, command: &Command<'_>, limit: ReplyLimit) -> Counter {
+        let mut counter = Counter { bytes: 0, values: 0, limit };
+        let before = (self.unit, self.when.access);
         (self.unit, self.when.access) = (Unit::Measuring, Access::Untouched);
         // A command that is out of reach has no reply.
         let _ = self.run(&costs::as_read(command), &mut counter);
         (self.unit, self.when.access) = before;
-        counter.bytes
+        counter
     }
 }
 
@@ -156,6 +178,8 @@ impl<'c> Forecaster<'_, '_, 'c> {
         };
         let reply_bytes = self.reply_bytes(command, &names);
         increase(&mut self.total.reply_bytes, reply_bytes);
+        let temporary_bytes = self.temporary_bytes(command, &names);
+        self.total.temporary_bytes = self.total.temporary_bytes.max(temporary_bytes);
         self.add_stored(command, &names);
         names.iter().for_each(|name| self.grow(name, arg_bytes / names.len() as u64));
     }
@@ -165,7 +189,7 @@ impl<'c> Forecaster<'_, '_, 'c> {
         match (costs::returned(command), self.measured) {
             (Returned::Nothing, _) => return 0,
             (returned, None) => {
-                let size = self.combined_bytes(Combine::Union, names).max(1);
+                let size = self.combined(Combine::Union, names, Self::size).max(1);
                 return size.saturating_mul(rough_factor(returned));
             }
             (Returned::Read(_), Some(mut limit)) => {
@@ -195,6 +219,52 @@ impl<'c> Forecaster<'_, '_, 'c> {
             }
         }
         bytes
+    }
+
+    fn temporary_bytes(&mut self, command: &Command<'c>, names: &[&'c [u8]]) -> u64 {
+        let most = match costs::temporary(command) {
+            Temporary::Nothing => return 0,
+            Temporary::Selected => self.combined(Combine::Union, names, Self::selection_bytes),
+            Temporary::Combined(how) => self.combined(how, &names[1..], Self::selection_bytes),
+            Temporary::Edited(path) => {
+                let matches = path.map_or(0, |path| self.matches(names[0], path));
+                let documents = self.combined(Combine::Union, names, Self::known_size);
+                return documents.saturating_add(matches.saturating_mul(EDIT_BYTES));
+            }
+        };
+        if self.measured.is_none() || most <= TRANSIENT_BYTES_MIN {
+            return most;
+        }
+        // A read that lacks memory counts as endless. Building a result takes more than reading it.
+        let limit = ReplyLimit { bytes: self.transaction.working_bytes(), copies_values: true };
+        let read = self.transaction.count(command, limit);
+        if matches!(costs::stored(command), Stored::Nothing) {
+            return most.min(read.bytes);
+        }
+        let copies = read.bytes.saturating_mul(SELECTED_COPIES);
+        most.min(copies.saturating_add(read.values * SELECTED_ELEMENT_BYTES))
+    }
+
+    /// The number of values that a path matches in a key's document. In text that is not examined,
+    /// any two bytes may be a match.
+    fn matches(&mut self, name: &[u8], path: &[u8]) -> u64 {
+        if self.measured.is_none() {
+            return self.size(name) / 2;
+        }
+        let view = self.value(name).and_then(ItemValue::elements);
+        view.map_or(0, |view| types::document_matches(view, path))
+    }
+
+    /// The working memory for selecting all elements of a key.
+    fn selection_bytes(&mut self, name: &[u8]) -> u64 {
+        let view = self.value(name).and_then(ItemValue::elements);
+        let len = view.map_or(0, |view| match view.kind() {
+            // Any two bytes of a document may be a match.
+            Kind::Json => view.get(0).map_or(0, |text| text.len() / 2),
+            _ => view.len(),
+        });
+        let copies = self.size(name).saturating_mul(SELECTED_COPIES);
+        copies.saturating_add(len as u64 * SELECTED_ELEMENT_BYTES)
     }
 
     fn value(&self, name: &[u8]) -> Option<ItemValue<'_>> {
@@ -246,7 +316,7 @@ impl<'c> Forecaster<'_, '_, 'c> {
             }
             Stored::Restored(op) => (first, self.unpacked_bytes(first, op.payload), true),
             Stored::Copy => (last, self.size(first), true),
-            Stored::Combined(how) => (first, self.combined_bytes(how, &names[1..]), false),
+            Stored::Combined(how) => (first, self.combined(how, &names[1..], Self::size), false),
             Stored::Sketch => (first, SKETCH_BYTES.saturating_sub(self.known_size(first)), false),
             Stored::Members => {
                 // A large sorted set has each member by score and by name.
@@ -277,15 +347,9 @@ impl<'c> Forecaster<'_, '_, 'c> {
         self.transaction.measure(command, limit).saturating_add(pending)
     }
 
-    /// Adds `bytes` for each value that a path matches in a key's document. In text that cannot be
-    /// examined, any two bytes may be a match.
+    /// Adds `bytes` for each value that a path matches in a key's document.
     fn add_per_match(&mut self, name: &'c [u8], path: &[u8], bytes: u64) {
-        let (found, unexamined) = if self.measured.is_some() {
-            let view = self.value(name).and_then(ItemValue::elements);
-            (view.map_or(0, |view| types::document_matches(view, path)), self.pending_bytes(name))
-        } else {
-            (self.size(name) / 2, 0)
-        };
+        let (found, unexamined) = (self.matches(name, path), self.pending_bytes(name));
         let [certain, possible] = [found, unexamined / 2]
             .map(|matches| matches.saturating_mul(bytes).min(self.value_bytes_max()));
         increase(&mut self.total.certain_bytes, certain);
@@ -329,8 +393,14 @@ impl<'c> Forecaster<'_, '_, 'c> {
         bytes.saturating_sub(payload.len() as u64)
     }
 
-    fn combined_bytes(&mut self, how: Combine, names: &[&[u8]]) -> u64 {
-        let mut sizes = names.iter().map(|name| self.size(name));
+    /// The most that a combination of keys takes, given the `bytes` of each.
+    fn combined(
+        &mut self,
+        how: Combine,
+        names: &[&[u8]],
+        bytes: fn(&mut Self, &[u8]) -> u64,
+    ) -> u64 {
+        let mut sizes = names.iter().map(|name| bytes(self, name));
         match how {
             Combine::Union => sizes.fold(0, u64::saturating_add),
             Combine::Inter => sizes.min().unwrap_or(0),
@@ -371,11 +441,13 @@ impl<'c> Forecaster<'_, '_, 'c> {
 /// Counts the bytes of a reply. One that fails for lack of memory counts as endless.
 struct Counter {
     bytes: u64,
+    values: u64,
     limit: ReplyLimit,
 }
 
 impl Counter {
     fn add(&mut self, len: usize) {
+        self.values += 1;
         increase(&mut self.bytes, len as u64 + VALUE_OVERHEAD_BYTES);
     }
 }

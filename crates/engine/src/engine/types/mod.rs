@@ -141,6 +141,10 @@ fn attempt_several(
     }
 }
 
+const OVERSIZED: &str = "OOM command not allowed when used memory > 'maxmemory'. The value would \
+    be larger than its database may be: make it smaller, or raise memory.max_memory or any quota \
+    in databases.max_memory.";
+
 /// Why a command on a collection failed. Nothing was changed or answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
@@ -148,6 +152,8 @@ pub(super) enum Refusal {
     WrongType,
     /// There is no room.
     Full,
+    /// The value would not fit even if the database were empty.
+    Oversized,
     /// Any other error, with its code.
     Other(&'static str),
 }
@@ -157,6 +163,11 @@ impl Refusal {
         match self {
             Refusal::WrongType => errors::WRONG_TYPE,
             Refusal::Full => out_of_memory(),
+            Refusal::Oversized => {
+                // This counts the refusal.
+                out_of_memory();
+                OVERSIZED
+            }
             Refusal::Other(text) => text,
         }
     }

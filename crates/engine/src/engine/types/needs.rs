@@ -110,6 +110,33 @@ impl Cost {
             working.add(stored)?;
             working.release(stored);
         }
+        working.expect(unlogged + logged);
         Ok(Some(working))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{FIELDS, Target};
+    use crate::engine::{Access, Engine, EngineOptions, MemoryClass};
+    use crabcache_protocol::command::Time;
+
+    #[test]
+    fn all_copies_of_a_long_argument_are_known_while_its_command_runs() {
+        const LIMIT: u64 = 128 << 20;
+        for machine_bytes in [LIMIT, 64 * LIMIT] {
+            let options = EngineOptions { max_memory: Some(LIMIT), ..Default::default() };
+            let engine = Engine::new(&options);
+            engine.set_machine_bytes(machine_bytes);
+            let (key, mut guard) = (&engine.key(b"k"), engine.lock(0));
+            let at = Target { store: guard.store(), key, now: Time(0), access: Access::Counted };
+            let classes = [MemoryClass::Working, MemoryClass::Unreserved];
+            let known_mib =
+                || classes.map(|it| engine.charges().bytes(it)).iter().sum::<u64>() >> 20;
+            let working = FIELDS.reserve(&at, 4 << 20, 2).expect("enough memory");
+            assert_eq!(known_mib(), 8, "on a machine of {machine_bytes} bytes");
+            drop(working);
+            assert_eq!(known_mib(), 0);
+        }
     }
 }

@@ -198,8 +198,27 @@ fn unknown_subcommand(command: &Spec, name: &[u8]) -> String {
     format!("ERR unknown subcommand '{name}'. Try {} HELP.", command.name.to_ascii_uppercase())
 }
 
+/// An argument in lower case, for comparison with the names of options.
+pub(super) struct Keyword([u8; KEYWORD_BYTES_MAX], usize);
+
+/// No name of an option is this long, so the rest of an argument is not needed.
+const KEYWORD_BYTES_MAX: usize = 32;
+
+pub(super) fn keyword(word: &[u8]) -> Keyword {
+    let (mut bytes, len) = ([0; KEYWORD_BYTES_MAX], word.len().min(KEYWORD_BYTES_MAX));
+    bytes[..len].copy_from_slice(&word[..len]);
+    bytes.make_ascii_lowercase();
+    Keyword(bytes, len)
+}
+
+impl Keyword {
+    pub(super) fn as_slice(&self) -> &[u8] {
+        &self.0[..self.1]
+    }
+}
+
 /// An argument as an error quotes it, shortened if it is long.
-pub(super) fn quoted(word: &[u8]) -> Cow<'_, str> {
+pub fn quoted(word: &[u8]) -> Cow<'_, str> {
     preview(word, PREVIEW_BYTES_MAX)
 }
 

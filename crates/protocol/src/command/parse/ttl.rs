@@ -41,7 +41,7 @@ fn condition(call: Call<'_>) -> Result<ExpireCondition, Cow<'static, str>> {
         } else if is("lt") {
             condition.lt = true;
         } else {
-            let word = String::from_utf8_lossy(super::c_string(word));
+            let word = super::quoted(word);
             return Err(format!("ERR Unsupported option {word}").into());
         }
     }

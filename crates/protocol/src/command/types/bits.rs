@@ -1,7 +1,7 @@
 //! Bits of strings.
 
 use super::{SeveralOp, TypedOp, on_key, on_several};
-use crate::command::parse::{Call, Parsed, number};
+use crate::command::parse::{Call, Parsed, keyword, number};
 use crate::command::reply::errors;
 use crate::command::{Args, Names};
 use crate::limits::VALUE_BYTES_MAX_RELAXED;
@@ -124,7 +124,7 @@ pub(in crate::command) fn bitpos(call: Call<'_>) -> Parsed<'_> {
 }
 
 pub(in crate::command) fn bitop(call: Call<'_>) -> Parsed<'_> {
-    let op = match call.args.get(1).to_ascii_lowercase().as_slice() {
+    let op = match keyword(call.args.get(1)).as_slice() {
         b"and" => BitwiseOp::And,
         b"or" => BitwiseOp::Or,
         b"xor" => BitwiseOp::Xor,
@@ -185,7 +185,7 @@ pub enum Overflow {
 
 /// Parses the first subcommand, and returns how many words it has.
 pub fn field_op(words: Args<'_>) -> Result<(FieldOp, usize), Refused> {
-    let name = words.get(0).to_ascii_lowercase();
+    let name = keyword(words.get(0));
     let (needed, is_value) = match name.as_slice() {
         b"get" => (3, false),
         b"set" | b"incrby" => (4, true),
@@ -195,8 +195,8 @@ pub fn field_op(words: Args<'_>) -> Result<(FieldOp, usize), Refused> {
     if words.len() < needed {
         return Err(errors::SYNTAX.into());
     }
-    if name == b"overflow" {
-        let how = match words.get(1).to_ascii_lowercase().as_slice() {
+    if name.as_slice() == b"overflow" {
+        let how = match keyword(words.get(1)).as_slice() {
             b"wrap" => Overflow::Wrap,
             b"sat" => Overflow::Saturate,
             b"fail" => Overflow::Fail,

@@ -1,7 +1,7 @@
 //! Writes that depend on the present value: SET with IFEQ and its kin, DELEX, DIGEST, MSETEX.
 
 use super::{TypedOp, on_key};
-use crate::command::parse::{Call, Parsed};
+use crate::command::parse::{Call, Parsed, keyword};
 use crate::command::{SetExpiry, Value};
 use std::borrow::Cow;
 
@@ -71,7 +71,7 @@ pub enum Compare {
 impl Compare {
     /// The condition with this name.
     pub(in crate::command) fn named(word: &[u8]) -> Option<Compare> {
-        match word.to_ascii_lowercase().as_slice() {
+        match keyword(word).as_slice() {
             b"ifeq" => Some(Compare::Equal),
             b"ifne" => Some(Compare::Different),
             b"ifdeq" => Some(Compare::SameDigest),

@@ -2,7 +2,7 @@
 
 use super::hashes::hash;
 use super::{FieldExpiry, HashOp};
-use crate::command::parse::{Call, Parsed};
+use crate::command::parse::{Call, Parsed, keyword};
 use crate::command::{Args, ExpireCondition};
 use std::borrow::Cow;
 
@@ -84,7 +84,7 @@ fn expire(call: Call<'_>, how: (bool, u64)) -> Parsed<'_> {
     let mut clause = FieldsClause::new(1, "ERR Parameter `numFields` should be greater than 0");
     let (mut condition, mut i) = (ExpireCondition::default(), 3);
     while i < call.args.len() {
-        match call.args.get(i).to_ascii_lowercase().as_slice() {
+        match keyword(call.args.get(i)).as_slice() {
             b"nx" => condition.nx = true,
             b"xx" => condition.xx = true,
             b"gt" => condition.gt = true,
@@ -181,7 +181,7 @@ impl Options {
             Some(_) => Err(only_one_of(names)),
         };
         let at = |how| deadline(call, i + 1, how).map(FieldExpiry::At);
-        let expiry = match call.args.get(i).to_ascii_lowercase().as_slice() {
+        let expiry = match keyword(call.args.get(i)).as_slice() {
             b"ex" => at((false, 1000)),
             b"px" => at((false, 1)),
             b"exat" => at((true, 1000)),

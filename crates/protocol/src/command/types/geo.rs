@@ -1,7 +1,7 @@
 //! Positions on the earth, kept as scores of a sorted set.
 
 use super::{SeveralOp, TypedOp, on_key, on_several};
-use crate::command::parse::{Call, Parsed, number};
+use crate::command::parse::{Call, Parsed, keyword, number};
 use crate::command::reply::errors;
 use crate::command::{Args, Names};
 use crate::limits::POLYGON_VERTICES_MAX;
@@ -127,7 +127,7 @@ fn position(longitude: &[u8], latitude: &[u8]) -> Result<(f64, f64), Refused> {
 }
 
 fn unit(word: &[u8]) -> Result<f64, Refused> {
-    match word.to_ascii_lowercase().as_slice() {
+    match keyword(word).as_slice() {
         b"m" => Ok(1.0),
         b"km" => Ok(1000.0),
         b"ft" => Ok(0.3048),
@@ -139,7 +139,7 @@ fn unit(word: &[u8]) -> Result<f64, Refused> {
 pub(in crate::command) fn geoadd(call: Call<'_>) -> Parsed<'_> {
     let (args, mut i, mut how) = (call.args, 2, [false; 3]);
     while i < args.len() {
-        match args.get(i).to_ascii_lowercase().as_slice() {
+        match keyword(args.get(i)).as_slice() {
             b"nx" => how[0] = true,
             b"xx" => how[1] = true,
             b"ch" => how[2] = true,
@@ -268,7 +268,7 @@ impl<'a> SearchArgs<'a> {
         let mut options = SearchOptions::default();
         while i < args.len() {
             let left = args.len() - i - 1;
-            i += match args.get(i).to_ascii_lowercase().as_slice() {
+            i += match keyword(args.get(i)).as_slice() {
                 b"frommember" if form == SearchForm::New && left >= 1 && from.is_none() => {
                     from = Some(Centre::Member(args.get(i + 1)));
                     2
@@ -343,7 +343,7 @@ impl<'a> SearchOptions<'a> {
         may_store: bool,
     ) -> Result<usize, Refused> {
         let is_old = form != SearchForm::New;
-        match words.get(0).to_ascii_lowercase().as_slice() {
+        match keyword(words.get(0)).as_slice() {
             b"withcoord" => self.with[0] = true,
             b"withdist" => self.with[1] = true,
             b"withhash" => self.with[2] = true,

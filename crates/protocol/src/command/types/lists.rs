@@ -1,7 +1,7 @@
 //! Lists.
 
 use super::{SeveralOp, TypedOp, counted, on_key, on_several};
-use crate::command::parse::{Call, Parsed};
+use crate::command::parse::{Call, Parsed, keyword};
 use crate::command::reply::errors;
 use crate::command::{Args, Names};
 use std::borrow::Cow;
@@ -188,7 +188,7 @@ pub(in crate::command) fn lpos(call: Call<'_>) -> Parsed<'_> {
             return Err(errors::SYNTAX.into());
         }
         let unsigned = call.integer(i + 1).ok().and_then(|number| u64::try_from(number).ok());
-        match args.get(i).to_ascii_lowercase().as_slice() {
+        match keyword(args.get(i)).as_slice() {
             b"rank" => match call.integer(i + 1)? {
                 0 => return Err(RANK.into()),
                 i64::MIN => return Err(super::NOT_NEGATABLE.into()),

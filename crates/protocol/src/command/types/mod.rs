@@ -32,7 +32,7 @@ pub use sorting::SortOp;
 pub use streams::{SeveralStreams, StreamCommand, StreamOp};
 pub use waiting::{Take, WaitOp};
 
-use super::parse::{Action, Call, Parsed, number};
+use super::parse::{Action, Call, Parsed, keyword, number};
 use super::reply::errors;
 use super::{Args, Command, KeyOp, KeysOp, Names};
 use std::borrow::Cow;
@@ -195,7 +195,7 @@ fn element_scan<'a>(
     let mut scan = ElementScan { cursor, pattern: None, count: 10, is_bare: false };
     let mut i = 3;
     while i < args.len() {
-        let (word, has_value) = (args.get(i).to_ascii_lowercase(), i + 1 < args.len());
+        let (word, has_value) = (keyword(args.get(i)), i + 1 < args.len());
         match word.as_slice() {
             b"match" if has_value => scan.pattern = Some(args.get(i + 1)),
             b"count" if has_value => match call.integer(i + 1)? {

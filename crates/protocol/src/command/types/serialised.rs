@@ -2,7 +2,7 @@
 
 use super::{TypedOp, on_key};
 use crate::command::Time;
-use crate::command::parse::{Call, Parsed, number};
+use crate::command::parse::{Call, Parsed, keyword, number};
 use crate::command::reply::errors;
 
 /// An operation on a whole value.
@@ -34,7 +34,7 @@ pub(in crate::command) fn restore(call: Call<'_>) -> Parsed<'_> {
     let (mut replace, mut is_absolute, mut idle, mut frequency) = (false, false, false, false);
     let mut i = 4;
     while i < args.len() {
-        let (word, has_value) = (args.get(i).to_ascii_lowercase(), i + 1 < args.len());
+        let (word, has_value) = (keyword(args.get(i)), i + 1 < args.len());
         match word.as_slice() {
             b"replace" => replace = true,
             b"absttl" => is_absolute = true,

@@ -1,7 +1,7 @@
 //! Sorted sets.
 
 use super::{ElementScan, SeveralOp, TypedOp, counted, element_scan, on_key, on_several};
-use crate::command::parse::{Call, Parsed, number};
+use crate::command::parse::{Call, Parsed, keyword, number};
 use crate::command::reply::errors;
 use crate::command::{Args, Names};
 use std::borrow::Cow;
@@ -218,7 +218,7 @@ fn float(text: &[u8]) -> Result<f64, Refused> {
 pub(in crate::command) fn zadd(call: Call<'_>) -> Parsed<'_> {
     let (args, mut how, mut i) = (call.args, AddHow::default(), 2);
     while i < args.len() {
-        match args.get(i).to_ascii_lowercase().as_slice() {
+        match keyword(args.get(i)).as_slice() {
             b"nx" => how.nx = true,
             b"xx" => how.xx = true,
             b"gt" => how.gt = true,
@@ -321,7 +321,7 @@ fn range(
     let (mut by, mut is_back) = fixed.unwrap_or((By::Rank, false));
     let (mut with_scores, mut limit, mut i) = (false, None, at + 2);
     while i < args.len() {
-        match args.get(i).to_ascii_lowercase().as_slice() {
+        match keyword(args.get(i)).as_slice() {
             b"withscores" if may_score => with_scores = true,
             b"limit" if i + 2 < args.len() => {
                 let part = |i| number::integer(args.get(i)).ok_or(errors::NOT_AN_INTEGER);
@@ -448,7 +448,7 @@ fn combine(call: Call<'_>, how: super::Combine, is_stored: bool) -> Parsed<'_> {
     let (mut with_scores, mut i) = (false, 0);
     let may_aggregate = how != super::Combine::Diff;
     while i < rest.len() {
-        match rest.get(i).to_ascii_lowercase().as_slice() {
+        match keyword(rest.get(i)).as_slice() {
             b"weights" if may_aggregate && i + words.len() < rest.len() => {
                 weights = rest.from(i + 1).take(words.len());
                 if weights.iter().any(|weight| number::float(weight).is_none()) {
@@ -457,7 +457,7 @@ fn combine(call: Call<'_>, how: super::Combine, is_stored: bool) -> Parsed<'_> {
                 i += words.len();
             }
             b"aggregate" if may_aggregate && i + 1 < rest.len() => {
-                aggregate = match rest.get(i + 1).to_ascii_lowercase().as_slice() {
+                aggregate = match keyword(rest.get(i + 1)).as_slice() {
                     b"sum" => Aggregate::Sum,
                     b"min" => Aggregate::Min,
                     b"max" => Aggregate::Max,

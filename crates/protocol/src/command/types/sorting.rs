@@ -1,7 +1,7 @@
 //! SORT and SORT_RO.
 
 use super::{SeveralOp, on_several};
-use crate::command::parse::{Call, Parsed, number};
+use crate::command::parse::{Call, Parsed, keyword, number};
 use crate::command::reply::errors;
 use crate::command::{Args, Names};
 
@@ -49,7 +49,7 @@ impl<'a> SortOp<'a> {
 
 /// Number of words of an option.
 fn words_of(word: &[u8]) -> usize {
-    match word.to_ascii_lowercase().as_slice() {
+    match keyword(word).as_slice() {
         b"by" | b"get" | b"store" => 2,
         b"limit" => 3,
         _ => 1,
@@ -81,7 +81,7 @@ fn parse(call: Call<'_>, may_store: bool) -> Parsed<'_> {
         if i + words > options.len() {
             return Err(errors::SYNTAX.into());
         }
-        match word.to_ascii_lowercase().as_slice() {
+        match keyword(word).as_slice() {
             b"asc" => op.is_descending = false,
             b"desc" => op.is_descending = true,
             b"alpha" => op.is_alpha = true,

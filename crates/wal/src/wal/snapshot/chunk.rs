@@ -46,9 +46,9 @@ impl Boundary {
         if !run.is_empty() && Effect::decode(&mut rest).is_ok() {
             return Boundary { at: self.at + run.len() - rest.len(), values: self.values };
         }
-        match (value_at, run.first()) {
-            (Some(at), Some(first)) => {
-                Boundary { at: at + Effect::bytes_behind_value(*first), values: self.values + 1 }
+        match value_at {
+            Some(at) if !run.is_empty() => {
+                Boundary { at: at + Effect::bytes_behind_value(run), values: self.values + 1 }
             }
             // A walk never produces this; keep the rest as it is.
             _ => Boundary { at: chunk.bytes.len(), values: chunk.values.len() },

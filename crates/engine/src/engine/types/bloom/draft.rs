@@ -61,7 +61,7 @@ impl<'a> Draft<'a> {
     pub(super) fn push(&mut self, layer: Layer) -> Done {
         let is_whole = layer.replaces(self.stored.len());
         if layer.end() - if is_whole { 0 } else { self.stored.len() } > self.bounds.memory_bytes {
-            return Err(Refusal::Full);
+            return Err(Refusal::Oversized);
         }
         let start = if is_whole { 0 } else { self.tail_start };
         let capacity = layer.end() - start + TEXT_HEAD_BYTES;

@@ -8,6 +8,7 @@ use crate::engine::types::reply::reply_bytes;
 use crate::engine::{Full, Working};
 use crate::limits::commands::REPLY_NUMBER_BYTES;
 use crabcache_protocol::command::Args;
+use crabcache_protocol::command::parse::quoted;
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::streams::{GroupOp, PendingOp, ids};
 use values::stream::{Consumer, Counters, Delivery, Group, Id, Stream};
@@ -18,13 +19,13 @@ const NO_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note 
 
 /// The error for a missing group of XGROUP and XINFO.
 pub(super) fn no_group(at: &Target<'_>, group: &[u8]) -> Failure {
-    let (key, group) = (String::from_utf8_lossy(at.key.bytes), String::from_utf8_lossy(group));
+    let (key, group) = (String::from_utf8_lossy(at.key.bytes), quoted(group));
     Failure::Text(format!("NOGROUP No such consumer group '{group}' for key name '{key}'").into())
 }
 
 /// The error for a missing key or group of XPENDING, XCLAIM and XAUTOCLAIM.
 pub(super) fn no_key_or_group(at: &Target<'_>, group: &[u8]) -> Failure {
-    let (key, group) = (String::from_utf8_lossy(at.key.bytes), String::from_utf8_lossy(group));
+    let (key, group) = (String::from_utf8_lossy(at.key.bytes), quoted(group));
     Failure::Text(format!("NOGROUP No such key '{key}' or consumer group '{group}'").into())
 }
 

@@ -8,6 +8,7 @@ use crate::engine::types::{Refusal, Rows, Waits};
 use crate::limits::LONG_STEP_ELEMENTS_MAX;
 use crate::limits::commands::DELIVERY_BYTES;
 use crabcache_protocol::command::Time;
+use crabcache_protocol::command::parse::quoted;
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::SeveralStreams;
 use crabcache_protocol::command::types::streams::{ReadOp, id};
@@ -176,8 +177,7 @@ fn start(
     if let Some((group, _)) = op.group
         && stream.and_then(|stream| stream.group(group)).is_none()
     {
-        let (key, group) =
-            (String::from_utf8_lossy(locked.name(i)), String::from_utf8_lossy(group));
+        let (key, group) = (String::from_utf8_lossy(locked.name(i)), quoted(group));
         let text = format!(
             "NOGROUP No such key '{key}' or consumer group '{group}' in XREADGROUP with GROUP \
              option"

@@ -2,7 +2,7 @@
 
 use super::{Refused, id, id_or_end, ids, integer, interval_end, interval_start, is};
 use crate::command::Args;
-use crate::command::parse::{number, wrong_subcommand};
+use crate::command::parse::{keyword, number, quoted, wrong_subcommand};
 use crate::command::reply::errors;
 use values::stream::Id;
 
@@ -155,7 +155,7 @@ impl DeleteOp {
         let (mut references, mut found, mut i) = (None, None, if by_group { 3 } else { 2 });
         while i < args.len() {
             let word = args.get(i);
-            let new = match word.to_ascii_lowercase().as_slice() {
+            let new = match keyword(word).as_slice() {
                 b"ids" if found.is_none() && i + 1 < args.len() => {
                     let count = number::integer(args.get(i + 1));
                     let count = count.and_then(|count| usize::try_from(count).ok());
@@ -333,7 +333,7 @@ impl ClaimOp {
             } else if is(word, "lastid") && has_value {
                 op.last = id(args.get(i + 1), 0)?;
             } else {
-                let word = String::from_utf8_lossy(word);
+                let word = quoted(word);
                 return Err(format!("ERR Unrecognized XCLAIM option '{word}'").into());
             }
             i += len;
