@@ -60,34 +60,41 @@ fn http_answers_while_a_script_holds_all_shards() {
     });
 }
 
-#[test]
-fn a_worker_whose_rounds_are_long_stays_healthy_and_keeps_up_its_maintenance() {
-    const SLOW: &str = "local stop = os.clock() + 0.25 while os.clock() < stop do end return 1";
-    // Together they outlast the 10 s after which a worker counts as stalled.
-    const SCRIPTS: usize = 48;
-    let port = ports::free_port();
-    let node = Node::start(&["server.workers=1", "memory.shards=1", &format!("http.port={port}")]);
-    let mut client = node.connect();
-    let text = |key: usize| Vec::from_iter((0..100).map(|n| format!("w{}", key * n % 5003)));
-    for first in (0..50_000).step_by(500) {
-        let write = |key| format!("HSET {key} text {}\r\n", text(key).join(","));
-        client.send((first..first + 500).map(write).collect::<String>());
-        client.skip(500);
-    }
+/// A late worker catches up for a fixed time, so its progress depends on its share of the CPU.
+mod quiet {
+    use super::{request, response};
+    use testkit::{Node, ports};
 
-    // Building the index is maintenance that lasts for the whole test.
-    let mut commands = vec![vec!["FT.CREATE", "all", "SCHEMA", "text", "TEXT"]];
-    commands.extend(vec![vec!["EVAL", SLOW, "0"]; SCRIPTS]);
-    commands.push(vec!["INFO", "memory"]);
-    client.send_all(&commands);
-    client.expect("+OK\r\n");
-    for _ in 0..SCRIPTS {
-        client.expect(":1\r\n");
-        let health = response(request(port, "/health"));
-        assert!(health.starts_with("HTTP/1.1 200"), "{health}");
+    #[test]
+    fn a_worker_whose_rounds_are_long_stays_healthy_and_keeps_up_its_maintenance() {
+        const SLOW: &str = "local stop = os.clock() + 0.25 while os.clock() < stop do end return 1";
+        // Together they outlast the 10 s after which a worker counts as stalled.
+        const SCRIPTS: usize = 48;
+        let port = ports::free_port();
+        let node =
+            Node::start(&["server.workers=1", "memory.shards=1", &format!("http.port={port}")]);
+        let mut client = node.connect();
+        let text = |key: usize| Vec::from_iter((0..100).map(|n| format!("w{}", key * n % 5003)));
+        for first in (0..50_000).step_by(500) {
+            let write = |key| format!("HSET {key} text {}\r\n", text(key).join(","));
+            client.send((first..first + 500).map(write).collect::<String>());
+            client.skip(500);
+        }
+
+        // Building the index is maintenance that lasts for the whole test.
+        let mut commands = vec![vec!["FT.CREATE", "all", "SCHEMA", "text", "TEXT"]];
+        commands.extend(vec![vec!["EVAL", SLOW, "0"]; SCRIPTS]);
+        commands.push(vec!["INFO", "memory"]);
+        client.send_all(&commands);
+        client.expect("+OK\r\n");
+        for _ in 0..SCRIPTS {
+            client.expect(":1\r\n");
+            let health = response(request(port, "/health"));
+            assert!(health.starts_with("HTTP/1.1 200"), "{health}");
+        }
+        let mut lines = std::iter::repeat_with(|| client.line());
+        let bytes = lines.find_map(|line| line.strip_prefix("mem_search:")?.parse::<u64>().ok());
+        // With only one step after each script, the index would have 0.7 MB.
+        assert!(bytes > Some(1_000_000), "the index has {bytes:?} bytes");
     }
-    let mut lines = std::iter::repeat_with(|| client.line());
-    let bytes = lines.find_map(|line| line.strip_prefix("mem_search:")?.parse::<u64>().ok());
-    // With only one step after each script, the index would have 0.7 MB.
-    assert!(bytes > Some(1_000_000), "the index has {bytes:?} bytes");
 }
