@@ -1,4 +1,4 @@
-"""Fails unless a run of the gate has executed every test of the workspace.
+"""Fails unless `.ci/run all` has executed every test of the workspace.
 
 usage: all_tests_ran.py DIRECTORY [CARGO_OPTION...]
 

@@ -13,7 +13,7 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  # One job runs all stages, because they share a build and the last one checks that every test has run.
+  # One job runs all stages, because they share a build.
   gate:
     runs-on: ubuntu-24.04
     timeout-minutes: 360

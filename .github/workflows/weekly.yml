@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [advisories, simulations, clusters, fuzz]
+        part: [all, advisories, simulations, clusters, fuzz]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
