@@ -5,8 +5,8 @@ use crate::limits::{COPIED_PER_SKIPPED, KEPT_MATCHES_MAX, VISIT_BYTES, WORK_BYTE
 use std::cell::{Cell, RefCell};
 use std::fmt;
 
-/// Reserves further bytes until it is dropped, and returns whether it could.
-type Reserve = Box<dyn FnMut(usize) -> bool + Send>;
+/// See [`Budget::reserving`].
+type Reserve = Box<dyn FnMut(usize, usize) -> bool + Send>;
 
 /// The work that one command may still do, and the memory that it has reserved. The work grows with
 /// each document that the command reads. By default, memory is unlimited.
@@ -45,9 +45,10 @@ impl fmt::Debug for Budget {
 }
 
 impl Budget {
-    /// A budget that calls `reserve` with the number of further bytes before it allocates them.
-    /// If that returns `false`, the operation fails with [`Error::OutOfMemory`].
-    pub fn reserving(reserve: impl FnMut(usize) -> bool + Send + 'static) -> Budget {
+    /// A budget that calls `reserve` with the number of further bytes before it allocates them, and
+    /// with the number that the command is known to need afterwards. If that returns `false`, the
+    /// operation fails with [`Error::OutOfMemory`].
+    pub fn reserving(reserve: impl FnMut(usize, usize) -> bool + Send + 'static) -> Budget {
         Budget { reserve: RefCell::new(Some(Box::new(reserve))), ..Budget::default() }
     }
 
@@ -89,8 +90,17 @@ impl Budget {
 
     /// Like [`Budget::reserve`], when the command holds `bytes` in all and has freed the rest.
     pub fn reserve_total(&self, bytes: usize) -> Result<(), Error> {
+        self.raise(bytes, 0)
+    }
+
+    /// Like [`Budget::reserve`], and fails as well if there would be no memory for `later` bytes.
+    pub(crate) fn reserve_before(&self, bytes: usize, later: usize) -> Result<(), Error> {
+        self.raise(self.used_bytes.get().saturating_add(bytes), later)
+    }
+
+    fn raise(&self, bytes: usize, later: usize) -> Result<(), Error> {
         if let missing @ 1.. = bytes.saturating_sub(self.reserved_bytes.get()) {
-            if self.reserve.borrow_mut().as_mut().is_some_and(|reserve| !reserve(missing)) {
+            if self.reserve.borrow_mut().as_mut().is_some_and(|reserve| !reserve(missing, later)) {
                 self.is_out_of_memory.set(true);
                 self.work_bytes.set(0);
                 return Err(Error::OutOfMemory);

@@ -2,7 +2,7 @@
 //! document as it was, so a command that fails has changed nothing.
 
 use crate::document::clamp;
-use crate::limits::{DEPTH_MAX, SPARE_BYTES, TEXT_BYTES_MAX, UNMEASURED_RANGES_MAX};
+use crate::limits::{DEPTH_MAX, OUTGROWN_PART, SPARE_BYTES, TEXT_BYTES_MAX, UNMEASURED_RANGES_MAX};
 use crate::members::Members;
 use crate::path::Selector;
 use crate::{Arithmetic, Document, Error, Matches, Node, Number, Path, Text, Type, Value};
@@ -111,8 +111,14 @@ impl<'a> Editor<'a> {
         let mut result = edit(&mut editor)?;
         let Editor { len, bytes, results, removed_bytes, .. } = &editor;
         if *len > editor.kept_max || !bytes.is_complete() || !results.is_complete() {
-            removed_bytes.map_or(Ok(()), |removed| check_len(before - removed + bytes.len))?;
-            budget.reserve(len * size_of::<Splice>() + bytes.len + results.len)?;
+            let after = removed_bytes.map(|removed| before - removed + bytes.len);
+            after.map_or(Ok(()), check_len)?;
+            // The caller copies the new text and the results, and a document that outgrows its
+            // spare bytes.
+            let copied = after.filter(|after| *after > before + before / OUTGROWN_PART);
+            let texts = bytes.len + results.len;
+            budget
+                .reserve_before(len * size_of::<Splice>() + texts, texts + copied.unwrap_or(0))?;
             budget.work_bytes.set(work_bytes);
             let texts = [bytes, results].map(Text::with_space);
             editor = Editor::new(document, (Vec::with_capacity(*len), usize::MAX), texts);

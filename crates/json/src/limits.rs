@@ -47,3 +47,5 @@ pub(crate) const UNMEASURED_MEMBERS_MAX: usize = 64;
 pub(crate) const FIRST_BUFFER_BYTES: usize = 64;
 /// Unused bytes behind the text of a document, so that it can get a header without a new buffer.
 pub(crate) const SPARE_BYTES: usize = 16;
+/// A stored document has fewer spare bytes than this part of its length.
+pub(crate) const OUTGROWN_PART: usize = 8;

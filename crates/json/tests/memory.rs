@@ -48,7 +48,7 @@ fn within(
     UNRESERVED.set(0);
     PEAK.set(0);
     RESERVED.set(0);
-    let result = command(&Budget::reserving(move |bytes| {
+    let result = command(&Budget::reserving(move |bytes, _| {
         let fits = RESERVED.get() + bytes <= available;
         if fits {
             RESERVED.set(RESERVED.get() + bytes);

@@ -21,7 +21,10 @@ pub enum Error {
     #[error("ERR {0}")]
     Path(#[from] json::Error),
     /// The results need more memory than the caller allows.
-    #[error("OOM the results of the query do not fit in memory")]
+    #[error(
+        "OOM the results of the query do not fit in memory: request less at once, or raise \
+         memory.max_memory"
+    )]
     OutOfMemory,
     /// A stored definition or another node's result cannot be decoded.
     #[error("ERR invalid encoding of an index definition or a search result")]

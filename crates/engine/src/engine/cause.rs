@@ -3,7 +3,6 @@
 use super::item_shares::Use;
 use super::pool::{NO_LIMIT, Pool, signed};
 use super::share::Share;
-use super::store::Unit;
 use super::{Engine, Store};
 use crate::limits::{CAUSE_ITEMS_PART, CAUSE_REQUESTS_PART, HUGE_REPLICAS_PART};
 use std::ops::{Index, IndexMut};
@@ -143,7 +142,7 @@ impl Store {
     /// Like [`Engine::count_refusal`], for a command that has locked this shard.
     #[cold]
     pub(super) fn count_refusal(&self) {
-        if self.unit == Unit::Measuring {
+        if self.unit.is_measured() {
             return;
         }
         match self.is_short_of_addresses() {

@@ -11,7 +11,7 @@ use super::execute::{Access, Held, Target};
 use super::guards::Guards;
 use super::long::{self, Rest};
 use super::store::Origin;
-use super::working::HeldShards;
+use super::working::{self, HeldShards};
 use super::{
     Change, Duty, Engine, Full, Key, Prefetcher, Store, Unserved, Waits, Working, log, types,
 };
@@ -21,7 +21,7 @@ use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::types::SeveralOp;
 use crabcache_protocol::command::{KeysOp, Time};
 use smallvec::SmallVec;
-use values::{Kind, View};
+use values::{Collection, Kind, View};
 
 const SAME_OBJECT: &str = "ERR source and destination objects are the same";
 
@@ -321,6 +321,36 @@ impl Drop for Locked<'_, '_> {
     }
 }
 
+/// Evicts for logging the value of the first key under the second one, since a record cannot refer
+/// to another group. If there is not enough memory, it writes the error and returns `false`.
+/// `is_paid`: the second key takes the place of the first.
+fn make_room_for_record(
+    locked: &mut Locked<'_, '_>,
+    (value, is_paid): (&Held, bool),
+    out: &mut dyn ReplyWriter,
+) -> bool {
+    let Held::Elements(Collection::Large(large)) = value else { return true };
+    let is_within_group = locked.keys[0].group() == locked.keys[1].group();
+    let to = locked.at(1).store;
+    let will_be_refused =
+        !is_paid && !to.unit.is_admitted() && to.share().obtainable() < large.bytes() as i64;
+    if is_within_group || will_be_refused {
+        return true;
+    }
+    let mut has_room = false;
+    let mut attempt = |locked: &mut Locked<'_, '_>, _: &mut dyn ReplyWriter| {
+        working::begin_command();
+        let Target { store, key, now, .. } = locked.at(0);
+        store.make_room_for_record(key, now)?;
+        has_room = true;
+        Ok(())
+    };
+    if let Err(refusal) = attempt(locked, out) {
+        types::retry(locked, refusal, out, attempt);
+    }
+    has_room
+}
+
 /// RENAME, RENAMENX of the first key to the second, with these events. The deadline goes along.
 fn rename_key<W: ReplyWriter>(
     locked: &mut Locked<'_, '_>,
@@ -341,6 +371,9 @@ fn rename_key<W: ReplyWriter>(
         let origin = Origin { key: locked.keys[0], is_move: true };
         // Within a database the old key pays for the new one. Another database must have space.
         let is_paid = origin.key.group().database() == locked.keys[1].group().database();
+        if !make_room_for_record(locked, (&value, is_paid), out) {
+            return;
+        }
         let done = match is_paid && value.is_large() {
             // Store it like any other value if there is space.
             false => locked.at(1).put_held(&value, origin, deadline, marks),
@@ -376,6 +409,9 @@ fn copy<W: ReplyWriter>(locked: &mut Locked<'_, '_>, replace: bool, out: &mut W)
         && !locked.engine.may_copy(value.len())
     {
         return out.error(locked.at(1).store.out_of_memory());
+    }
+    if !make_room_for_record(locked, (&item.0, false), out) {
+        return;
     }
     let marks = locked.at(0).marks();
     let origin = Origin { key: locked.keys[0], is_move: false };

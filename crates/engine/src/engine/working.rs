@@ -3,12 +3,15 @@
 //!
 //! A command that is reading values cannot evict in its own shards. If the others do not free
 //! enough, it fails without a change. [`Retry`] then evicts in all shards, and repeats it.
+//! A command that reserves in steps checks its total first, so that it is not refused halfway.
 
 use super::budget::transient_allowance;
 use super::execute::Target;
 use super::guards::Guards;
 use super::pool::NO_LIMIT;
 use super::reclaim::WithShard;
+use super::store::Unit;
+use super::types::Results;
 use super::{Charge, Engine, Full, MemoryClass, Store};
 use crate::limits::commands::{
     WORKING_ATTEMPTS_MAX, WORKING_DEBT_PART, WORKING_ROUNDS_MAX, WORKING_STEP_PART,
@@ -49,6 +52,7 @@ pub struct Working {
     engine: Arc<Weak<Engine>>,
     now: Time,
     is_admitted: bool,
+    pub(super) results: Results,
     evicts: bool,
     bytes: usize,
     reserved_bytes: usize,
@@ -98,6 +102,53 @@ impl Working {
         Ok(())
     }
 
+    /// Whether the node could make space for `bytes` more. It evicts nothing.
+    #[inline]
+    pub(super) fn could_add(&self, bytes: usize) -> bool {
+        self.fits(bytes, self.is_admitted || self.results.is_forecast)
+    }
+
+    /// Refuses a command that is about to add `bytes` in several steps, before the first evicts.
+    ///
+    /// # Errors
+    /// [`Full`] if the node could not make space for all of them.
+    #[inline]
+    pub(super) fn check(&self, bytes: usize) -> Result<(), Full> {
+        if self.could_add(bytes) { Ok(()) } else { Err(self.refuse(bytes)) }
+    }
+
+    /// Like [`Working::check`], for a command that reserves only what exceeds the headroom. Its
+    /// reservation may fall back on that same headroom, so the machine must have the whole amount.
+    ///
+    /// # Errors
+    /// [`Full`] if it does not.
+    pub(super) fn check_machine(&self, bytes: usize) -> Result<(), Full> {
+        if self.fits(bytes, true) { Ok(()) } else { Err(self.refuse(bytes)) }
+    }
+
+    #[inline]
+    fn fits(&self, bytes: usize, is_admitted: bool) -> bool {
+        let has_space = |engine: Arc<Engine>| {
+            let missing = self.uncharged_bytes(bytes).saturating_sub(credit_bytes());
+            missing as u64 <= engine.reservable_bytes(0, is_admitted)
+        };
+        self.bytes.saturating_add(bytes) <= self.reserved_bytes
+            || self.engine.upgrade().is_none_or(has_space)
+    }
+
+    /// The estimate is cautious beside other requests, so a [`Retry`] tries a real reservation.
+    #[cold]
+    fn refuse(&self, bytes: usize) -> Full {
+        DEMAND.set((DEMAND.get().0.saturating_add(self.uncharged_bytes(bytes)), true));
+        Full
+    }
+
+    /// By how much its charge would grow for `bytes` more.
+    fn uncharged_bytes(&self, bytes: usize) -> usize {
+        let all = self.bytes.saturating_add(bytes).saturating_add(WORKING_STEP_BYTES);
+        all.saturating_sub(self.charge.as_ref().map_or(0, Charge::bytes))
+    }
+
     /// Notes that `bytes` were freed. They stay reserved for later additions.
     #[inline]
     pub fn remove(&mut self, bytes: usize) {
@@ -136,19 +187,11 @@ impl Working {
         Ok(())
     }
 
-    /// Collects items into a list whose memory this counts.
-    ///
-    /// # Errors
-    /// [`Full`] if the node cannot make space for it.
-    pub fn collect<T>(&mut self, mut items: impl Iterator<Item = T>) -> Result<Vec<T>, Full> {
-        let mut list = Vec::new();
-        items.try_for_each(|item| self.push(&mut list, item)).map(|()| list)
-    }
-
     #[cold]
     fn reserve(&mut self, bytes: usize) -> Result<(), Full> {
+        // A large addition is rarely followed by small ones, so it gets no more than it needs.
         let step = (self.reserved_bytes / WORKING_STEP_PART).max(WORKING_STEP_BYTES);
-        let bytes = bytes.saturating_add(step);
+        let bytes = bytes.saturating_add(WORKING_STEP_BYTES).max(self.reserved_bytes + step);
         let Some(engine) = self.engine.upgrade() else { return Ok(()) };
         let empty = || engine.charges().charge(MemoryClass::Working);
         let charge = self.charge.get_or_insert_with(empty);
@@ -190,6 +233,14 @@ impl Drop for Working {
     }
 }
 
+/// What a [`Retry`] has reserved, and the command has not used yet.
+fn credit_bytes() -> usize {
+    let credit = CREDIT.take();
+    let bytes = credit.as_ref().map_or(0, Charge::bytes);
+    CREDIT.set(credit);
+    bytes
+}
+
 #[cold]
 fn return_freed() {
     RETURN_FREED.get().into_iter().for_each(|callback| callback());
@@ -206,6 +257,10 @@ impl Store {
             engine: self.engine.engine.clone(),
             now,
             is_admitted: self.unit.is_admitted(),
+            results: Results {
+                record_copies: self.record_copies(),
+                is_forecast: self.unit == Unit::MeasuringResult,
+            },
             evicts: true,
             bytes: 0,
             reserved_bytes: WORKING_STEP_BYTES,
@@ -215,6 +270,11 @@ impl Store {
         };
         working.add(bytes).map(|()| working)
     }
+
+    /// See [`Engine::headroom_bytes`].
+    pub(super) fn headroom_bytes(&self) -> usize {
+        self.engine.engine.upgrade().map_or(0, |engine| engine.headroom_bytes() as usize)
+    }
 }
 
 impl Target<'_> {
@@ -222,11 +282,6 @@ impl Target<'_> {
     #[inline]
     pub(super) fn working(&self, bytes: usize) -> Result<Working, Full> {
         self.store.working(bytes, self.now)
-    }
-
-    /// See [`Engine::headroom_bytes`].
-    pub(super) fn headroom_bytes(&self) -> usize {
-        self.store.engine.engine.upgrade().map_or(0, |engine| engine.headroom_bytes() as usize)
     }
 
     /// Like [`Target::working`], for a reservation that does not grow. A small one costs nothing.
@@ -358,14 +413,15 @@ impl Engine {
         NO_WORKING_MEMORY
     }
 
-    /// The most working memory that an admitted unit could reserve after storing `stored` bytes.
-    pub(super) fn reservable_bytes(&self, stored: u64) -> u64 {
+    /// The most working memory that a command could reserve after storing `stored` bytes.
+    pub(super) fn reservable_bytes(&self, stored: u64, is_admitted: bool) -> u64 {
         let (limit, others) = (self.pool.limit(), self.pool.charges.transient_bytes());
         if limit == NO_LIMIT {
             return u64::MAX;
         }
         let obtainable = self.pool.obtainable().max(0).unsigned_abs().saturating_sub(stored);
-        let beyond = obtainable.min(limit / LOOSE_PART).saturating_add(self.spare_bytes(true));
+        let beyond =
+            obtainable.min(limit / LOOSE_PART).saturating_add(self.spare_bytes(is_admitted));
         transient_allowance(limit).saturating_add(beyond.saturating_sub(others))
     }
 

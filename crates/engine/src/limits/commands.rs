@@ -35,6 +35,17 @@ pub const WORKING_ROUNDS_MAX: u32 = 8;
 pub const WORKING_ATTEMPTS_MAX: u32 = 24;
 /// The number of a command's keys that are protected from eviction meanwhile.
 pub const WORKING_PINNED_KEYS_MAX: usize = 16;
+/// A command selects this many elements before it checks that the node has memory for all. It is a
+/// power of two, and their lists and tables fit into the allowance of requests.
+pub const SELECTION_UNCHECKED_ELEMENTS: usize = 64 * 1024;
+/// The most that a sort, combination or search takes for each element, …
+pub const SELECTED_ELEMENT_BYTES: u64 = 192;
+/// … and how often it copies their bytes.
+pub const SELECTED_COPIES: u64 = 3;
+/// About how many names are sampled to estimate the size of a union.
+pub const SAMPLED_NAMES: usize = 32 * 1024;
+/// A name is sampled once more often for each time that it has this length.
+pub const SAMPLED_NAME_BYTES: usize = 64;
 /// Elements of this length are sent by reference.
 pub const LENT_ELEMENT_BYTES_MIN: usize = 4 * 1024 * 1024;
 /// What a value takes in a reply beyond its length, …
@@ -61,5 +72,9 @@ pub const TRIMMED_ENTRY_BYTES: usize = 48;
 pub const DUMPED_PART_BYTES: usize = 96;
 /// RESTORE first assumes that no string of its payload is longer.
 pub const RESTORE_PART_BYTES_MIN: u64 = 64 * 1024;
+/// The value of a compressed payload is rarely more than this many times as large.
+pub const RESTORED_FACTOR: usize = 128;
+/// RESTORE estimates the size of a collection from the part that this many bytes of edits build.
+pub const RESTORE_SAMPLE_BYTES: u64 = 1024 * 1024;
 
 const _: () = assert!(GLOB_STEPS_MAX <= GLOB_COMMAND_STEPS_MAX);

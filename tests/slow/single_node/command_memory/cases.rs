@@ -48,6 +48,13 @@ pub(super) const GROUPS: &[Group] = &[
         "lmove k knew left left", "blmove k knew left left 1", "rpoplpush k k",
         "brpoplpush k knew 1", "dump k",
     ] },
+    Group { test: "records", parts: (4500, "hset k PART LONG"), data: "", cases: &[
+        "+rename k knew", "copy k knew", "move k 1", "multi\rrename k knew\rexec",
+        "multi\rrename k {k}n\rexpire {k}n 99\rpersist {k}n\rrename {k}n k\rexec",
+    ] },
+    Group { test: "records", parts: (2500, "rpush k LONG"), data: "", cases: &[
+        "+sort k by nosort store knew",
+    ] },
     Group { test: "sets", parts: (75, "sadd k~20000~ PART%~"), data: "sadd k2 a", cases: &[
         "!smembers k", "!sscan k 0 count 2000000000", "srandmember k 1400000",
         "!srandmember k -3000000", "sunion k k2", "+sinter k k", "+sdiff k k2", "sdiff k k k2",

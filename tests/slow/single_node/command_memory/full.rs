@@ -2,6 +2,7 @@
 
 use crate::stalls::move_databases;
 use std::io::{Read, Write};
+use tempfile::TempDir;
 use testkit::cgroup::Cgroup;
 use testkit::nodes::Nodes;
 use testkit::replies::Reply;
@@ -9,13 +10,17 @@ use testkit::resident::Growth;
 use testkit::{Client, Node, eventually};
 
 const CONTAINER_BYTES: u64 = 256 << 20;
+/// The length of the strings that fill a node.
+const FILLER_BYTES: usize = 10_000;
+/// What a node may evict beside any command, because its overhead changes.
+const EVICTED_BYTES_TOLERATED: usize = 12 << 20;
 /// The keys that the cases use. They are never evicted.
 const KEYS: [&str; 3] = ["k", "k2", "knew"];
 const SETTINGS: [&str; 2] = ["memory.keep_prefixes=k", "server.script_time=1h"];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Setup {
-    /// One node with the default policy, without a log.
+    /// One node with the default policy and a log.
     Default,
     /// One node without eviction and without a log.
     NoEviction,
@@ -25,7 +30,7 @@ pub(super) enum Setup {
 }
 
 enum Servers {
-    Single(Node),
+    Single { node: Node, _dir: TempDir },
     Cluster(Nodes),
 }
 
@@ -56,17 +61,20 @@ impl Servers {
         }
         let mut command = cgroups[0].command();
         command.arg(env!("CARGO_BIN_EXE_crabcache"));
+        let dir = TempDir::new().expect("a directory");
+        let data_dir = format!("data.dir={}", dir.path().display());
         let own: &[&str] = match setup {
-            Setup::Default => &[],
+            Setup::Default => &[&data_dir, "wal.policy=async"],
             _ => &["memory.policy=noeviction"],
         };
-        Servers::Single(Node::run(command, None, &[&SETTINGS, own].concat()))
+        let node = Node::run(command, None, &[&SETTINGS, own].concat());
+        Servers::Single { node, _dir: dir }
     }
 
     /// The process of each node, with a connection to database 0.
     fn all(&self) -> Vec<(u32, Client)> {
         match self {
-            Servers::Single(node) => vec![(node.process(), node.connect())],
+            Servers::Single { node, .. } => vec![(node.process(), node.connect())],
             Servers::Cluster(nodes) => (1..=3)
                 .map(|it| (nodes.process(it), Client::connect(nodes.forward_port(it))))
                 .collect(),
@@ -76,7 +84,7 @@ impl Servers {
     /// A connection to the database of the cases.
     fn connect(&self, is_forwarded: bool) -> Client {
         let nodes = match self {
-            Servers::Single(node) => return node.connect(),
+            Servers::Single { node, .. } => return node.connect(),
             Servers::Cluster(nodes) => nodes,
         };
         let mut client = Client::connect(nodes.forward_port(if is_forwarded { 3 } else { 1 }));
@@ -118,7 +126,7 @@ impl FullNodes {
 
     /// The log and snapshots keep large values until they have written them.
     fn wait_for_deleted_values(&self) {
-        if let Servers::Single(node) = &self.servers {
+        if let Servers::Single { node, .. } = &self.servers {
             node.until("freed values", |client| {
                 let info = client.text(&["INFO", "crabcache"]);
                 let bytes = info.lines().find_map(|line| line.strip_prefix("loose_bytes:"));
@@ -133,7 +141,7 @@ impl FullNodes {
     fn fill(&mut self) {
         const SLOTS: usize = 8;
         const COPIES: usize = 25;
-        let (value, mut nodes) = ("f".repeat(10_000), self.servers.all());
+        let (value, mut nodes) = ("f".repeat(FILLER_BYTES), self.servers.all());
         let before: Vec<_> = nodes.iter_mut().map(|(_, node)| node.info("evicted_keys")).collect();
         for _ in 0..nodes.len() * CONTAINER_BYTES as usize / (SLOTS * COPIES * value.len()) {
             let mut batch = Vec::new();
@@ -164,7 +172,9 @@ impl FullNodes {
         client.check(&[&["WATCH"], &KEYS[..]].concat(), "+OK\r\n");
         let mut memory =
             Vec::from_iter(self.servers.all().iter().map(|it| Growth::from_zero(it.0)));
+        let evicted_before = client.info("evicted_keys");
         let reply = exchange(self.servers.connect(true), request, 200);
+        let evicted_bytes = (client.info("evicted_keys") - evicted_before) as usize * FILLER_BYTES;
         let is_touched = client.run_all(&[["MULTI"], ["EXEC"]])[1] == Reply::Null;
         let after = sizes(client);
         let peaks = Vec::from_iter(memory.iter_mut().map(|it| it.peak_bytes() >> 20));
@@ -175,11 +185,18 @@ impl FullNodes {
             Setup::NoEviction => case.starts_with('!'),
             Setup::Cluster => false,
         };
-        let outcome = format!("{peaks:?} MiB, {:?}, {:.90?}: {reply:.70?}", self.setup, case);
+        let (setup, evicted_mib) = (self.setup, evicted_bytes >> 20);
+        let outcome =
+            format!("{peaks:?} MiB, {evicted_mib} evicted, {setup:?}, {case:.90?}: {reply:.70?}");
+        // A node must receive and parse the arguments before it knows what a command needs.
+        let has_evicted_much = evicted_bytes > 3 * request.len() + EVICTED_BYTES_TOLERATED;
         println!("{outcome:.220}");
+        // Only running a script or a query shows how much it needs.
+        let is_foreseeable = !["eval", "fcall", "ft."].iter().any(|name| case.starts_with(name));
         let faults = [
             (peaks.iter().any(|peak| *peak >= CONTAINER_BYTES >> 20), "too much memory"),
             (is_refused && is_changed, "refused after a change"),
+            (is_refused && is_foreseeable && has_evicted_much, "refused after evicting"),
             (is_refused && must_run, "refused"),
         ];
         let faults = faults.iter().filter(|(is_found, _)| *is_found);

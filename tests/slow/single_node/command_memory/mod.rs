@@ -55,14 +55,14 @@ fn encode_data(group: &Group) -> Vec<u8> {
     [bytes, encode(group.data)].concat()
 }
 
-/// A RESTORE of a string, or of a list of one string, that is 88 times as long as its payload.
-fn compressed_restore(is_list: bool, len: usize) -> Vec<u8> {
+/// A RESTORE of a string, or of a list of strings, that is 88 times as long as its payload.
+fn compressed_restore(elements: Option<usize>, len: usize) -> Vec<u8> {
     let runs = len / 264;
     let packed = [&[0, b'x'][..], &[0xe0, 0xff, 0].repeat(runs)].concat();
     let number = |number: usize| [&[0x80][..], &(number as u32).to_be_bytes()].concat();
-    let kind: &[u8] = if is_list { &[1, 1] } else { &[0] };
-    let mut payload =
-        [kind, &[0xc3], &number(packed.len()), &number(1 + 264 * runs), &packed, &[9, 0]].concat();
+    let head = elements.map_or(vec![0], |count| [vec![1], number(count)].concat());
+    let string = [vec![0xc3], number(packed.len()), number(1 + 264 * runs), packed].concat();
+    let mut payload = [head, string.repeat(elements.unwrap_or(1)), vec![9, 0]].concat();
     payload.extend(rdb::Crc64::of(&payload).to_le_bytes());
     restore(&payload)
 }
@@ -119,6 +119,7 @@ macro_rules! tests {
 tests!(
     strings,
     lists,
+    records,
     sets,
     hashes,
     sorted_sets,
@@ -140,9 +141,11 @@ fn scripts() {
 fn restored_values() {
     let numbers = || (0..1_500_000).map(|i: u32| i.to_string().into_bytes());
     let cases = [
-        ("+restore of a compressed string", compressed_restore(false, 40_000_000)),
-        ("restore of a compressed element", compressed_restore(true, 50_000_000)),
-        ("restore of a gigabyte", compressed_restore(false, 1 << 30)),
+        ("+restore of a compressed string", compressed_restore(None, 40_000_000)),
+        ("restore of a compressed element", compressed_restore(Some(1), 50_000_000)),
+        ("+restore of compressed elements", compressed_restore(Some(2500), 20_000)),
+        ("restore of more compressed elements", compressed_restore(Some(4500), 20_000)),
+        ("restore of a gigabyte", compressed_restore(None, 1 << 30)),
         ("restore of a string", restore(&rdb::dump(&rdb::Value::String(vec![b'x'; BIG_BYTES])))),
         ("+restore of a set", restore(&rdb::dump(&rdb::Value::Set(numbers().collect())))),
     ];

@@ -2,6 +2,7 @@
 //! passed deletes the key, which counts as success.
 
 use super::{Held, Item, Target, write_count, write_value};
+use crate::engine::{types, working};
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::{ExpireCondition, ExpiryChange, Time};
 
@@ -53,7 +54,15 @@ pub(super) fn persist<W: ReplyWriter>(at: &mut Target<'_>, out: &mut W) {
     if deadline.is_none() {
         return out.integer(0);
     }
-    write_count(at.set_deadline(None), 1, at, out);
+    let attempt = |at: &mut Target<'_>, out: &mut dyn ReplyWriter| {
+        working::begin_command();
+        at.set_deadline(None)?;
+        out.integer(1);
+        Ok(())
+    };
+    if let Err(refusal) = attempt(at, out) {
+        types::retry(at, refusal, out, attempt);
+    }
 }
 
 /// GETEX. The value is returned only if the deadline could be changed, so it is kept meanwhile.

@@ -36,6 +36,10 @@ impl Store {
             && kind.is_some()
             && deadline.is_none()
             && !self.keeps_item(&raw);
+        let is_command = !self.replaying && !self.roles.is_replica(self.local(key.group()));
+        if becomes_state && outside && is_command {
+            self.make_room_for_record(key, now)?;
+        }
         let metadata = self.metadata_at(word.offset());
         let metadata = metadata.stored();
         let mut value = std::mem::take(&mut self.scratch);

@@ -27,6 +27,8 @@ pub(in crate::engine) enum Unit {
     None,
     /// It is a read whose reply is only measured, so it counts as neither a hit nor a miss.
     Measuring,
+    /// It is such a read, and stands for a command that stores what it returns.
+    MeasuringResult,
     /// It is, so eviction waits until the unit ends.
     Open,
     /// The unit was also admitted, so it may overdraw even if nothing can be evicted.
@@ -36,6 +38,11 @@ pub(in crate::engine) enum Unit {
 }
 
 impl Unit {
+    #[inline]
+    pub(in crate::engine) fn is_measured(self) -> bool {
+        matches!(self, Unit::Measuring | Unit::MeasuringResult)
+    }
+
     #[inline]
     pub(in crate::engine) fn is_admitted(self) -> bool {
         self >= Unit::Admitted
@@ -258,7 +265,7 @@ impl Store {
     fn headroom(&self) -> u64 {
         let spare = || self.account.pool.headroom().saturating_sub(self.share().request_debt());
         match self.unit {
-            Unit::None | Unit::Measuring | Unit::Open => 0,
+            Unit::None | Unit::Measuring | Unit::MeasuringResult | Unit::Open => 0,
             Unit::Admitted if self.database().is_pinned() => spare(),
             Unit::Admitted => spare().min(self.share().bound()),
             Unit::Removing => NO_LIMIT,

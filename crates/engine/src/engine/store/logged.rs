@@ -2,11 +2,12 @@
 
 use super::Store;
 use crate::engine::journal::{Journal, Scope};
-use crate::engine::{Change, Key};
+use crate::engine::{Change, Full, Key};
 use cluster::slot::Group;
 use cluster::standby::Upstream;
 use crabcache_protocol::command::effect::Effect;
 use crabcache_protocol::command::{Metadata, Time};
+use values::{Kind, View};
 
 impl Store {
     /// Sets or removes the log.
@@ -23,6 +24,40 @@ impl Store {
     /// Whether changes are kept for a log or for replicas.
     pub(in crate::engine) fn is_recording(&self) -> bool {
         self.journal.as_ref().is_some_and(|journal| journal.is_recording())
+    }
+
+    /// How many copies of its elements it takes to record a whole collection.
+    #[inline]
+    pub(in crate::engine) fn record_copies(&self) -> usize {
+        let journal = self.journal.as_ref().filter(|journal| journal.is_recording());
+        // A cluster assembles the record before it copies that into the log.
+        journal.map_or(0, |journal| 1 + usize::from(journal.keeps_groups_apart()))
+    }
+
+    /// The memory for recording the whole value of a key. Only collections of many elements are
+    /// copied for that.
+    pub(in crate::engine) fn record_bytes(&self, key: &Key<'_>, now: Time) -> usize {
+        let view = self.peek(key, now).and_then(|item| item.value.elements());
+        let large = view.and_then(View::as_large).filter(|large| !large.kind().is_buffer());
+        large.map_or(0, |large| {
+            // A stream stores the names of fields once, and its record repeats them.
+            let factor = if large.kind() == Kind::Stream { 3 } else { 1 };
+            self.record_copies() * factor * (large.element_bytes() + large.view().len())
+        })
+    }
+
+    /// Makes space for recording the whole value of a key, unless the machine has that to spare.
+    ///
+    /// # Errors
+    /// [`Full`] if there is not enough.
+    pub(in crate::engine) fn make_room_for_record(
+        &self,
+        key: &Key<'_>,
+        now: Time,
+    ) -> Result<(), Full> {
+        let (bytes, mut working) = (self.record_bytes(key, now), self.working(0, now)?);
+        working.check_machine(bytes)?;
+        working.add(bytes.saturating_sub(self.headroom_bytes()))
     }
 
     /// Memory that only the waiting records of a transaction keep in use: their own, and that of

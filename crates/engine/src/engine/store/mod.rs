@@ -345,7 +345,7 @@ impl Store {
     /// Reads an item, counting a hit or a miss but no access.
     #[cold]
     pub(super) fn get_untouched(&mut self, key: &Key<'_>, now: Time) -> Option<Item<'_>> {
-        if self.unit == Unit::Measuring {
+        if self.unit.is_measured() {
             return self.peek(key, now);
         }
         let Some((_, word)) = self.find_live(key, now) else {

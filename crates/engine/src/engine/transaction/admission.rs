@@ -129,12 +129,13 @@ impl Transaction<'_> {
         {
             forecast = self.forecast(needs, Some(replies));
         }
-        if forecast.reply_bytes > replies.bytes {
-            return Err(LONG_TRANSACTION);
-        }
         let bytes = small_bytes.saturating_add(forecast.stored_bytes(overdraft));
+        // This comes first, because a read that lacks memory also counts as an endless reply.
         if !self.can_reserve(forecast.temporary_bytes, bytes) {
             return Err(self.engine.no_working_memory());
+        }
+        if forecast.reply_bytes > replies.bytes {
+            return Err(LONG_TRANSACTION);
         }
         if needs.added_bytes == 0 {
             if !needs.has_scripts {
@@ -156,7 +157,7 @@ impl Transaction<'_> {
 
     /// Whether a command could reserve `bytes` of working memory once `stored` bytes were added.
     fn can_reserve(&self, bytes: u64, stored: u64) -> bool {
-        bytes == 0 || bytes <= self.engine.reservable_bytes(stored)
+        bytes == 0 || bytes <= self.engine.reservable_bytes(stored, true)
     }
 
     /// Whether `bytes` fit so easily that a better forecast would make no difference.

@@ -78,12 +78,17 @@ pub(super) enum Temporary<'c> {
     Combined(Combine),
     /// A copy of its documents, and an edit for each value that this path matches.
     Edited(Option<&'c [u8]>),
+    /// The record of a collection that gets a key in another group.
+    Record,
 }
 
 pub(super) fn temporary<'c>(command: &Command<'c>) -> Temporary<'c> {
     let several = match command {
         Command::Key(_, op) => return temporary_by_key(op),
         Command::Keys(KeysOp::Typed(_, op)) => op,
+        Command::Keys(KeysOp::Rename { .. } | KeysOp::Copy { .. } | KeysOp::Transfer(_)) => {
+            return Temporary::Record;
+        }
         Command::Keys(_) | Command::Space(_) => return Temporary::Nothing,
     };
     match *several {

@@ -10,10 +10,11 @@ use super::{Requirements, Transaction};
 use crate::engine::store::Unit;
 use crate::engine::{Access, ItemValue, Key, types};
 use crate::limits::TRANSIENT_BYTES_MIN;
+use crate::limits::commands::{RESTORED_FACTOR, SELECTED_COPIES, SELECTED_ELEMENT_BYTES};
 use bytes::Bytes;
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::{Combine, SerialisedOp, TypedOp};
-use crabcache_protocol::command::{Command, KeyOp};
+use crabcache_protocol::command::{Command, KeyOp, KeysOp};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use values::{Kind, Large};
@@ -22,12 +23,6 @@ use values::{Kind, Large};
 const VALUE_OVERHEAD_BYTES: u64 = 8;
 /// About the length of a number in a reply.
 const NUMBER_BYTES: usize = 8;
-/// The value of a compressed payload is rarely more than this many times as large.
-const RESTORED_FACTOR: u64 = 128;
-/// The most that a sort, combination or search takes for each element, …
-const SELECTED_ELEMENT_BYTES: u64 = 192;
-/// … and how often it copies their bytes.
-const SELECTED_COPIES: u64 = 3;
 /// What an edit of a document takes for each match, beside its text.
 const EDIT_BYTES: u64 = 32;
 /// The size of a dense HyperLogLog.
@@ -147,7 +142,9 @@ impl Transaction<'_> {
     fn count(&mut self, command: &Command<'_>, limit: ReplyLimit) -> Counter {
         let mut counter = Counter { bytes: 0, values: 0, limit };
         let before = (self.unit, self.when.access);
-        (self.unit, self.when.access) = (Unit::Measuring, Access::Untouched);
+        let stores = !matches!(costs::stored(command), Stored::Nothing);
+        self.unit = if stores { Unit::MeasuringResult } else { Unit::Measuring };
+        self.when.access = Access::Untouched;
         // A command that is out of reach has no reply.
         let _ = self.run(&costs::as_read(command), &mut counter);
         (self.unit, self.when.access) = before;
@@ -226,6 +223,7 @@ impl<'c> Forecaster<'_, '_, 'c> {
             Temporary::Nothing => return 0,
             Temporary::Selected => self.combined(Combine::Union, names, Self::selection_bytes),
             Temporary::Combined(how) => self.combined(how, &names[1..], Self::selection_bytes),
+            Temporary::Record => return self.record_bytes(command, names),
             Temporary::Edited(path) => {
                 let matches = path.map_or(0, |path| self.matches(names[0], path));
                 let documents = self.combined(Combine::Union, names, Self::known_size);
@@ -241,8 +239,19 @@ impl<'c> Forecaster<'_, '_, 'c> {
         if matches!(costs::stored(command), Stored::Nothing) {
             return most.min(read.bytes);
         }
-        let copies = read.bytes.saturating_mul(SELECTED_COPIES);
+        let logged = self.transaction.guards.first().map_or(0, |it| it.store.record_copies());
+        let copies = read.bytes.saturating_mul(SELECTED_COPIES + logged as u64);
         most.min(copies.saturating_add(read.values * SELECTED_ELEMENT_BYTES))
+    }
+
+    /// What logging the collection of the first key under the second one takes.
+    fn record_bytes(&self, command: &Command<'_>, names: &[&[u8]]) -> u64 {
+        let Transaction { engine, guards, when, .. } = &*self.transaction;
+        let [from, to] = [0, names.len() - 1].map(|i| engine.key(names[i]));
+        let is_transfer = matches!(command, Command::Keys(KeysOp::Transfer(_)));
+        let shard = guards.get(engine.shard_of(&from));
+        let shard = shard.filter(|_| is_transfer || from.group() != to.group());
+        shard.map_or(0, |shard| shard.store.record_bytes(&from, when.now) as u64)
     }
 
     /// The number of values that a path matches in a key's document. In text that is not examined,
@@ -388,7 +397,7 @@ impl<'c> Forecaster<'_, '_, 'c> {
             Some(shard) if self.measured.is_some() => {
                 types::restored_bytes(shard.store(), payload, when.now)
             }
-            _ => payload.len() as u64 * RESTORED_FACTOR,
+            _ => (payload.len() * RESTORED_FACTOR) as u64,
         };
         bytes.saturating_sub(payload.len() as u64)
     }

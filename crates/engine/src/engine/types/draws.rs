@@ -3,11 +3,12 @@
 
 use super::Done;
 use super::random::Dice;
-use super::reply::reply_bytes;
 use super::rows::{Row, Rows};
+use super::selection::{self, Extent, ResultBytes};
 use crate::engine::execute::Target;
 use crate::engine::repeats::Repeats;
 use crate::engine::store::LentLarge;
+use crate::engine::{Full, Working};
 use crate::limits::LONG_STEP_ELEMENTS_MAX;
 use crabcache_protocol::command::reply::{Buffering, ReplyWriter};
 use values::{Collection, Kind, View, field, member};
@@ -32,6 +33,27 @@ impl Choice {
 
     fn place(&self, i: usize) -> usize {
         self.live.as_ref().map_or(i, |live| live[i])
+    }
+
+    /// Chooses `count` different elements, or all. It also reserves the memory of the `result`.
+    pub(super) fn different<'v>(
+        &mut self,
+        view: View<'v>,
+        count: usize,
+        result: ResultBytes<'_>,
+        working: &mut Working,
+    ) -> Result<Vec<&'v [u8]>, Full> {
+        let len = self.len(view);
+        let count = count.min(len);
+        let lists = Dice::different_bytes(count, len) + count * size_of::<&[u8]>();
+        if selection::is_many(count) {
+            let average = || Extent::of(view.iter()).scaled_to(count);
+            selection::check(working, Extent::whole(view), &average, &|all| lists + result(all))?;
+        }
+        working.add(lists)?;
+        let places = self.dice.different(count, len);
+        let elements: Vec<_> = places.iter().map(|i| self.get(view, *i)).collect();
+        working.add(result(Extent::of(elements.iter().copied()))).map(|()| elements)
     }
 
     fn write_header(&self, count: usize, out: &mut dyn ReplyWriter) {
@@ -95,9 +117,9 @@ pub(super) fn write(
             choice.write(view, i, out);
         }
         Some(count) if count >= 0 || len == 0 => {
-            let places = choice.dice.different(wanted, len, &mut working)?;
-            let elements = working.collect(places.into_iter().map(|i| choice.get(view, i)))?;
-            working.add(reply_bytes(elements.iter().copied(), choice.row.extra_bytes()))?;
+            let more = choice.row.extra_bytes();
+            let elements =
+                choice.different(view, wanted, &|all| all.reply_bytes(more), &mut working)?;
             choice.write_header(elements.len(), out);
             for element in elements {
                 choice.begin_row(out);

@@ -1,7 +1,7 @@
 //! Deadlines of a hash's fields.
 
 use super::Done;
-use super::hashes::{live, live_for, write_values};
+use super::hashes::{live, live_for, values_bytes, write_values};
 use super::lookup::NameMap;
 use crate::engine::execute::{Target, wanted};
 use crate::engine::listen::Names;
@@ -24,11 +24,13 @@ struct Draft<'a> {
     changed: NameMap<'a, Option<Field<'a>>>,
     /// The names in `changed`, in the order of their first change.
     order: Vec<&'a [u8]>,
+    /// The length of the changed fields.
+    bytes: usize,
 }
 
 impl<'a> Draft<'a> {
     fn new(view: View<'a>, now: Time) -> Draft<'a> {
-        Draft { view, now, changed: NameMap::default(), order: Vec::new() }
+        Draft { view, now, changed: NameMap::default(), order: Vec::new(), bytes: 0 }
     }
 
     fn get(&self, name: &[u8]) -> Option<Field<'a>> {
@@ -44,16 +46,19 @@ impl<'a> Draft<'a> {
     ) -> Result<(), Full> {
         let new = Some(Field { deadline, ..field }).filter(|new| !new.is_expired(self.now.0));
         if self.changed.insert(field.name, new).is_none() {
-            // The edit has a copy of the field, and the hash has two while it is applied.
-            let bytes = field.name.len() + new.map_or(0, |new| new.value.len());
-            working.add(CHANGED_FIELD_BYTES + 2 * bytes)?;
+            working.add(CHANGED_FIELD_BYTES)?;
+            self.bytes += field.name.len() + new.map_or(0, |new| new.value.len());
             self.order.push(field.name);
         }
         Ok(())
     }
 
     /// One edit for each field, however often it was named: an edit contains the whole value.
-    fn into_edits(self) -> Edits {
+    /// `later` is what the command reserves afterwards.
+    fn into_edits(self, later: usize, working: &mut Working) -> Result<Edits, Full> {
+        // The edit has a copy of the field, and the hash has two while it is applied.
+        working.check(2 * self.bytes + later)?;
+        working.add(2 * self.bytes)?;
         let mut edits = Edits::new();
         for name in self.order {
             match &self.changed[name] {
@@ -61,7 +66,7 @@ impl<'a> Draft<'a> {
                 None => edits.remove(name),
             }
         }
-        edits
+        Ok(edits)
     }
 }
 
@@ -93,7 +98,7 @@ pub(super) fn expire(
             }
         });
     }
-    let edits = draft.into_edits();
+    let edits = draft.into_edits(0, &mut working)?;
     let names: Names = if deadline <= now.0 { &["hdel"] } else { &["hexpire"] };
     apply(at, &edits, |at| at.change_as(names, Kind::Hash, &edits))?;
     write_numbers(&results, out);
@@ -141,7 +146,7 @@ pub(super) fn persist(at: &mut Target<'_>, names: Args<'_>, out: &mut dyn ReplyW
             }
         });
     }
-    let edits = draft.into_edits();
+    let edits = draft.into_edits(0, &mut working)?;
     apply(at, &edits, |at| at.change(Kind::Hash, &edits))?;
     write_numbers(&results, out);
     Ok(())
@@ -170,8 +175,8 @@ pub(super) fn get_expire(
             (Some(field), FieldExpiry::Clear) => draft.set_deadline(field, None, &mut working)?,
         }
     }
+    let edits = draft.into_edits(values_bytes(&values, out)?, &mut working)?;
     write_values(&values, &mut working, out)?;
-    let edits = draft.into_edits();
     let names: Names = match expiry {
         FieldExpiry::At(deadline) if deadline <= now.0 => &["hdel"],
         FieldExpiry::At(_) => &["hexpire"],

@@ -2,8 +2,8 @@
 
 use super::globe::{Area, Position};
 use super::lookup::NameMap;
-use super::reply::reply_bytes;
-use super::sorted_several::collected;
+use super::results::collected;
+use super::selection::{self, Extent, ResultBytes};
 use super::{Done, Refusal};
 use crate::engine::Working;
 use crate::engine::execute::Target;
@@ -51,7 +51,9 @@ pub(super) fn execute(at: &mut Target<'_>, op: &GeoOp<'_>, out: &mut dyn ReplyWr
         GeoOp::Search(args) => {
             let Some(search) = args.parse() else { return Ok(()) };
             let mut working = at.working(0)?;
-            let found = find(at.read(kind)?, &search, args, &mut working)?;
+            let results = working.results;
+            let result_bytes = |names| results.required_for_reply(names, number_bytes(&search));
+            let found = find(at.read(kind)?, (&search, args), &result_bytes, &mut working)?;
             write(&search, &found, &mut working, out)?;
         }
     }
@@ -140,23 +142,31 @@ fn area(
 
 fn find<'a>(
     view: View<'a>,
-    search: &Search<'_>,
-    args: SearchArgs<'_>,
+    (search, args): (&Search<'_>, SearchArgs<'_>),
+    result: ResultBytes<'_>,
     working: &mut Working,
 ) -> Result<Vec<Found<'a>>, Refusal> {
     let Some(area) = area(view, search, args)? else { return Ok(Vec::new()) };
-    let candidates = area.cover().into_iter().flat_map(|scores| {
-        let from = view.count_while(|one| member(one).score < *scores.start());
-        view.members_from(from).take_while(move |one| one.score <= *scores.end())
-    });
-    let inside = candidates.filter_map(|one| {
-        let metres = area.distance_if_inside(Position::of_score(one.score))?;
-        Some(Found { name: one.name, score: one.score, metres })
-    });
     let enough = search.count.filter(|_| search.any).unwrap_or(usize::MAX);
-    let mut found = working.collect(inside.take(enough))?;
+    let inside = || {
+        let candidates = area.cover().into_iter().flat_map(|scores| {
+            let from = view.count_while(|one| member(one).score < *scores.start());
+            view.members_from(from).take_while(move |one| one.score <= *scores.end())
+        });
+        let inside = candidates.filter_map(|one| {
+            let metres = area.distance_if_inside(Position::of_score(one.score))?;
+            Some(Found { name: one.name, score: one.score, metres })
+        });
+        inside.take(enough)
+    };
     // A stable sort needs memory for half of the list.
-    working.add(search.is_descending.map_or(0, |_| size_of_val(&found[..]) / 2))?;
+    let sort_bytes = |len| search.is_descending.map_or(0, |_| len * size_of::<Found<'_>>() / 2);
+    let later = |all: Extent| {
+        sort_bytes(all.len) + result(all.scaled_to(all.len.min(search.count.unwrap_or(all.len))))
+    };
+    let size = (|| Extent::whole(view), |found: &Found<'_>| found.name.len());
+    let mut found = selection::collect(inside, size, &later, working)?;
+    working.add(sort_bytes(found.len()))?;
     match search.is_descending {
         Some(false) => found.sort_by(|a, b| a.metres.total_cmp(&b.metres)),
         Some(true) => found.sort_by(|a, b| b.metres.total_cmp(&a.metres)),
@@ -166,16 +176,24 @@ fn find<'a>(
     Ok(found)
 }
 
+/// How many values follow the name of each member in the reply.
+fn details(search: &Search<'_>) -> usize {
+    [search.with_distance, search.with_hash, search.with_position].map(usize::from).iter().sum()
+}
+
+/// What those values take.
+fn number_bytes(search: &Search<'_>) -> usize {
+    (details(search) + usize::from(search.with_position)) * REPLY_NUMBER_BYTES
+}
+
 fn write(
     search: &Search<'_>,
     found: &[Found<'_>],
     working: &mut Working,
     out: &mut dyn ReplyWriter,
 ) -> Done {
-    let more = [search.with_distance, search.with_hash, search.with_position];
-    let more = more.into_iter().filter(|with| *with).count();
-    let numbers = more + usize::from(search.with_position);
-    working.add(reply_bytes(found.iter().map(|one| one.name), numbers * REPLY_NUMBER_BYTES))?;
+    let more = details(search);
+    working.add(Extent::of(found.iter().map(|one| one.name)).reply_bytes(number_bytes(search)))?;
     out.array(found.len());
     for one in found {
         if more > 0 {
@@ -204,7 +222,8 @@ pub(super) fn store(
     let Some(search) = args.parse() else { return Ok(()) };
     let (seed, view) = (locked.seed(), locked.look_all(1, Kind::Sorted)?[0]);
     let mut working = locked.working(0)?;
-    let found = find(view, &search, args, &mut working)?;
+    let results = working.results;
+    let found = find(view, (&search, args), &|names| results.collected_bytes(names), &mut working)?;
     let members = found.iter().map(|one| match search.stores_distance {
         true => (one.metres / search.unit, one.name),
         false => (one.score, one.name),

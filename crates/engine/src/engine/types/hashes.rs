@@ -235,15 +235,23 @@ pub(super) fn live_for<'a>(
     edits.find(view, name).map(field).filter(|field| !field.is_expired(now.0))
 }
 
+/// The size of the reply of [`write_values`], unless that repeats values too often.
+pub(super) fn values_bytes(
+    values: &[Option<&[u8]>],
+    out: &dyn ReplyWriter,
+) -> Result<usize, Refusal> {
+    let bytes = values.iter().map(|value| value.unwrap_or_default());
+    Repeats::of_reply(out, values.len()).check(bytes.clone())?;
+    Ok(reply_bytes(bytes, 0))
+}
+
 /// Writes the values of fields that a command has named, perhaps many times each.
 pub(super) fn write_values(
     values: &[Option<&[u8]>],
     working: &mut Working,
     out: &mut dyn ReplyWriter,
 ) -> Done {
-    let bytes = values.iter().map(|value| value.unwrap_or_default());
-    Repeats::of_reply(out, values.len()).check(bytes.clone())?;
-    working.add(reply_bytes(bytes, 0))?;
+    working.add(values_bytes(values, out)?)?;
     out.array(values.len());
     values.iter().for_each(|value| match value {
         Some(value) => out.bulk(value),

@@ -3,12 +3,12 @@
 use super::needs::MOVED;
 use super::reply::{is_huge, reply_bytes, write_huge};
 use super::rows::Row;
+use super::selection::{self, Extent};
 use super::{Done, Refusal};
 use crate::engine::Working;
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
 use crate::engine::listen::Names;
-use crate::limits::commands::REPLY_VALUE_BYTES;
 use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::types::{End, FindOp, ListsOp, SeveralLists};
 use smallvec::SmallVec;
@@ -199,32 +199,48 @@ fn trim(at: &mut Target<'_>, start: i64, end: i64, out: &mut dyn ReplyWriter) ->
     Ok(())
 }
 
+/// The places of a value among the first `compared` elements.
+fn places_of(view: View<'_>, value: &[u8], compared: usize) -> impl Iterator<Item = usize> {
+    let elements = view.iter().take(compared).enumerate();
+    elements.filter(move |(_, one)| *one == value).map(|(place, _)| place)
+}
+
+/// The places of a value among the last `compared` elements, in descending order.
+fn places_from_end(view: View<'_>, value: &[u8], compared: usize) -> impl Iterator<Item = usize> {
+    let elements = view.iter_back_from(view.len()).take(compared).enumerate();
+    elements.filter(move |(_, one)| *one == value).map(move |(i, _)| view.len() - 1 - i)
+}
+
+/// Joins neighbouring places, which are in ascending or descending order.
+fn runs_of(places: impl Iterator<Item = usize>) -> impl Iterator<Item = Range<usize>> {
+    let mut places = places.peekable();
+    std::iter::from_fn(move || {
+        let mut run = places.next().map(|place| place..place + 1)?;
+        while let Some(place) = places.next_if(|it| *it == run.end || *it + 1 == run.start) {
+            run = run.start.min(place)..run.end.max(place + 1);
+        }
+        Some(run)
+    })
+}
+
 /// LREM.
 fn remove(at: &mut Target<'_>, count: i64, value: &[u8], out: &mut dyn ReplyWriter) -> Done {
     let mut working = at.working(0)?;
     let (view, mut edits) = (at.look(Kind::List)?, Edits::new());
     let most = usize::try_from(count.unsigned_abs()).ok().filter(|count| *count > 0);
     let most = most.unwrap_or(usize::MAX);
-    // Neighbours are removed together.
-    let mut runs: Vec<Range<usize>> = Vec::new();
-    let add = |place: usize| {
-        match runs.last_mut() {
-            Some(run) if run.end == place => run.end += 1,
-            Some(run) if run.start == place + 1 => run.start = place,
-            _ => working.push(&mut runs, place..place + 1)?,
-        }
-        Ok::<_, Refusal>(())
-    };
-    if count < 0 {
-        let back = view.iter_back_from(view.len()).enumerate();
-        let equal = back.filter(|(_, one)| *one == value).take(most);
-        equal.map(|(i, _)| view.len() - 1 - i).try_for_each(add)?;
+    let size = (|| Extent { len: view.len(), bytes: 0 }, |_: &Range<usize>| 0);
+    // The edits are about as long as the list of runs.
+    let edit_bytes = |runs: Extent| runs.len * size_of::<Range<usize>>();
+    let runs = if count < 0 {
+        let runs = || runs_of(places_from_end(view, value, usize::MAX).take(most));
+        selection::collect(runs, size, &edit_bytes, &mut working)?
     } else {
-        let equal = view.iter().enumerate().filter(|(_, one)| *one == value).take(most);
-        equal.map(|(place, _)| place).try_for_each(add)?;
+        let runs = || runs_of(places_of(view, value, usize::MAX).take(most));
+        let mut runs = selection::collect(runs, size, &edit_bytes, &mut working)?;
         runs.reverse();
-    }
-    // The edits are about as long.
+        runs
+    };
     working.add(size_of_val(&runs[..]))?;
     runs.iter().for_each(|run| edits.cut(run.start as u64, run.len() as u64));
     at.change(Kind::List, &edits)?;
@@ -238,16 +254,16 @@ fn find(mut working: Working, view: View<'_>, op: &FindOp<'_>, out: &mut dyn Rep
     let compared = bounded(op.compared_max).unwrap_or(usize::MAX);
     let wanted = op.count.map_or(1, |count| bounded(count).unwrap_or(usize::MAX));
     let skipped = usize::try_from(op.rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
-    let (len, value) = (view.len(), op.value);
-    let found: Vec<usize> = if op.rank < 0 {
-        let back = view.iter_back_from(len).take(compared).enumerate();
-        let equal = back.filter(|(_, one)| *one == value).skip(skipped).take(wanted);
-        working.collect(equal.map(|(i, _)| len - 1 - i))?
+    let size = (|| Extent { len: view.len(), bytes: 0 }, |_: &usize| 0);
+    let reply_bytes = |places: Extent| places.reply_bytes(4);
+    let found = if op.rank < 0 {
+        let places = || places_from_end(view, op.value, compared).skip(skipped).take(wanted);
+        selection::collect(places, size, &reply_bytes, &mut working)?
     } else {
-        let equal = view.iter().take(compared).enumerate().filter(|(_, one)| *one == value);
-        working.collect(equal.skip(skipped).take(wanted).map(|(place, _)| place))?
+        let places = || places_of(view, op.value, compared).skip(skipped).take(wanted);
+        selection::collect(places, size, &reply_bytes, &mut working)?
     };
-    working.add(found.len() * (REPLY_VALUE_BYTES + 4))?;
+    working.add(reply_bytes(Extent { len: found.len(), bytes: 0 }))?;
     match (op.count, found.first()) {
         (None, Some(place)) => out.integer(*place as i64),
         (None, None) => out.null(),

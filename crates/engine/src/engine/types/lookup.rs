@@ -1,10 +1,10 @@
 //! Temporary tables of names, for commands that combine collections or are given many names.
 
+use super::selection::{self, Extent, ResultBytes, Sample};
 use crate::engine::{Full, Working};
-use crate::limits::commands::BUILT_ELEMENT_BYTES;
 use crate::limits::{LOOKUP_ELEMENTS_PER_SEARCH, LOOKUP_TABLE_ELEMENTS};
 use std::collections::{HashMap, HashSet};
-use values::{Collection, Kind, View, member};
+use values::{Kind, View, member};
 
 pub(super) type NameSet<'a> = HashSet<&'a [u8], NameHasher>;
 pub(super) type NameMap<'a, T> = HashMap<&'a [u8], T, NameHasher>;
@@ -32,30 +32,10 @@ pub(super) fn reserve_names<T>(
     Ok(())
 }
 
-/// The memory that building a collection of `len` elements with `bytes` in all takes.
-pub(super) fn building_bytes(kind: Kind, len: usize, bytes: usize) -> usize {
-    // Each element has its length before it, and leaves are not full.
-    let stored = (bytes + 2 * len) / 8 * 9;
-    match kind {
-        Kind::List => stored,
-        Kind::Sorted => 2 * stored + len * BUILT_ELEMENT_BYTES,
-        _ => stored + len * BUILT_ELEMENT_BYTES,
-    }
-}
-
-/// Builds the collection that a command stores. That ends its reservation, since the store counts
-/// the result.
-pub(super) fn built(
-    kind: Kind,
-    elements: Vec<&[u8]>,
-    seed: u64,
-    mut working: Working,
-) -> Result<Collection, Full> {
-    let bytes = elements.iter().map(|element| element.len()).sum();
-    working.add(building_bytes(kind, elements.len(), bytes))?;
-    let new = Collection::from_elements(kind, &elements, seed);
-    drop(elements);
-    Ok(new)
+/// What [`reserve_names`] takes for `len` names, if the table begins with space for `expected`.
+fn grown_table_bytes<T>(expected: usize, len: usize) -> usize {
+    let [first, last] = [expected, len].map(|len| table_bytes(len, size_of::<(&[u8], T)>()));
+    2 * last.max(first) - first
 }
 
 /// An element of a list or set, or the member in one of a sorted set.
@@ -106,11 +86,38 @@ impl<'a> Finder<'a> {
     }
 }
 
-/// Estimates the length of a union, as at most twice what it has in any case.
-pub(super) fn union_len<'v, 'a: 'v>(views: impl IntoIterator<Item = &'v View<'a>>) -> usize {
-    let lengths = views.into_iter().map(|view| view.len());
-    let (sum, longest) = lengths.fold((0, 0), |(sum, longest), len| (sum + len, len.max(longest)));
-    sum.min(2 * longest)
+/// The sum and the maximum of the lengths of some collections.
+fn lengths(views: &[View<'_>]) -> (usize, usize) {
+    let lengths = views.iter().map(|view| view.len());
+    lengths.fold((0, 0), |(sum, longest), len| (sum + len, len.max(longest)))
+}
+
+/// An empty table for the names of a union, whose members go into a list of `M`.
+pub(super) fn union_table<'a, T, M>(
+    views: &[View<'a>],
+    result: ResultBytes<'_>,
+    working: &mut Working,
+) -> Result<NameMap<'a, T>, Full> {
+    let (sum, longest) = lengths(views);
+    // The union has at least half as many.
+    let (expected, mut table) = (sum.min(2 * longest), NameMap::default());
+    if selection::is_many(sum) {
+        let bound = views.iter().copied().map(Extent::whole).sum();
+        let measure = || {
+            let mut sample = Sample::new(bound);
+            views.iter().map(|view| sample.add(*view, |_| true)).sum()
+        };
+        let need = |all: Extent| {
+            grown_table_bytes::<T>(expected, all.len) + all.list_bytes::<M>() + result(all)
+        };
+        selection::check(working, bound, &measure, &need)?;
+    }
+    reserve_names(&mut table, expected, working).map(|()| table)
+}
+
+/// The smallest of some collections, which bounds their intersection.
+pub(super) fn smallest<'a>(views: &[View<'a>]) -> View<'a> {
+    views.iter().copied().min_by_key(|view| view.len()).unwrap_or(View::empty(Kind::Set))
 }
 
 /// The elements of the smallest of some sets or sorted sets that all others have too, at most
@@ -131,12 +138,16 @@ pub(super) fn common<'a>(views: &[View<'a>], limit: usize) -> impl Iterator<Item
 /// about its own length or that of `first`, whichever is less.
 pub(super) fn difference<'a>(
     first: View<'a>,
-    others: &[View<'_>],
+    others: &[View<'a>],
+    result: ResultBytes<'_>,
     working: &mut Working,
 ) -> Result<Vec<&'a [u8]>, Full> {
     let (larger, smaller): (Vec<View<'_>>, Vec<_>) =
         others.iter().partition(|other| other.len() >= first.len());
-    let longest = smaller.iter().map(|other| other.len()).max().unwrap_or(0);
+    let (sum, longest) = lengths(&smaller);
+    if selection::is_many(sum) {
+        check_difference(first, (&smaller, &larger), result, working)?;
+    }
     let mut excluded = NameMap::default();
     reserve_names(&mut excluded, longest, working)?;
     for other in smaller {
@@ -145,12 +156,39 @@ pub(super) fn difference<'a>(
             excluded.insert(name(other, element), ());
         }
     }
-    let mut larger = Finder::all(larger, first.len());
-    let is_alone = |element: &&[u8]| {
-        let name = name(first, element);
-        !excluded.contains_key(name) && larger.iter_mut().all(|other| other.find(name).is_none())
+    let alone = || {
+        let (excluded, mut larger) = (&excluded, Finder::all(larger.iter().copied(), first.len()));
+        first.iter().filter(move |element| {
+            let name = name(first, element);
+            !excluded.contains_key(name) && larger.iter_mut().all(|it| it.find(name).is_none())
+        })
     };
-    working.collect(first.iter().filter(is_alone))
+    let size = (|| Extent::whole(first), |element: &&[u8]| name(first, element).len());
+    selection::collect(alone, size, result, working)
+}
+
+/// Checks the memory for a difference, including the table of the names in the `smaller` inputs.
+#[cold]
+fn check_difference<'a>(
+    first: View<'a>,
+    (smaller, larger): (&[View<'a>], &[View<'a>]),
+    result: ResultBytes<'_>,
+    working: &Working,
+) -> Result<(), Full> {
+    let need = |excluded: Extent, alone: Extent| {
+        grown_table_bytes::<()>(lengths(smaller).1, excluded.len)
+            + alone.list_bytes::<&[u8]>()
+            + result(alone)
+    };
+    let (excluded, alone) =
+        (smaller.iter().copied().map(Extent::whole).sum(), Extent::whole(first));
+    if working.could_add(need(excluded, alone)) {
+        return Ok(());
+    }
+    let mut sample = Sample::new(excluded + alone);
+    let excluded = smaller.iter().map(|view| sample.add(*view, |_| true)).sum();
+    let alone = sample.add(first, |name| larger.iter().all(|other| other.find(name).is_none()));
+    working.check(need(excluded, alone))
 }
 
 #[cfg(test)]
@@ -175,7 +213,8 @@ mod tests {
             assert_eq!(common(&[set, sorted], usize::MAX).count(), both);
             assert_eq!(common(&[sorted, set, sorted], 4).count(), 4);
             for (first, other) in [(set, sorted), (sorted, set)] {
-                let alone = difference(first, &[other], &mut Working::unlimited()).expect("memory");
+                let alone = difference(first, &[other], &|_| 0, &mut Working::unlimited());
+                let alone = alone.expect("memory");
                 assert_eq!(alone.len(), first.len() - both);
                 assert!(alone.iter().all(|element| other.find(name(first, element)).is_none()));
             }

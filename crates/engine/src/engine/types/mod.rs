@@ -18,8 +18,10 @@ mod places;
 mod random;
 mod registers;
 mod reply;
+mod results;
 mod rows;
 mod scan;
+mod selection;
 mod serialised;
 mod sets;
 mod sketch;
@@ -32,6 +34,7 @@ mod vector;
 mod waiting;
 
 pub(super) use documents::document_matches;
+pub(super) use results::Results;
 pub use rows::Rows;
 pub(super) use serialised::{restored_bytes, restored_layer};
 pub use waiting::Waits;
@@ -100,7 +103,15 @@ pub(super) fn retry<H: HeldShards>(
             Err(next) => refusal = next,
         }
     }
-    out.error(refusal.text(|| held.first().store.out_of_memory()));
+    out.error(match refusal {
+        Refusal::WrongType => errors::WRONG_TYPE,
+        Refusal::Full => held.first().store.out_of_memory(),
+        Refusal::Oversized => {
+            held.first().store.count_refusal();
+            OVERSIZED
+        }
+        Refusal::Other(text) => text,
+    });
 }
 
 /// Executes `op` on keys whose shards are locked, and writes its reply.
@@ -156,21 +167,6 @@ pub(super) enum Refusal {
     Oversized,
     /// Any other error, with its code.
     Other(&'static str),
-}
-
-impl Refusal {
-    pub(super) fn text(self, out_of_memory: impl FnOnce() -> &'static str) -> &'static str {
-        match self {
-            Refusal::WrongType => errors::WRONG_TYPE,
-            Refusal::Full => out_of_memory(),
-            Refusal::Oversized => {
-                // This counts the refusal.
-                out_of_memory();
-                OVERSIZED
-            }
-            Refusal::Other(text) => text,
-        }
-    }
 }
 
 impl From<Full> for Refusal {

@@ -103,9 +103,11 @@ impl Cost {
         }
         let logged = if self.copies > 0 && at.store.is_recording() { bytes } else { 0 };
         // The copies must not take the space of the data while the machine has memory to spare.
-        let bytes = (unlogged + logged).saturating_sub(at.headroom_bytes());
+        let bytes = (unlogged + logged).saturating_sub(at.store.headroom_bytes());
+        let mut working = at.working(0)?;
+        working.check_machine(unlogged + logged - stored)?;
         let stored = stored.min(bytes);
-        let mut working = at.working(bytes - stored)?;
+        working.add(bytes - stored)?;
         if at.store.share().free() < stored as i64 {
             working.add(stored)?;
             working.release(stored);

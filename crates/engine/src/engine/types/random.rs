@@ -1,7 +1,6 @@
 //! Chooses elements at random, from the random number that a command carries.
 
 use super::lookup::{NameHasher, table_bytes};
-use crate::engine::{Full, Working};
 use std::collections::HashSet;
 
 /// A sequence of random numbers.
@@ -22,21 +21,20 @@ impl Dice {
         ((u128::from(z ^ (z >> 31)) * end as u128) >> 64) as usize
     }
 
+    /// The memory that [`Dice::different`] takes.
+    pub(super) fn different_bytes(count: usize, end: usize) -> usize {
+        let table = if count < end { table_bytes(count, size_of::<usize>()) } else { 0 };
+        count.min(end) * size_of::<usize>() + table
+    }
+
     /// `count` different numbers below `end`, or all of them.
-    pub(super) fn different(
-        &mut self,
-        count: usize,
-        end: usize,
-        working: &mut Working,
-    ) -> Result<Vec<usize>, Full> {
-        working.add(count.min(end) * size_of::<usize>())?;
+    pub(super) fn different(&mut self, count: usize, end: usize) -> Vec<usize> {
         if count >= end {
-            return Ok((0..end).collect());
+            return (0..end).collect();
         }
         if count == 1 {
-            return Ok(vec![self.below(end)]);
+            return vec![self.below(end)];
         }
-        working.add(table_bytes(count, size_of::<usize>()))?;
         let mut seen = HashSet::with_capacity_and_hasher(count, NameHasher::new());
         let mut chosen = Vec::with_capacity(count);
         for top in end - count..end {
@@ -47,20 +45,19 @@ impl Dice {
             }
             chosen.push(place);
         }
-        Ok(chosen)
+        chosen
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Dice, Working};
+    use super::Dice;
     use std::collections::HashSet;
 
     #[test]
     fn different_ones_are_different() {
         for (count, end) in [(0, 5), (3, 5), (5, 5), (9, 5), (1, 1)] {
-            let chosen = Dice::new(7).different(count, end, &mut Working::unlimited());
-            let chosen = chosen.expect("memory");
+            let chosen = Dice::new(7).different(count, end);
             let all: HashSet<_> = chosen.iter().collect();
             assert_eq!((chosen.len(), all.len()), (count.min(end), count.min(end)));
             assert!(chosen.iter().all(|place| *place < end));

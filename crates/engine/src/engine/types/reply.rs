@@ -2,8 +2,9 @@
 //! a huge element is sent without a copy.
 
 use super::Done;
+use super::selection::Extent;
 use crate::engine::execute::Target;
-use crate::limits::commands::{LENT_ELEMENT_BYTES_MIN, REPLY_VALUE_BYTES};
+use crate::limits::commands::LENT_ELEMENT_BYTES_MIN;
 use bytes::Bytes;
 use crabcache_protocol::command::reply::{Buffering, ReplyWriter};
 use values::{Large, View};
@@ -11,7 +12,7 @@ use values::{Large, View};
 /// What these values take in a reply, each with `more` bytes of numbers beside it.
 #[inline]
 pub(super) fn reply_bytes<'v>(values: impl Iterator<Item = &'v [u8]>, more: usize) -> usize {
-    values.map(|value| value.len() + REPLY_VALUE_BYTES + more).sum()
+    Extent::of(values).reply_bytes(more)
 }
 
 /// Whether a value is too long to be copied without a reservation.

@@ -1,12 +1,14 @@
 //! Commands on sets.
 
 use super::draws::{self, Choice};
-use super::lookup::{NameMap, built, common, difference, reserve_names, union_len};
+use super::lookup::{common, difference, reserve_names, smallest, union_table};
 use super::needs::MOVED;
 use super::random::Dice;
 use super::reply::reply_bytes;
+use super::results::built;
 use super::rows::Row;
 use super::scan::scan;
+use super::selection::{self, Extent, ResultBytes};
 use super::{Done, Given};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
@@ -60,10 +62,9 @@ fn pop(at: &mut Target<'_>, count: Option<u64>, chance: u64, out: &mut dyn Reply
     let mut working = at.working(0)?;
     let (view, mut edits) = (at.look(Kind::Set)?, Edits::new());
     let wanted = usize::try_from(count.unwrap_or(1)).unwrap_or(usize::MAX);
-    let places = Dice::new(chance).different(wanted, view.len(), &mut working)?;
-    let gone = working.collect(places.into_iter().filter_map(|place| view.get(place)))?;
+    let mut choice = Choice { row: Row::Element, dice: Dice::new(chance), live: None };
     // The reply, the edits and the log have a copy each.
-    working.add(3 * reply_bytes(gone.iter().copied(), 0))?;
+    let gone = choice.different(view, wanted, &|all| 3 * all.reply_bytes(0), &mut working)?;
     if count.is_some() {
         out.set(gone.len());
     } else if gone.is_empty() {
@@ -114,7 +115,12 @@ pub(super) fn execute_several(
         SeveralSets::Combine { how, is_stored } => {
             let mut working = locked.working(0)?;
             let views = locked.look_all(usize::from(is_stored), Kind::Set)?;
-            let members = combine(&views, how, &mut working)?;
+            let results = working.results;
+            let result_bytes = |all| match is_stored {
+                true => results.building_bytes(Kind::Set, all),
+                false => results.required_for_reply(all, 0),
+            };
+            let members = combine(&views, how, &result_bytes, &mut working)?;
             drop(views);
             if !is_stored {
                 working.add(reply_bytes(members.iter().copied(), 0))?;
@@ -140,15 +146,19 @@ pub(super) fn execute_several(
 fn combine<'a>(
     views: &[View<'a>],
     how: Combine,
+    result: ResultBytes<'_>,
     working: &mut Working,
 ) -> Result<Vec<&'a [u8]>, Full> {
     let Some((first, others)) = views.split_first() else { return Ok(Vec::new()) };
     match how {
-        Combine::Inter => working.collect(common(views, usize::MAX)),
-        Combine::Diff => difference(*first, others, working),
+        Combine::Inter => {
+            let size = (|| Extent::whole(smallest(views)), |member: &&[u8]| member.len());
+            selection::collect(|| common(views, usize::MAX), size, result, working)
+        }
+        Combine::Diff => difference(*first, others, result, working),
         Combine::Union => {
-            let (mut seen, mut members) = (NameMap::default(), Vec::new());
-            reserve_names(&mut seen, union_len(views), working)?;
+            let mut seen = union_table::<(), &[u8]>(views, result, working)?;
+            let mut members = Vec::new();
             for member in views.iter().flat_map(|view| view.iter()) {
                 reserve_names(&mut seen, 1, working)?;
                 if seen.insert(member, ()).is_none() {

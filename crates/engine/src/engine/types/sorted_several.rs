@@ -1,10 +1,9 @@
 //! Commands on several sorted sets. Sets count as sorted sets whose scores are 1.
 
-use super::lookup::{
-    Finder, NameMap, building_bytes, built, common, difference, name, reserve_names, union_len,
-};
+use super::lookup::{Finder, common, difference, name, reserve_names, union_table};
 use super::places::{limited, places_between};
-use super::reply::reply_bytes;
+use super::results::{built, collected};
+use super::selection::{self, Extent, ResultBytes};
 use super::{Done, Refusal, sorted};
 use crate::engine::keys::Locked;
 use crate::engine::{Full, Working};
@@ -13,7 +12,7 @@ use crabcache_protocol::command::Args;
 use crabcache_protocol::command::parse::number::float;
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::{Aggregate, Combine, SeveralSorted};
-use values::{Collection, Edits, Hint, Kind, View, member};
+use values::{Kind, View, member};
 
 /// Executes `op` and writes its reply.
 pub(super) fn execute(
@@ -26,7 +25,13 @@ pub(super) fn execute(
             let view = locked.look_all(1, Kind::Sorted)?[0];
             let places = limited(places_between(view, &op.between, op.is_back), op);
             let len = places.len();
-            let working = locked.working(len * size_of::<&[u8]>())?;
+            let (mut working, list_bytes) = (locked.working(0)?, len * size_of::<&[u8]>());
+            if selection::is_many(len) {
+                let measure = || Extent::of(view.iter_from(places.start).take(len));
+                let need = |all| list_bytes + working.results.building_bytes(Kind::Sorted, all);
+                selection::check(&working, Extent::whole(view), &measure, &need)?;
+            }
+            working.add(list_bytes)?;
             let mut elements = Vec::with_capacity(len);
             elements.extend(view.iter_from(places.start).take(len));
             let result = built(Kind::Sorted, elements, locked.seed(), working)?;
@@ -36,10 +41,14 @@ pub(super) fn execute(
         SeveralSorted::Combine { how, is_stored, weights, aggregate, with_scores } => {
             let views = inputs(locked, usize::from(is_stored))?;
             let mut working = locked.working(0)?;
-            let members = combine(&views, how, weights, aggregate, &mut working)?;
+            let (results, more) = (working.results, usize::from(with_scores) * REPLY_NUMBER_BYTES);
+            let result_bytes = |names| match is_stored {
+                true => results.collected_bytes(names),
+                false => results.required_for_reply(names, more),
+            };
+            let members = combine(&views, how, (weights, aggregate), &result_bytes, &mut working)?;
             if !is_stored {
-                let more = if with_scores { REPLY_NUMBER_BYTES } else { 0 };
-                working.add(reply_bytes(members.iter().map(|member| member.1), more))?;
+                working.add(Extent::of(members.iter().map(|member| member.1)).reply_bytes(more))?;
                 write(&members, with_scores, out);
                 return Ok(());
             }
@@ -92,8 +101,9 @@ fn score(view: View<'_>, element: &[u8]) -> f64 {
     if view.kind() == Kind::Set { 1.0 } else { member(element).score }
 }
 
-/// Members behind their scores.
-type Members<'a> = Vec<(f64, &'a [u8])>;
+/// A member behind its score.
+type Member<'a> = (f64, &'a [u8]);
+type Members<'a> = Vec<Member<'a>>;
 
 /// An input of a union or an intersection.
 #[derive(Clone, Copy)]
@@ -118,14 +128,14 @@ impl Weighted<'_> {
 fn combine<'a>(
     views: &[View<'a>],
     how: Combine,
-    weights: Args<'_>,
-    aggregate: Aggregate,
+    (weights, aggregate): (Args<'_>, Aggregate),
+    result: ResultBytes<'_>,
     working: &mut Working,
 ) -> Result<Members<'a>, Full> {
     let mut members = match how {
-        Combine::Union => union(&smallest_first(views, weights), aggregate, working),
-        Combine::Inter => intersection(&smallest_first(views, weights), aggregate, working),
-        Combine::Diff => only_in_first(views, working),
+        Combine::Union => union(views, (weights, aggregate), result, working),
+        Combine::Inter => intersection(&smallest_first(views, weights), aggregate, result, working),
+        Combine::Diff => only_in_first(views, result, working),
     }?;
     // Adding zero turns -0 into 0, so that the two are equal.
     members.sort_unstable_by(|a, b| (a.0 + 0.0).total_cmp(&(b.0 + 0.0)).then_with(|| a.1.cmp(b.1)));
@@ -142,13 +152,14 @@ fn smallest_first<'a>(views: &[View<'a>], weights: Args<'_>) -> Vec<Weighted<'a>
 }
 
 fn union<'a>(
-    inputs: &[Weighted<'a>],
-    aggregate: Aggregate,
+    views: &[View<'a>],
+    (weights, aggregate): (Args<'_>, Aggregate),
+    result: ResultBytes<'_>,
     working: &mut Working,
 ) -> Result<Members<'a>, Full> {
-    let (mut indexes, mut members) = (NameMap::default(), Members::new());
-    reserve_names(&mut indexes, union_len(inputs.iter().map(|input| &input.view)), working)?;
-    for input in inputs {
+    let mut indexes = union_table::<usize, Member<'a>>(views, result, working)?;
+    let mut members = Members::new();
+    for input in smallest_first(views, weights) {
         for element in input.view.iter() {
             let new = zero_if_nan(input.score(element, aggregate));
             let name = name(input.view, element);
@@ -166,26 +177,35 @@ fn union<'a>(
 fn intersection<'a>(
     inputs: &[Weighted<'a>],
     aggregate: Aggregate,
+    result: ResultBytes<'_>,
     working: &mut Working,
 ) -> Result<Members<'a>, Full> {
     let Some((first, others)) = inputs.split_first() else { return Ok(Vec::new()) };
-    let mut finders = Finder::all(others.iter().map(|other| other.view), first.view.len());
-    let common = |element: &'a [u8]| {
-        let name = name(first.view, element);
-        let mut score = zero_if_nan(first.score(element, aggregate));
-        for (other, finder) in others.iter().zip(&mut finders) {
-            score = joined(score, other.score(finder.find(name)?, aggregate), aggregate);
-        }
-        Some((score, name))
+    let common = || {
+        let mut finders = Finder::all(others.iter().map(|other| other.view), first.view.len());
+        first.view.iter().filter_map(move |element| {
+            let name = name(first.view, element);
+            let mut score = zero_if_nan(first.score(element, aggregate));
+            for (other, finder) in others.iter().zip(&mut finders) {
+                score = joined(score, other.score(finder.find(name)?, aggregate), aggregate);
+            }
+            Some((score, name))
+        })
     };
-    working.collect(first.view.iter().filter_map(common))
+    let size = (|| Extent::whole(first.view), |member: &Member<'_>| member.1.len());
+    selection::collect(common, size, result, working)
 }
 
-fn only_in_first<'a>(views: &[View<'a>], working: &mut Working) -> Result<Members<'a>, Full> {
+fn only_in_first<'a>(
+    views: &[View<'a>],
+    result: ResultBytes<'_>,
+    working: &mut Working,
+) -> Result<Members<'a>, Full> {
     let Some((&first, others)) = views.split_first() else { return Ok(Vec::new()) };
-    let elements = difference(first, others, working)?.into_iter();
-    working.add(elements.len() * size_of::<(f64, &[u8])>())?;
-    Ok(elements.map(|element| (score(first, element), name(first, element))).collect())
+    let list_bytes = |len: usize| len * size_of::<Member<'_>>();
+    let elements = difference(first, others, &|all| list_bytes(all.len) + result(all), working)?;
+    working.add(list_bytes(elements.len()))?;
+    Ok(elements.into_iter().map(|element| (score(first, element), name(first, element))).collect())
 }
 
 fn zero_if_nan(score: f64) -> f64 {
@@ -216,23 +236,4 @@ fn write(members: &[(f64, &[u8])], with_scores: bool, out: &mut dyn ReplyWriter)
             out.double(*score);
         }
     }
-}
-
-/// A sorted set of these scores and members.
-pub(super) fn collected<'a>(
-    seed: u64,
-    members: impl ExactSizeIterator<Item = (f64, &'a [u8])> + Clone,
-    working: &mut Working,
-) -> Result<Collection, Full> {
-    let len = members.len();
-    let bytes = members.clone().map(|(score, name)| size_of_val(&score) + name.len()).sum();
-    // The edits and the list of their elements are needed beside the result, and each member is
-    // copied once more while it is inserted.
-    let longest = members.clone().map(|(_, name)| name.len()).max().unwrap_or(0);
-    let edits = bytes + longest + len * (4 + size_of::<&[u8]>());
-    working.add(edits + building_bytes(Kind::Sorted, len, bytes))?;
-    let (mut result, mut edits) = (Collection::new(Kind::Sorted, seed), Edits::new());
-    members.for_each(|(score, name)| edits.score(name, score));
-    result.apply_all(edits.bytes(), Hint::default(), seed);
-    Ok(result)
 }

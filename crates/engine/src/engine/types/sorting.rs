@@ -1,11 +1,13 @@
 //! SORT. Patterns name other keys, for which all shards are locked.
 
-use super::lookup::{built, name};
+use super::lookup::{NameSet, name};
 use super::reply::reply_bytes;
+use super::results::built;
+use super::selection::{self, Extent};
 use super::{Done, Refusal};
 use crate::engine::Working;
 use crate::engine::keys::Locked;
-use crate::engine::repeats::Repeats;
+use crate::engine::repeats::{Repeats, TooManyRepeats};
 use crate::limits::commands::REPEATED_BYTES_STORED_MAX;
 use crabcache_protocol::command::parse::number::float;
 use crabcache_protocol::command::reply::ReplyWriter;
@@ -14,6 +16,9 @@ use crabcache_protocol::limits::KEY_BYTES_MAX;
 use std::cmp::Ordering;
 use std::ops::Range;
 use values::{Kind, View};
+
+/// A result is measured if it has this part of the elements. A smaller one may be unlike the rest.
+const MEASURED_PART: usize = 16;
 
 /// An element with what it is sorted by.
 struct Sorted<'a> {
@@ -75,12 +80,17 @@ fn selected<'l>(
     let count = usize::try_from(op.count).unwrap_or(usize::MAX).min(view.len() - skip);
     let window = skip..skip + count;
     let is_sorted = op.by.is_none_or(|by| by.contains(&b'*'));
-    if !is_sorted && view.kind() != Kind::Set {
+    let is_ordered = !is_sorted && view.kind() != Kind::Set;
+    // A stable sort needs memory for half of the list.
+    let list_bytes = if is_ordered { 0 } else { view.len() * size_of::<Sorted<'_>>() / 2 * 3 };
+    let values = count.saturating_mul(op.gets().count().max(1));
+    if selection::is_many(values) || !is_ordered && selection::is_many(view.len()) {
+        check_result(locked, op, (view, count), working)?;
+    }
+    if is_ordered {
         working.add(count * size_of::<&[u8]>())?;
         return Ok(in_stored_order(view, window, op.is_descending));
     }
-    // A stable sort needs memory for half of the list.
-    let list_bytes = view.len() * size_of::<Sorted<'_>>() / 2 * 3;
     working.add(list_bytes)?;
     let new = |element| Sorted { element: name(view, element), number: 0.0, text: None };
     let mut list = Vec::with_capacity(view.len());
@@ -96,6 +106,47 @@ fn selected<'l>(
     working.remove(list_bytes);
     working.add(count * size_of::<&[u8]>())?;
     Ok(list[window].iter().map(|one| one.element).collect())
+}
+
+/// Checks the memory that is needed after the sort, for a result from `count` of the elements.
+/// They count as average ones, or as empty if they are a small part.
+#[cold]
+fn check_result(
+    locked: &Locked<'_, '_>,
+    op: &SortOp<'_>,
+    (view, count): (View<'_>, usize),
+    working: &Working,
+) -> Done {
+    let patterns: Vec<_> = op.gets().collect();
+    let need = |values: Extent| {
+        let rows = match patterns.is_empty() {
+            true => 0,
+            false => values.list_bytes::<&[u8]>() + values.len * Repeats::VALUE_BYTES,
+        };
+        let result = match op.is_stored {
+            true => working.results.building_bytes(Kind::List, values),
+            false => working.results.required_for_reply(values, 0),
+        };
+        count * size_of::<&[u8]>() + rows + result
+    };
+    let mut values = Extent { len: count * patterns.len().max(1), bytes: 0 };
+    let has_repeats = || NameSet::from_iter(patterns.iter().copied()).len() < patterns.len();
+    if !working.could_add(need(values)) && has_repeats() {
+        return Err(TooManyRepeats.into());
+    }
+    working.check(need(values))?;
+    let is_bounded = patterns.is_empty() && working.could_add(need(Extent::whole(view)));
+    if count < view.len() / MEASURED_PART || is_bounded || working.could_add(usize::MAX) {
+        return Ok(());
+    }
+    for element in view.iter().map(|element| name(view, element)) {
+        values.bytes += if patterns.is_empty() { element.len() } else { 0 };
+        for pattern in &patterns {
+            values.bytes += look_up(locked, pattern, element)?.map_or(0, <[u8]>::len);
+        }
+    }
+    values.bytes = Extent { len: view.len(), ..values }.scaled_to(count).bytes;
+    Ok(working.check(need(values))?)
 }
 
 /// Reads only these places of a list or sorted set, counted from the end if `is_back`.

@@ -94,6 +94,78 @@ fn a_command_that_cannot_fit_evicts_nothing() {
     assert_eq!((keys(&engine), engine.charges().transient_bytes()), (before, 0));
 }
 
+/// Creates data, and checks that each command is refused without an eviction.
+#[track_caller]
+fn check_early_refusals(data: impl IntoIterator<Item = String>, commands: &[&str]) {
+    let engine = Engine::new(&options(4, Policy::CacheEntries));
+    for line in data {
+        assert!(!matches!(command(&engine, &line), Reply::Error(_)), "{line:.40}");
+    }
+    fill(&engine, 10_000);
+    let before = keys(&engine);
+    for line in commands {
+        assert_refused(command(&engine, line));
+        assert_eq!((keys(&engine), engine.charges().transient_bytes()), (before, 0), "{line:.40}");
+    }
+}
+
+/// Commands that add `parts` times 10,000 different names, each after these words.
+fn names(command: &str, before: &str, parts: usize) -> impl Iterator<Item = String> {
+    let names = move |part| String::from_iter((0..10_000).map(|i| format!("{before} {part}.{i}")));
+    (0..parts).map(move |part| format!("{command}{}", names(part)))
+}
+
+#[test]
+fn commands_on_sets_are_refused_before_they_evict() {
+    let data = names("sadd s", "", 110).chain(names("sadd half", "", 50));
+    let commands = ["sunion s", "sinter s s", "sdiff s", "sdiffstore d s half", "spop s 900000"];
+    check_early_refusals(data, &commands);
+}
+
+#[test]
+fn commands_on_sorted_sets_are_refused_before_they_evict() {
+    let search = "georadius z 1 1 999 km withcoord";
+    let commands = [search, "zunion 1 z", "zinter 2 z z withscores", "zdiffstore d 1 z"];
+    check_early_refusals(names("geoadd z", " 1 1", 55), &commands);
+}
+
+#[test]
+fn commands_on_lists_are_refused_before_they_evict() {
+    let data = (0..200).map(|_| format!("rpush l{}", " 1 2".repeat(11_000)));
+    let sort = "sort l by nosort limit 0 300000 get # get a get b get c";
+    check_early_refusals(data, &["lpos l 1 count 0", "lrem l 0 1", sort]);
+}
+
+#[test]
+fn commands_on_pending_entries_are_refused_before_they_evict() {
+    let create = "xgroup create x g 0 mkstream".to_owned();
+    let batch = |_| {
+        let entries = std::iter::repeat_n("xadd x * f v".to_owned(), 10_000);
+        entries.chain(["xreadgroup group g c streams x >".to_owned()])
+    };
+    let data = [create].into_iter().chain((0..30).flat_map(batch));
+    check_early_refusals(data, &["xautoclaim x g d 0 0 count 300000", "xpending x g - + 300000"]);
+}
+
+#[test]
+fn changes_of_fields_and_documents_are_refused_before_they_evict() {
+    let fields = (0..300).map(|i| format!("hset h {i} {}", "v".repeat(60_000)));
+    let document = format!("json.set j $ [{}1]", "1,".repeat(70_000));
+    let names = String::from_iter((0..300).map(|i| format!(" {i}")));
+    let expire = format!("hgetex h ex 99 fields 300{names}");
+    let edit = format!("json.set j $[*] \"{}\"", "x".repeat(400));
+    check_early_refusals(fields.chain([document]), &[&expire, &edit]);
+}
+
+#[test]
+fn a_small_result_of_huge_inputs_is_not_refused() {
+    let engine = Engine::new(&options(4, Policy::CacheEntries));
+    names("sadd s", "", 20).for_each(|line| _ = command(&engine, &line));
+    fill(&engine, 10_000);
+    let same = " s".repeat(12);
+    assert_eq!(command(&engine, &format!("sunionstore d{same}")), Reply::Integer(200_000));
+}
+
 #[test]
 fn a_node_that_cannot_evict_lends_only_what_its_machine_has() {
     let engine = full(4, Policy::NoEviction);

@@ -78,7 +78,9 @@ pub(in crate::engine) fn document_matches(view: View<'_>, path: &[u8]) -> u64 {
 
 /// A budget whose memory is reserved until it is dropped.
 pub(super) fn budget(mut working: Working) -> Budget {
-    Budget::reserving(move |bytes| working.add(bytes).is_ok())
+    Budget::reserving(move |bytes, later| {
+        (later == 0 || working.check(bytes + later).is_ok()) && working.add(bytes).is_ok()
+    })
 }
 
 fn new_budget(at: &Target<'_>) -> Result<Budget, Full> {

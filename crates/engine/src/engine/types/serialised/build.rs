@@ -4,11 +4,14 @@
 use super::{is_live, streams};
 use crate::engine::types::{bloom, documents};
 use crate::engine::{Full, Working};
-use crate::limits::commands::RESTORE_PART_BYTES_MIN;
+use crate::limits::commands::{RESTORE_PART_BYTES_MIN, RESTORE_SAMPLE_BYTES, RESTORED_FACTOR};
 use crate::limits::{RESTORE_MEMORY_MAX, RESTORE_STEP_BYTES};
 use crabcache_protocol::command::Time;
 use rdb::{Error, Part};
 use values::{Collection, Edits, Field, Hint, Kind, Large};
+
+/// An estimated size may be too high by this part.
+const ESTIMATE_ERROR_PART: usize = 16;
 
 /// The value of a payload.
 pub(super) enum Built {
@@ -20,6 +23,7 @@ pub(super) enum Built {
 /// Reads a payload whose value may take `memory_max` bytes. Expired hash fields are left out.
 ///
 /// The length of its longest string is not known, so it begins again if it has reserved too little.
+/// It also begins again after it has measured a large collection.
 pub(super) fn build(
     payload: &[u8],
     memory_max: u64,
@@ -27,16 +31,25 @@ pub(super) fn build(
     now: Time,
     working: &mut Working,
 ) -> Result<Built, Error> {
-    let mut part_bytes = RESTORE_PART_BYTES_MIN.min(memory_max);
+    let (mut part_bytes, mut fit) = (RESTORE_PART_BYTES_MIN.min(memory_max), Fit::Unknown);
+    let most = payload.len().saturating_mul(RESTORED_FACTOR);
+    if most as u64 <= memory_max && working.could_add(most) {
+        fit = Fit::Certain;
+    }
     loop {
-        // A string is copied as it grows, and then into the edits or the store.
+        // A string is copied as it grows, and then into the edits or the store. An element is
+        // also copied from the edits into its collection, and into the log.
         working.remove(usize::MAX);
+        if part_bytes > RESTORE_PART_BYTES_MIN && has_elements(payload) {
+            check(working, (3 + working.results.record_copies) * part_bytes as usize)?;
+        }
         reserve(working, 2 * part_bytes as usize)?;
         let mut builder = Builder {
             built: None,
             edits: Edits::new(),
             elements: 0,
             applied_bytes: 0,
+            fit,
             memory_max,
             seed,
             working: &mut *working,
@@ -55,8 +68,36 @@ pub(super) fn build(
         }
         done?;
         builder.apply()?;
-        return builder.built.ok_or(Error::Data("the payload has no value"));
+        let Fit::Measuring { skipped_bytes } = builder.fit else {
+            return builder.built.ok_or(Error::Data("the payload has no value"));
+        };
+        builder.check_rest(skipped_bytes)?;
+        fit = Fit::Certain;
     }
+}
+
+/// Whether the node could make space for the whole collection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fit {
+    Unknown,
+    /// Its first part is built, and the edits of the rest are only counted.
+    Measuring {
+        skipped_bytes: u64,
+    },
+    Certain,
+}
+
+fn has_elements(payload: &[u8]) -> bool {
+    !["string", rdb::JSON_TYPE, rdb::BLOOM_TYPE].contains(&rdb::kind_of(payload).as_str())
+}
+
+fn check(working: &Working, bytes: usize) -> Result<(), Error> {
+    working.check(bytes).map_err(|Full| Error::TooLarge)
+}
+
+/// The memory of a collection; nothing for a small one.
+fn size(collection: &Collection) -> usize {
+    collection.view().as_large().map_or(0, Large::bytes)
 }
 
 fn reserve(working: &mut Working, bytes: usize) -> Result<(), Error> {
@@ -73,6 +114,7 @@ struct Builder<'w> {
     elements: usize,
     /// Size of all changes so far. It bounds the time, since a stream stores repeated names once.
     applied_bytes: u64,
+    fit: Fit,
     memory_max: u64,
     seed: u64,
 }
@@ -149,15 +191,34 @@ impl Builder<'_> {
         if self.edits.bytes().len() >= RESTORE_STEP_BYTES { self.apply() } else { Ok(()) }
     }
 
+    /// Checks the memory for further edits, assuming that they are like those so far.
+    fn check_rest(&self, edit_bytes: u64) -> Result<(), Error> {
+        let Some(Built::Collection(collection)) = &self.built else { return Ok(()) };
+        let built = size(collection);
+        let rest = (built as f64 * edit_bytes as f64 / self.applied_bytes as f64) as usize;
+        if (built + rest - rest / ESTIMATE_ERROR_PART) as u64 > self.memory_max {
+            return Err(Error::TooLarge);
+        }
+        check(self.working, rest + self.working.results.record_copies * edit_bytes as usize)
+    }
+
     fn apply(&mut self) -> Result<(), Error> {
         let Some(Built::Collection(collection)) = &mut self.built else { return Ok(()) };
+        if self.fit == Fit::Unknown && self.applied_bytes >= RESTORE_SAMPLE_BYTES {
+            self.fit = Fit::Measuring { skipped_bytes: 0 };
+        }
+        if let Fit::Measuring { skipped_bytes } = &mut self.fit {
+            *skipped_bytes += self.edits.bytes().len() as u64;
+            self.edits.clear();
+            return if *skipped_bytes > RESTORE_MEMORY_MAX { Err(Error::TooLarge) } else { Ok(()) };
+        }
         let kind = collection.view().kind();
         self.applied_bytes += self.edits.bytes().len() as u64;
-        let size = |collection: &Collection| collection.view().as_large().map_or(0, Large::bytes);
         // A large sorted set has each member by score and by name.
         let added = self.edits.bytes().len() * if kind == Kind::Sorted { 2 } else { 1 };
         let expected = size(collection) + added;
-        reserve(self.working, added)?;
+        let record_bytes = self.working.results.record_copies * self.edits.bytes().len();
+        reserve(self.working, added + record_bytes)?;
         collection.apply_all(self.edits.bytes(), Hint::default(), self.seed);
         self.edits.clear();
         let (view, bytes) = (collection.view(), size(collection));

@@ -6,7 +6,7 @@ use super::{Outcome, look, report_consumer};
 use crate::engine::execute::Target;
 use crate::engine::repeats::Repeats;
 use crate::engine::{Full, Working};
-use crate::limits::commands::{DELIVERY_BYTES, REPLY_NUMBER_BYTES};
+use crate::limits::commands::{DELIVERY_BYTES, REPLY_NUMBER_BYTES, SELECTION_UNCHECKED_ELEMENTS};
 use crabcache_protocol::command::Args;
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::streams::{AutoClaimOp, ClaimOp};
@@ -16,6 +16,9 @@ use values::{Edits, Kind};
 
 /// How many pending entries XAUTOCLAIM looks at for each that it may return.
 const ATTEMPTS_FACTOR: u64 = 10;
+
+/// The memory for an entry in the list of a reply, and for its ID in that reply.
+const LISTED_BYTES: usize = 2 * size_of::<Entry<'_>>() + REPLY_NUMBER_BYTES;
 
 /// What a command does to pending entries.
 #[derive(Default)]
@@ -39,9 +42,9 @@ impl Claims {
         just_id: bool,
         working: &mut Working,
     ) -> Result<(), Full> {
-        working.add(self.claimed.len() * (2 * size_of::<Entry<'_>>() + REPLY_NUMBER_BYTES))?;
         let entries = self.claimed.iter().filter(|_| !just_id).filter_map(|id| stream.get(*id));
-        working.add(entries.map(|entry| entry_bytes(&entry)).sum())
+        let bytes: usize = entries.map(|entry| entry_bytes(&entry)).sum();
+        working.add(self.claimed.len() * LISTED_BYTES + bytes)
     }
 
     /// Records all changes. The consumer is created if it is not there.
@@ -126,6 +129,19 @@ fn claims(
     Ok(claims)
 }
 
+/// All that [`auto_claim`] reserves.
+#[cold]
+fn auto_claim_bytes(stream: &Stream, group: &Group, op: &AutoClaimOp, now: u64) -> usize {
+    let pending =
+        group.pending_from(op.from).take(op.count.saturating_mul(ATTEMPTS_FACTOR) as usize);
+    let bytes = pending.filter_map(|(old, _)| match stream.get(old.id) {
+        None => Some(0),
+        Some(_) if now.saturating_sub(old.time) < op.idle_min => None,
+        Some(entry) => Some(LISTED_BYTES + if op.just_id { 0 } else { entry_bytes(&entry) }),
+    });
+    bytes.take(op.count as usize).map(|bytes| DELIVERY_BYTES + bytes).sum()
+}
+
 pub(super) fn auto_claim(
     at: &mut Target<'_>,
     args: Args<'_>,
@@ -139,10 +155,16 @@ pub(super) fn auto_claim(
     let mut working = at.working(0)?;
     let (mut claims, mut deleted, mut looked) = (Claims::default(), Vec::new(), 0);
     let mut pending = group.pending_from(op.from).map(|(delivery, _)| delivery);
+    let mut is_checked = false;
     while looked < op.count.saturating_mul(ATTEMPTS_FACTOR)
         && ((claims.claimed.len() + deleted.len()) as u64) < op.count
         && let Some(old) = pending.next()
     {
+        if claims.changed.len() == SELECTION_UNCHECKED_ELEMENTS && !is_checked {
+            let reserved = claims.changed.len() * DELIVERY_BYTES;
+            working.check(auto_claim_bytes(stream, group, &op, now).saturating_sub(reserved))?;
+            is_checked = true;
+        }
         looked += 1;
         if stream.get(old.id).is_none() {
             working.add(DELIVERY_BYTES)?;

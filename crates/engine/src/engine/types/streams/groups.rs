@@ -5,6 +5,7 @@ use super::{Failure, Outcome, change_if_any, get, look, unique};
 use crate::engine::execute::Target;
 use crate::engine::repeats::Repeats;
 use crate::engine::types::reply::reply_bytes;
+use crate::engine::types::selection::{self, Extent};
 use crate::engine::{Full, Working};
 use crate::limits::commands::REPLY_NUMBER_BYTES;
 use crabcache_protocol::command::Args;
@@ -149,7 +150,7 @@ pub(super) fn pending(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWr
             let found = pending_in(group, &op, now, &mut working)?;
             let names = found.iter().map(|(_, consumer)| consumer.name());
             Repeats::of_reply(out, found.len()).check(names.clone())?;
-            working.add(reply_bytes(names, 2 * REPLY_NUMBER_BYTES))?;
+            working.add(pending_bytes(Extent::of(names)))?;
             out.array(found.len());
             for (delivery, consumer) in found {
                 out.array(4);
@@ -191,16 +192,29 @@ fn pending_in<'g>(
 ) -> Result<Vec<(Delivery, &'g Consumer)>, Full> {
     let is_wanted = |one: &Delivery| now.saturating_sub(one.time) >= op.idle_min;
     let count = usize::try_from(op.count).unwrap_or(usize::MAX);
+    let bound = || Extent { len: group.pending_len(), bytes: usize::MAX / 2 };
+    let size = (bound, |(_, consumer): &(Delivery, &Consumer)| consumer.name().len());
     match op.consumer.map(|name| group.consumer(name)) {
         Some(None) => Ok(Vec::new()),
         Some(Some(consumer)) => {
-            let pending = group.pending_of(consumer.name(), op.from);
-            let pending = pending.take_while(|one| one.id <= op.to).filter(is_wanted);
-            working.collect(pending.take(count).map(|one| (one, consumer)))
+            let pending = || {
+                let pending = group.pending_of(consumer.name(), op.from);
+                let pending = pending.take_while(|one| one.id <= op.to).filter(is_wanted);
+                pending.take(count).map(|one| (one, consumer))
+            };
+            selection::collect(pending, size, &pending_bytes, working)
         }
         None => {
-            let pending = group.pending_from(op.from).take_while(|(one, _)| one.id <= op.to);
-            working.collect(pending.filter(|(one, _)| is_wanted(one)).take(count))
+            let pending = || {
+                let pending = group.pending_from(op.from).take_while(|(one, _)| one.id <= op.to);
+                pending.filter(|(one, _)| is_wanted(one)).take(count)
+            };
+            selection::collect(pending, size, &pending_bytes, working)
         }
     }
+}
+
+/// The reply of XPENDING for entries whose consumers have these names.
+fn pending_bytes(names: Extent) -> usize {
+    names.reply_bytes(2 * REPLY_NUMBER_BYTES)
 }
