@@ -50,7 +50,7 @@ impl Dispatch<'_> {
     /// The budget of a transaction whose replies are written to `out` next.
     #[inline]
     pub(crate) fn reply_budget(&self, out: &mut Answer<'_>) -> ReplyBudget {
-        let working = self.engine.working_bytes();
+        let working = self.engine.transaction_reply_bytes();
         let most = match self.caller.origin {
             Origin::Peer => TRANSACTION_FORWARDED_REPLIES_BYTES_MAX,
             Origin::Client | Origin::Loopback => u64::MAX,

@@ -179,6 +179,9 @@ pub const LOOSE_PART: u64 = 2;
 pub const TRANSIENT_PART: u64 = 8;
 /// … or this much, if that is more. The rest counts against the limit.
 pub const TRANSIENT_BYTES_MIN: u64 = 16 * 1024 * 1024;
+/// In a cluster, a document or filter may take this part of the limit. Two copies of it fit into
+/// what a node evicts for requests.
+pub const COPIED_VALUE_PART: u64 = 4;
 /// A command may allocate this much without a reservation, and reserves at least as much at a time.
 pub const WORKING_STEP_BYTES: usize = 256 * 1024;
 /// Pages of dropped large values that are retained for the next ones, at most …

@@ -6,7 +6,7 @@ use crate::limits::{
     DATA_PART_MIN, FULL_FREE_PART, HEADROOM_KEPT_PART, LOOSE_PART, OVERHEAD_BUSY_BYTES,
     OVERHEAD_EARLY_PART, OVERHEAD_PART, OVERHEAD_TOLERATED_PART, OVERHEAD_UNKNOWN_LIMIT_MIN,
     STANDBY_EXTRA_PART, TRANSIENT_BYTES_MIN, TRANSIENT_PART, WORKING_BYTES_MIN,
-    WORKING_BYTES_UNLIMITED, WORKING_PART_MIN,
+    WORKING_BYTES_UNLIMITED,
 };
 
 /// The memory of a node at one moment, in bytes. A field with the name of a term of [`Budget`] is
@@ -190,13 +190,13 @@ pub(super) fn headroom_bytes(limit: u64, usable: u64) -> u64 {
 }
 
 /// See [`Engine::working_bytes`](super::Engine::working_bytes). Replies and records are copied
-/// once, so they get half of what the data leaves.
+/// once, so they get half of what the data leaves, and at least this part of the limit.
 #[inline]
-pub(super) fn working_bytes(limit: u64, usable: u64, used: u64) -> u64 {
+pub(super) fn working_bytes(limit: u64, usable: u64, used: u64, part: u64) -> u64 {
     let spare = usable.saturating_sub(used) / 2;
     let bytes = match limit {
         NO_LIMIT => spare.min(WORKING_BYTES_UNLIMITED),
-        _ => spare.clamp(limit / WORKING_PART_MIN, limit),
+        _ => spare.clamp(limit / part, limit),
     };
     bytes.max(WORKING_BYTES_MIN)
 }
@@ -295,7 +295,10 @@ mod tests {
     fn units_get_only_what_the_machine_can_spare() {
         let limit = 8 * GIB;
         assert_eq!([9, 12, 64].map(|gib| headroom_bytes(limit, gib * GIB) / GIB), [0, 2, 8]);
-        assert_eq!([9, 16, 64].map(|gib| working_bytes(limit, gib * GIB, limit) / GIB), [2, 4, 8]);
-        assert_eq!([2, 64].map(|gib| working_bytes(NO_LIMIT, gib * GIB, 0) / GIB), [1, 4]);
+        assert_eq!(
+            [9, 16, 64].map(|gib| working_bytes(limit, gib * GIB, limit, 4) / GIB),
+            [2, 4, 8]
+        );
+        assert_eq!([2, 64].map(|gib| working_bytes(NO_LIMIT, gib * GIB, 0, 4) / GIB), [1, 4]);
     }
 }

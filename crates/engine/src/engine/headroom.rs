@@ -3,7 +3,9 @@
 
 use super::Engine;
 use super::budget::working_bytes;
-use crate::limits::{MACHINE_SPARE_BYTES_MIN, MACHINE_SPARE_PART};
+use crate::limits::{
+    MACHINE_SPARE_BYTES_MIN, MACHINE_SPARE_PART, TRANSIENT_PART, WORKING_PART_MIN,
+};
 
 impl Engine {
     /// Reports the memory of the machine or container. By default it counts as unlimited.
@@ -17,10 +19,16 @@ impl Engine {
         self.pool.headroom()
     }
 
-    /// The memory that a transaction or script may use outside the data, for each of its replies,
-    /// its log records and its Lua values.
+    /// The memory that the replies of a transaction may take. Nothing is evicted for them in time.
+    #[inline]
+    pub fn transaction_reply_bytes(&self) -> u64 {
+        working_bytes(self.pool.limit(), self.pool.usable(), self.pool.charged(), TRANSIENT_PART)
+    }
+
+    /// The memory that a transaction or script may use outside the data, for each of its log
+    /// records and its Lua values.
     #[inline]
     pub fn working_bytes(&self) -> u64 {
-        working_bytes(self.pool.limit(), self.pool.usable(), self.pool.charged())
+        working_bytes(self.pool.limit(), self.pool.usable(), self.pool.charged(), WORKING_PART_MIN)
     }
 }

@@ -50,7 +50,6 @@ pub(super) const GROUPS: &[Group] = &[
     ] },
     Group { test: "records", parts: (4500, "hset k PART LONG"), data: "", cases: &[
         "+rename k knew", "copy k knew", "move k 1", "multi\rrename k knew\rexec",
-        "multi\rrename k {k}n\rexpire {k}n 99\rpersist {k}n\rrename {k}n k\rexec",
     ] },
     Group { test: "records", parts: (2500, "rpush k LONG"), data: "", cases: &[
         "+sort k by nosort store knew",

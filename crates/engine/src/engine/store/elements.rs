@@ -115,12 +115,27 @@ impl Store {
         }
         let buffer_bytes = large.map_or(edits.len(), |large| large.copy_bytes(edits));
         let record_bytes = if self.is_recording() { edits.len() } else { 0 };
-        let cannot_fail =
-            self.unlimited || self.replaying || self.roles.is_replica(self.local(key.group()));
+        if let growth @ 1.. = added_bytes(Kind::Json, edits) as usize {
+            self.check_buffer(key, large.map_or(0, Large::bytes) + growth)?;
+        }
         match self.reserve_copy(buffer_bytes + record_bytes, now) {
-            Err(Full) if cannot_fail => Ok(None),
+            Err(Full) if self.cannot_fail(key) => Ok(None),
             reserved => reserved,
         }
+    }
+
+    /// Whether a write has been decided already, here or on another node.
+    fn cannot_fail(&self, key: &Key<'_>) -> bool {
+        self.unlimited || self.replaying || self.roles.is_replica(self.local(key.group()))
+    }
+
+    /// Refuses a document or filter of this size if replicas could not receive it.
+    fn check_buffer(&self, key: &Key<'_>, bytes: usize) -> Result<(), Full> {
+        let is_allowed = bytes <= WORKING_STEP_BYTES
+            || bytes <= self.buffer_bytes_max()
+            || self.cannot_fail(key)
+            || self.is_loading();
+        if is_allowed { Ok(()) } else { Err(Full) }
     }
 
     /// Reserves memory for a copy of a document or filter. Loading has an allowance for that, since
@@ -262,6 +277,7 @@ impl Store {
         now: Time,
     ) -> Result<(), Full> {
         let view = new.view();
+        self.check_buffer(key, view.as_large().and_then(Large::run).map_or(0, <[u8]>::len))?;
         if self.search.any() {
             let packed_bytes = || view.iter().map(<[u8]>::len).sum();
             let bytes = view.as_large().map_or_else(packed_bytes, Large::element_bytes);

@@ -3,6 +3,7 @@
 use super::Store;
 use crate::engine::journal::{Journal, Scope};
 use crate::engine::{Change, Full, Key};
+use crate::limits::{COPIED_VALUE_PART, TRANSIENT_BYTES_MIN};
 use cluster::slot::Group;
 use cluster::standby::Upstream;
 use crabcache_protocol::command::effect::Effect;
@@ -58,6 +59,17 @@ impl Store {
         let (bytes, mut working) = (self.record_bytes(key, now), self.working(0, now)?);
         working.check_machine(bytes)?;
         working.add(bytes.saturating_sub(self.headroom_bytes()))
+    }
+
+    /// The size to which a command may let a document or filter grow. A replica must have memory
+    /// for the message and for its copy, or it could never get in sync.
+    pub(in crate::engine) fn buffer_bytes_max(&self) -> usize {
+        let is_replicated = self.journal.as_ref().is_some_and(|it| it.keeps_groups_apart());
+        if !is_replicated || !self.has_memory_limit() {
+            return usize::MAX;
+        }
+        ((self.account.pool.limit() / COPIED_VALUE_PART) as usize + self.headroom_bytes())
+            .max(TRANSIENT_BYTES_MIN as usize / 2)
     }
 
     /// Memory that only the waiting records of a transaction keep in use: their own, and that of

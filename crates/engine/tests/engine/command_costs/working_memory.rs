@@ -158,6 +158,39 @@ fn changes_of_fields_and_documents_are_refused_before_they_evict() {
 }
 
 #[test]
+fn a_node_evicts_for_the_record_of_a_whole_collection() {
+    for line in ["persist h", "rename h other"] {
+        let engine = Engine::new(&options(1, Policy::CacheEntries));
+        engine.open_log();
+        engine.start_log();
+        fill(&engine, 10_000);
+        (0..400).for_each(|i| _ = command(&engine, &format!("hset h {i} {}", "v".repeat(60_000))));
+        command(&engine, "expire h 99");
+        assert!(!matches!(command(&engine, line), Reply::Error(_)), "{line}");
+        assert!(engine.used_bytes() < LIMIT - 5 * MIB, "{line}: {}", engine.used_bytes());
+    }
+}
+
+#[test]
+fn a_cluster_stores_no_filter_or_document_that_a_replica_could_not_copy() {
+    let engine = Engine::new(&options(4, Policy::CacheEntries));
+    engine.set_machine_bytes(LIMIT / 3 * 4);
+    engine.open_log();
+    engine.start_log();
+    engine.keep_groups_apart();
+    let string = |mebibytes| format!("\"{}\"", "x".repeat(mebibytes * MIB as usize));
+    command(&engine, &format!("json.set j $ [{}]", string(11)));
+    assert_refused(command(&engine, "bf.reserve f 0.01 12000000"));
+    let writes =
+        [format!("json.set k $ {}", string(13)), format!("json.arrappend j $ {}", string(2))];
+    for line in writes {
+        let reply = command(&engine, &line);
+        assert!(matches!(&reply, Reply::Error(text) if text.starts_with("OOM ")), "{line:.20}");
+    }
+    assert_eq!(command(&engine, "json.del j $[0]"), Reply::Integer(1));
+}
+
+#[test]
 fn a_small_result_of_huge_inputs_is_not_refused() {
     let engine = Engine::new(&options(4, Policy::CacheEntries));
     names("sadd s", "", 20).for_each(|line| _ = command(&engine, &line));

@@ -18,6 +18,8 @@ pub(super) struct Bounds {
     pub(super) value_bytes: usize,
     /// The node could not store more, so a layer that needs more is refused before it is allocated.
     pub(super) memory_bytes: usize,
+    /// The same for all layers together.
+    pub(super) total_bytes: usize,
 }
 
 /// What a command stores.
@@ -60,7 +62,8 @@ impl<'a> Draft<'a> {
     /// Appends an empty layer.
     pub(super) fn push(&mut self, layer: Layer) -> Done {
         let is_whole = layer.replaces(self.stored.len());
-        if layer.end() - if is_whole { 0 } else { self.stored.len() } > self.bounds.memory_bytes {
+        let new_bytes = layer.end() - if is_whole { 0 } else { self.stored.len() };
+        if new_bytes > self.bounds.memory_bytes || layer.end() > self.bounds.total_bytes {
             return Err(Refusal::Oversized);
         }
         let start = if is_whole { 0 } else { self.tail_start };

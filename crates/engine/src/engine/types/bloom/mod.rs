@@ -95,7 +95,11 @@ fn edit<T>(
     items: usize,
     change: impl FnOnce(&mut Draft<'_>) -> Result<T, Refusal>,
 ) -> Result<T, Refusal> {
-    let mut bounds = Bounds { value_bytes: at.store.value_bytes_max(), memory_bytes: usize::MAX };
+    let mut bounds = Bounds {
+        value_bytes: at.store.value_bytes_max(),
+        memory_bytes: usize::MAX,
+        total_bytes: usize::MAX,
+    };
     let (mut stored, layers) = open(at.look(Kind::Bloom)?)?;
     let last = match (layers.last(), options) {
         (Some(last), _) => *last,
@@ -111,6 +115,7 @@ fn edit<T>(
         if !at.store.is_repayable(largest.end() as u64) {
             bounds.memory_bytes = (at.store.memory_max() as usize).max(BLOOM_UNCHECKED_BYTES);
         }
+        bounds.total_bytes = at.store.buffer_bytes_max();
         stored = at.look(Kind::Bloom)?.get(0).unwrap_or_default();
     }
     let mut draft = Draft::new((stored, layers), items, bounds, at.working(0)?)?;

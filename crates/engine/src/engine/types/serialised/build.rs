@@ -33,7 +33,7 @@ pub(super) fn build(
 ) -> Result<Built, Error> {
     let (mut part_bytes, mut fit) = (RESTORE_PART_BYTES_MIN.min(memory_max), Fit::Unknown);
     let most = payload.len().saturating_mul(RESTORED_FACTOR);
-    if most as u64 <= memory_max && working.could_add(most) {
+    if most as u64 <= memory_max && working.could_add(most * (1 + working.results.record_copies)) {
         fit = Fit::Certain;
     }
     loop {
