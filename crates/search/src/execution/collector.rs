@@ -6,7 +6,8 @@ use super::best::{Best, Rank};
 use super::columns::KnownTexts;
 use super::highlight;
 use super::limits::{
-    PREFETCH_DISTANCE, PREFETCH_DOCUMENTS_MAX, PREFETCH_RECORD_BYTES, READ_WORK, VISIT_WORK,
+    EXACT_VECTORS, PREFETCH_DISTANCE, PREFETCH_DOCUMENTS_MAX, PREFETCH_RECORD_BYTES, READ_WORK,
+    VISIT_WORK,
 };
 use super::matching::matches;
 use super::plan::Plan;
@@ -20,7 +21,7 @@ use crate::partial::{Partial, Row};
 use crate::pipeline::{Reduction, Stage};
 use crate::request::Order;
 use crate::value::Value;
-use crate::vector::{Bounds, prefetch};
+use crate::vector::{Bounds, SignQuery, prefetch};
 
 /// A document without a vector comes after all others.
 const NO_VECTOR: Bounds = Bounds { lower: f64::INFINITY, upper: f64::INFINITY };
@@ -32,6 +33,8 @@ pub(super) struct Collector {
     /// Without one, a document is loaded as soon as it is among the best so far.
     pub shortlist: Option<Shortlist>,
     pub best: Best,
+    /// The vector of an approximate search.
+    pub nearest: Option<SignQuery>,
     /// Takes the place of `best` if the node runs stages of an aggregation.
     pub reduction: Reduction,
     pub texts: KnownTexts,
@@ -59,7 +62,8 @@ impl Collector {
             if view.is_spent() {
                 return Ok(false);
             }
-            let window = view.prepare(|| Window::select(view, plan, next.number));
+            let mut window = view.prepare(|| Window::select(view, plan, next.number));
+            let filter_work = self.skip_distant(view, &mut window);
             // The processor cannot predict the few documents that a selective query visits.
             let first = window.candidates().take(PREFETCH_DOCUMENTS_MAX);
             first.filter_map(|it| documents.get(it)).map(std::slice::from_ref).for_each(prefetch);
@@ -92,8 +96,35 @@ impl Collector {
                 }
             }
             next.number = window.end();
+            // This counts last, so that the step does not end before it has used the window.
+            view.spend(filter_work);
         }
         Ok(true)
+    }
+
+    /// Narrows the window of an approximate search, and returns the work that took.
+    fn skip_distant(&self, view: &View<'_>, window: &mut Window) -> usize {
+        let (Some(query), Some(knn)) = (&self.nearest, view.request.knn) else { return 0 };
+        let (Some(vectors), matches) = (view.vectors(knn.probe), self.partial.total as usize)
+        else {
+            return 0;
+        };
+        // The reply counts up to `k` matches, even if it has fewer rows.
+        match self.cutoff().filter(|_| matches >= knn.k.max(EXACT_VECTORS)) {
+            Some(Rank { value: Value::Number(cutoff), .. }) => {
+                window.keep_near(vectors, (query, *cutoff))
+            }
+            _ => {
+                window.truncate(knn.k.max(EXACT_VECTORS).saturating_sub(matches));
+                0
+            }
+        }
+    }
+
+    /// Every document that was left out so far is worse than this.
+    #[inline]
+    fn cutoff(&self) -> Option<&Rank> {
+        self.shortlist.as_ref().map_or_else(|| self.best.cutoff(), Shortlist::cutoff)
     }
 
     fn reduce(
@@ -123,7 +154,7 @@ impl Collector {
         candidate: &Candidate<'_>,
         location: Location,
     ) -> Result<(), Error> {
-        let cutoff = self.shortlist.as_ref().map_or_else(|| self.best.cutoff(), Shortlist::cutoff);
+        let cutoff = self.cutoff();
         if let Order::Distance { probe, descending: false } = view.request.order {
             let bounds = view.bounds(probe, candidate.number).unwrap_or(NO_VECTOR);
             if is_beyond(bounds.lower, cutoff)

@@ -43,6 +43,8 @@ pub(super) const KNOWN_TEXT_BYTES_MAX: usize = 128;
 
 /// A request for more rows loads them as it finds them, without a shortlist.
 pub(super) const SHORTLIST_ROWS_MAX: usize = 2048;
+/// An approximate search tests this many matches exactly, before it skips distant ones.
+pub(super) const EXACT_VECTORS: usize = 512;
 /// Most vectors whose exact distances are postponed. Further ones are calculated at once.
 pub(super) const POSTPONED_MAX: usize = 16 << 10;
 /// Most rows that one step moves into the result. They are not in the order of their allocation, so

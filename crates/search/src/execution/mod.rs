@@ -38,7 +38,7 @@ use self::words::WordTable;
 use crate::partial::Extras;
 use crate::request::Scorer;
 use crate::schema::FieldKind;
-use crate::vector::Estimator;
+use crate::vector::{Estimator, SignQuery};
 use crate::{Error, Index, Operation, Partial, Request};
 
 enum Phase {
@@ -58,7 +58,8 @@ enum Phase {
 const START_SCAN: Phase = Phase::Scan(Location { shard: 0, number: 0 });
 
 /// A request in progress on one node. Every row of its result matched at some moment, and no
-/// document that matches throughout is left out in favour of a worse one.
+/// document that matches throughout is left out in favour of a worse one, except by an approximate
+/// search for the nearest vectors.
 pub struct Execution {
     request: Arc<Request>,
     estimators: Vec<Estimator>,
@@ -76,7 +77,7 @@ pub struct Execution {
 impl Execution {
     /// Prepares a request for this many shards. Its results may take `bytes_max` of memory.
     pub fn new(request: Arc<Request>, shards: usize, bytes_max: usize) -> Execution {
-        let estimators = (request.probes.iter())
+        let estimators: Vec<_> = (request.probes.iter())
             .map(|probe| match request.definition.fields[probe.field].kind {
                 FieldKind::Vector(field) => Estimator::new(field, &probe.vector),
                 _ => unreachable!("the parser accepts probes only for vector fields"),
@@ -96,6 +97,11 @@ impl Execution {
             .then(|| Shortlist::new(keep));
         let mut collector = Collector { scoring, shortlist, ..Collector::default() };
         collector.best = Best::new(keep);
+        collector.nearest = request.knn.and_then(|knn| {
+            let (probe, metric) =
+                (&request.probes[knn.probe], estimators[knn.probe].field().metric);
+            SignQuery::new(metric, &probe.vector, probe.effort?)
+        });
         let second = (request.hybrid.as_ref().filter(|_| !request.only_counts()))
             .map(|hybrid| Box::new(Execution::new(hybrid.vector.clone(), shards, bytes_max)));
         let (expansions, expansion_bytes) = Default::default();

@@ -4,11 +4,14 @@ use super::limits::{POSTINGS_PER_SEARCH, SPARSE_CANDIDATES_MAX, VISIT_WORK, WIND
 use super::plan::{Plan, TermSet, Word};
 use super::view::View;
 use crate::index::{Numbers, PAGE_LEN, Page, numbers};
+use crate::vector::{SignQuery, Vectors};
 
 /// A bitmap of the documents that may match.
 #[derive(Clone)]
 pub(super) struct Window {
     first_page: usize,
+    /// The number of pages that it covers. The bits of later ones are clear.
+    pages: usize,
     bits: [u64; WINDOW_PAGES],
     /// Whether all of them are known to match. Otherwise, each has to be tested.
     pub is_exact: bool,
@@ -20,7 +23,7 @@ impl Window {
         let first_page = start as usize / PAGE_LEN;
         let mut bits = std::array::from_fn(|at| view.index.documents().used(first_page + at));
         bits[0] &= u64::MAX << (start as usize % PAGE_LEN);
-        let mut window = Window { first_page, bits, is_exact: true };
+        let mut window = Window { first_page, pages: WINDOW_PAGES, bits, is_exact: true };
         window.narrow(view, plan);
         if let Some(knn) = view.request.knn {
             window.keep_vectors(view, knn.probe);
@@ -33,7 +36,23 @@ impl Window {
     }
 
     pub(super) fn end(&self) -> u32 {
-        self.start() + (WINDOW_PAGES * PAGE_LEN) as u32
+        self.start() + (self.pages * PAGE_LEN) as u32
+    }
+
+    /// Ends the window with the page in which it reaches this many candidates, unless that is 0.
+    /// A window whose candidates may not match stays whole, or it would advance very slowly.
+    pub(super) fn truncate(&mut self, candidates: usize) {
+        let last = candidates.checked_sub(1).and_then(|before| self.candidates().nth(before));
+        if let Some(last) = last.filter(|_| self.is_exact) {
+            self.pages = last as usize / PAGE_LEN + 1 - self.first_page;
+            self.bits[self.pages..].fill(0);
+        }
+    }
+
+    /// Removes the candidates that are probably beyond a distance from a query's vector. Returns
+    /// the work that took.
+    pub(super) fn keep_near(&mut self, vectors: &Vectors, near: (&SignQuery, f64)) -> usize {
+        vectors.keep_near(near, self.first_page, &mut self.bits) / 2
     }
 
     pub(super) fn candidates(&self) -> impl Iterator<Item = u32> {
@@ -42,7 +61,7 @@ impl Window {
     }
 
     fn blank(&self) -> Window {
-        Window { first_page: self.first_page, bits: [0; WINDOW_PAGES], is_exact: true }
+        Window { bits: [0; WINDOW_PAGES], is_exact: true, ..*self }
     }
 
     fn combine(&mut self, other: &Window, operator: impl Fn(u64, u64) -> u64) {

@@ -160,7 +160,7 @@ impl FieldIndex {
             }
             FieldKind::Numeric => FieldIndex::Numeric(Numbers::default()),
             FieldKind::Geo => FieldIndex::Geo(Numbers::default()),
-            FieldKind::Vector(shape) => FieldIndex::Vector(Vectors::new(shape.dimensions), shape),
+            FieldKind::Vector(shape) => FieldIndex::Vector(Vectors::new(shape), shape),
         }
     }
 

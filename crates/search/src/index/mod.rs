@@ -40,6 +40,7 @@ use self::limits::{
 use self::record::{Record, RecordBuilder};
 use crate::partial::Statistics;
 use crate::schema::{Definition, FieldId, FieldKind};
+use crate::vector::sign_row_bytes;
 
 #[derive(Default)]
 pub(crate) struct Document {
@@ -341,7 +342,9 @@ impl Index {
             fixed += 48;
             has_terms |= field.has_terms();
             if let FieldKind::Vector(shape) = field.kind {
-                fixed += shape.dimensions.min(value_bytes);
+                let signs =
+                    if shape.is_approximate() { sign_row_bytes(shape.dimensions) } else { 0 };
+                fixed += (shape.dimensions + signs).min(value_bytes);
                 other_bytes = other_bytes.saturating_sub(shape.dimensions * shape.element.bytes());
             }
         }

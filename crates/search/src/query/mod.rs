@@ -116,6 +116,8 @@ pub(crate) struct Probe {
     pub vector: Vec<f64>,
     /// The name under which results have the distance.
     pub name: Option<Vec<u8>>,
+    /// The EF_RUNTIME of an approximate search, or `None` if the search must be exact.
+    pub effort: Option<usize>,
 }
 
 /// Restricts the results to the `k` matches that are nearest to a probe.

@@ -25,7 +25,7 @@ impl Context<'_> {
         }
         let vector = vector::decode(options, Source::Hash, blob)
             .ok_or_else(|| Error::invalid("the query vector has an element that is not finite"))?;
-        Ok(Probe { field, vector, name: None })
+        Ok(Probe { field, vector, name: None, effort: options.is_approximate().then_some(0) })
     }
 }
 
@@ -67,7 +67,7 @@ impl Parser<'_> {
         Ok(self.probes.len() - 1)
     }
 
-    /// The attributes that tune an approximate search are checked, but cannot change a result.
+    /// The attributes that tune a graph or batches are only checked.
     pub(super) fn vector_attribute(
         &mut self,
         probe: usize,
@@ -77,9 +77,18 @@ impl Parser<'_> {
         let option = &*keyword(name);
         match option {
             "AS" | "YIELD_DISTANCE_AS" => self.name_distance(probe, unescape(value)),
-            "EF_RUNTIME" | "BATCH_SIZE" => count(value, option).map(drop),
+            "EF_RUNTIME" => {
+                let (effort, given) = (&mut self.probes[probe].effort, count(value, option)?);
+                *effort = effort.map(|_| given);
+                Ok(())
+            }
+            "BATCH_SIZE" => count(value, option).map(drop),
             "EPSILON" | "SHARD_K_RATIO" => magnitude(value, option).map(drop),
-            "HYBRID_POLICY" if is(value, "BATCHES") || is(value, "ADHOC_BF") => Ok(()),
+            "HYBRID_POLICY" if is(value, "BATCHES") => Ok(()),
+            "HYBRID_POLICY" if is(value, "ADHOC_BF") => {
+                self.probes[probe].effort = None;
+                Ok(())
+            }
             "HYBRID_POLICY" => Err(bad(option, "expected BATCHES or ADHOC_BF")),
             _ => Err(unsupported("the vector attribute", name)),
         }

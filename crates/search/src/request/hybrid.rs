@@ -26,6 +26,7 @@ struct Head<'a> {
     vector: &'a [u8],
     filter: Option<&'a [u8]>,
     k: usize,
+    effort: usize,
     radius: Option<f64>,
     method: Method,
     window: usize,
@@ -120,7 +121,8 @@ impl<'a> Head<'a> {
         let (method, window) =
             (Method::ReciprocalRank { constant: DEFAULT_CONSTANT }, DEFAULT_WINDOW);
         let (filter, k, radius) = (None, DEFAULT_ROWS, None);
-        let mut head = Head { text, field, vector, filter, k, radius, method, window, names };
+        let mut head =
+            Head { text, field, vector, filter, k, effort: 0, radius, method, window, names };
         head.read_vector_options(args)?;
         if args.accept("COMBINE") {
             head.read_combination(args)?;
@@ -136,9 +138,8 @@ impl<'a> Head<'a> {
                         "K" => self.k = count(value, "K")?,
                         "RADIUS" => self.radius = Some(magnitude(value, "RADIUS")?),
                         "YIELD_SCORE_AS" => self.names[1] = Some(value),
-                        name @ ("EF_RUNTIME" | "EPSILON" | "SHARD_K_RATIO") => {
-                            _ = magnitude(value, name)?
-                        }
+                        "EF_RUNTIME" => self.effort = magnitude(value, "EF_RUNTIME")? as usize,
+                        name @ ("EPSILON" | "SHARD_K_RATIO") => _ = magnitude(value, name)?,
                         _ => return Err(unknown(option)),
                     }
                 }
@@ -204,7 +205,8 @@ impl<'a> Head<'a> {
             let filter = std::mem::replace(&mut request.query, Query::All);
             request.query = Query::And(vec![filter, Query::VectorRange { probe: 0, radius }]);
         }
-        request.probes.push(probe);
+        let effort = probe.effort.filter(|_| self.radius.is_none()).map(|_| self.effort);
+        request.probes.push(Probe { effort, ..probe });
         (request.knn, request.order, request.keep) = (Some(Knn { probe: 0, k }), order, k);
         request.projection.sort = Some(order);
     }

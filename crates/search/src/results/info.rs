@@ -89,7 +89,11 @@ pub(super) fn write(
 ) {
     let figures = figures(documents, *statistics);
     let has_stop_words = matches!(definition.stop_words, StopWords::Custom(_));
-    out.map(8 + figures.len() + usize::from(has_stop_words));
+    let is_approximate =
+        |field: &&Field| matches!(field.kind, FieldKind::Vector(it) if it.is_approximate());
+    let approximate: Vec<_> =
+        definition.fields.iter().filter(is_approximate).map(|field| field.name.clone()).collect();
+    out.map(8 + figures.len() + usize::from(has_stop_words) + approximate.len().min(1));
     entry(out, "index_name").bulk(definition.name());
     entry(out, "index_options").array(0);
     let has_language = definition.has_language();
@@ -123,6 +127,9 @@ pub(super) fn write(
     entry(out, "indexing failures").integer(statistics.failures as i64);
     entry(out, "last indexing error").bulk(failure.as_ref().map_or(b"N/A", |it| &it.reason));
     entry(out, "last indexing error key").bulk(failure.as_ref().map_or(b"N/A", |it| &it.key));
+    if !approximate.is_empty() {
+        write_list(&approximate, entry(out, "approximate_vector_fields"));
+    }
 }
 
 fn write_list(words: &[Vec<u8>], out: &mut dyn Writer) {

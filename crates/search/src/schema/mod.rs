@@ -85,11 +85,18 @@ pub(crate) struct VectorField {
     pub element: Element,
     pub dimensions: usize,
     pub metric: Metric,
-    /// Only reported by FT.INFO, since every search is exact.
     pub graph: Option<Graph>,
 }
 
-/// The parameters of a field that was declared as HNSW.
+impl VectorField {
+    /// Whether a search for the nearest vectors may miss some.
+    pub(crate) fn is_approximate(&self) -> bool {
+        self.graph.is_some() && crate::vector::SIGN_DIMENSIONS.contains(&self.dimensions)
+    }
+}
+
+/// The parameters of a field that was declared as HNSW. No graph is built, so only FT.INFO uses
+/// them.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Graph {
     pub m: usize,

@@ -13,12 +13,12 @@ use crate::schema::{Metric, VectorField};
 pub(super) const HEADER_BYTES: usize = 24;
 
 #[derive(Clone, Copy)]
-struct Header {
-    norm: f64,
+pub(super) struct Header {
+    pub(super) norm: f64,
     /// The factor from the code to the unit vector.
     scale: f64,
     /// The length of the rounding error, or infinity if the code says nothing.
-    error: f64,
+    pub(super) error: f64,
 }
 
 const UNKNOWN: Header = Header { norm: 0.0, scale: 0.0, error: f64::INFINITY };
@@ -45,6 +45,19 @@ pub(super) fn encode(vector: &[f64], out: &mut [u8]) {
     let (header, elements) = out.split_at_mut(HEADER_BYTES);
     header.copy_from_slice([norm, scale, error].map(f64::to_ne_bytes).as_flattened());
     elements.iter_mut().zip(code).for_each(|(out, it)| *out = (it as i8).cast_unsigned());
+}
+
+#[inline]
+fn split(code: &[u8]) -> (Header, &[u8]) {
+    let (header, elements) = code.split_at(HEADER_BYTES);
+    let number = |at: usize| f64::from_ne_bytes(header.as_chunks().0[at]);
+    (Header { norm: number(0), scale: number(1), error: number(2) }, elements)
+}
+
+/// The header of a stored code, and the unit vector that it approximates.
+pub(super) fn decode(code: &[u8]) -> (Header, impl ExactSizeIterator<Item = f32>) {
+    let (header, elements) = split(code);
+    (header, elements.iter().map(move |it| f32::from(it.cast_signed()) * header.scale as f32))
 }
 
 /// A range that contains a distance.
@@ -75,9 +88,7 @@ impl Estimator {
 
     #[inline]
     pub(crate) fn bounds(&self, code: &[u8]) -> Bounds {
-        let (header, elements) = code.split_at(HEADER_BYTES);
-        let number = |at: usize| f64::from_ne_bytes(header.as_chunks().0[at]);
-        let (norm, scale, error) = (number(0), number(1), number(2));
+        let (Header { norm, scale, error }, elements) = split(code);
         let query = self.header;
         let error = error + query.error * (1.0 + error) + MARGIN;
         if !error.is_finite() {

@@ -76,6 +76,19 @@ pub(crate) fn prefetch<T>(items: &[T]) {
     let _ = items;
 }
 
+/// Starts to load the memory at a distance after some bytes, whatever it holds.
+#[inline]
+pub(super) fn prefetch_after(bytes: &[u8], distance: usize) {
+    #[cfg(target_arch = "x86_64")]
+    {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        // SAFETY: every x86-64 processor has SSE, and a prefetch of any address has no effect.
+        unsafe { _mm_prefetch::<_MM_HINT_T0>(bytes.as_ptr().wrapping_add(distance).cast()) };
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = (bytes, distance);
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::limits::{CODE_MAX, QUERY_MAX};

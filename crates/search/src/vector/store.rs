@@ -2,42 +2,35 @@
 
 use super::code::{HEADER_BYTES, encode};
 use super::kernel::prefetch;
-use super::limits::{CHUNK_BYTES_MAX, PREFETCH_BYTES_MAX};
-use crate::index::{Column, Flow, Walk, heap};
+use super::limits::{CENTRE_VECTORS, CHUNK_BYTES_MAX, PREFETCH_BYTES_MAX};
+use super::rows::{Place, Rows};
+use super::signs::{SignQuery, Signs};
+use crate::index::{Column, Flow, Walk};
+use crate::schema::VectorField;
 
 /// A row is the number of its document, followed by the code.
 const OWNER_BYTES: usize = size_of::<u32>();
 
-#[derive(Clone, Copy, Default)]
-struct Place {
-    chunk: u32,
-    offset: u32,
-}
-
 /// The last row fills the place of a removed one. Queries go by document number, so such a move
 /// hides nothing from them.
 pub(crate) struct Vectors {
-    row_bytes: usize,
     places: Column<Place>,
-    /// All but the last are full, and none is empty.
-    chunks: Vec<Vec<u8>>,
+    codes: Rows,
+    is_approximate: bool,
+    /// An approximate field has these once it has enough vectors to find their centre.
+    signs: Option<Signs>,
 }
 
 impl Vectors {
-    pub(crate) fn new(dimensions: usize) -> Vectors {
-        let row_bytes = OWNER_BYTES + HEADER_BYTES + dimensions;
-        Vectors { row_bytes, places: Column::default(), chunks: Vec::new() }
-    }
-
-    fn chunk_bytes(&self) -> usize {
-        (CHUNK_BYTES_MAX / self.row_bytes).max(1) * self.row_bytes
+    pub(crate) fn new(field: VectorField) -> Vectors {
+        let row_bytes = OWNER_BYTES + HEADER_BYTES + field.dimensions;
+        let codes = Rows::new(row_bytes, (CHUNK_BYTES_MAX / row_bytes).max(1));
+        let is_approximate = field.is_approximate();
+        Vectors { places: Column::default(), codes, is_approximate, signs: None }
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        let rows = self.chunks.split_last().map_or(0, |(last, full)| {
-            heap::buffer(last) + full.len() * heap::allocation(self.chunk_bytes())
-        });
-        rows + heap::buffer(&self.chunks) + self.places.bytes()
+        self.codes.bytes() + self.places.bytes() + self.signs.as_ref().map_or(0, Signs::bytes)
     }
 
     /// The bits of the documents in a page that have a vector.
@@ -47,8 +40,7 @@ impl Vectors {
 
     #[inline]
     pub(crate) fn code(&self, document: u32) -> Option<&[u8]> {
-        let Place { chunk, offset } = *self.places.get(document)?;
-        Some(&self.chunks[chunk as usize][offset as usize..][OWNER_BYTES..self.row_bytes])
+        Some(&self.codes.get(*self.places.get(document)?)[OWNER_BYTES..])
     }
 
     #[inline]
@@ -58,56 +50,58 @@ impl Vectors {
         }
     }
 
-    fn row_mut(&mut self, place: Place) -> &mut [u8] {
-        &mut self.chunks[place.chunk as usize][place.offset as usize..][..self.row_bytes]
+    /// Clears the bits of the documents that are probably further from the query than `cutoff`.
+    /// The bits are those of the pages from `first_page` on. Returns the bytes that it has read.
+    pub(crate) fn keep_near(
+        &self,
+        (query, cutoff): (&SignQuery, f64),
+        first_page: usize,
+        bits: &mut [u64],
+    ) -> usize {
+        let Some(signs) = &self.signs else { return 0 };
+        let (filter, mut tested) = (signs.filter(query, cutoff), 0);
+        for (page, bits) in (first_page..).zip(bits).filter(|(_, bits)| **bits != 0) {
+            let Some(page) = self.places.page(page) else { continue };
+            tested += bits.count_ones() as usize;
+            *bits = filter.keep(page, *bits & page.used);
+        }
+        tested * signs.row_bytes()
     }
 
     /// Stores a document's vector. With an empty one, queries always read the document.
     pub(crate) fn set(&mut self, document: u32, vector: &[f64]) {
-        let place = self.places.get(document).copied().unwrap_or_else(|| self.append());
+        let place = self.places.get(document).copied().unwrap_or_else(|| {
+            self.signs.iter_mut().for_each(|signs| _ = signs.rows.push());
+            self.codes.push()
+        });
         self.places.set(document, place);
-        let (owner, code) = self.row_mut(place).split_at_mut(OWNER_BYTES);
+        let (owner, code) = self.codes.get_mut(place).split_at_mut(OWNER_BYTES);
         owner.copy_from_slice(&document.to_ne_bytes());
         encode(vector, code);
-    }
-
-    fn append(&mut self) -> Place {
-        let full = self.chunk_bytes();
-        if self.chunks.last().is_none_or(|last| last.len() == full) {
-            self.chunks.push(Vec::new());
+        if let Some(signs) = &mut self.signs {
+            signs.set(place, code);
+        } else if self.is_approximate && self.codes.len() >= CENTRE_VECTORS {
+            let codes = self.codes.iter().map(|row| &row[OWNER_BYTES..]);
+            self.signs = Some(Signs::of(codes, &self.codes));
         }
-        let chunk = self.chunks.len() - 1;
-        let rows = &mut self.chunks[chunk];
-        let offset = rows.len();
-        if offset == rows.capacity() {
-            rows.reserve_exact(offset.clamp(self.row_bytes, full - offset));
-        }
-        rows.resize(offset + self.row_bytes, 0);
-        Place { chunk: chunk as u32, offset: offset as u32 }
     }
 
     pub(crate) fn compact(&mut self, walk: &mut Walk<'_>) -> Flow {
-        walk.parts(2, |walk, part| match part {
-            0 => self.places.compact(walk),
-            _ => walk.table(&mut self.chunks, |walk, rows| {
-                walk.vec(rows);
-                Flow::Continue(())
-            }),
+        walk.parts(3, |walk, part| match (part, &mut self.signs) {
+            (0, _) => self.places.compact(walk),
+            (1, _) => self.codes.compact(walk),
+            (_, Some(signs)) => signs.compact(walk),
+            (_, None) => Flow::Continue(()),
         })
     }
 
     pub(crate) fn remove(&mut self, document: u32) {
-        let (Some(hole), Some(rows)) = (self.places.take(document), self.chunks.last_mut()) else {
-            return;
-        };
-        let last = rows.split_off(rows.len() - self.row_bytes);
-        heap::trim(rows);
-        self.chunks.pop_if(|rows| rows.is_empty());
-        heap::trim(&mut self.chunks);
-        let owner = u32::from_ne_bytes(last.as_chunks().0[0]);
-        if owner != document {
-            self.row_mut(hole).copy_from_slice(&last);
-            self.places.set(owner, hole);
+        let Some(hole) = self.places.take(document) else { return };
+        self.signs.iter_mut().for_each(|signs| _ = signs.rows.swap_remove(hole));
+        if let Some(moved) = self.codes.swap_remove(hole) {
+            self.places.set(u32::from_ne_bytes(moved.as_chunks().0[0]), hole);
         }
+        // Later vectors may have another centre.
+        self.signs.take_if(|_| self.codes.len() < CENTRE_VECTORS / 2);
     }
 }

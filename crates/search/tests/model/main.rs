@@ -6,5 +6,6 @@ mod conditions;
 mod documents;
 mod examples;
 mod memory;
+mod nearest;
 mod node;
 mod random;

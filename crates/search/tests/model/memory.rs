@@ -114,6 +114,27 @@ fn compaction_moves_every_allocation_and_leaves_about_the_size_of_a_new_index() 
 }
 
 #[test]
+fn the_signs_of_vectors_are_counted_moved_and_freed() {
+    let definition = define("ON JSON SCHEMA $.v VECTOR HNSW 6 TYPE INT8 DIM 70 DISTANCE_METRIC L2");
+    let before = ALLOCATED.get();
+    let check = |it: &Index| assert_eq!(it.bytes(), ALLOCATED.get().wrapping_sub(before));
+    let mut index = Index::new(definition.clone());
+    for key in 0..1500_u16 {
+        let text = format!(r#"{{"v":{:?}}}"#, [key % 100; 70]).replace(' ', "");
+        assert!(index.put(&key.to_be_bytes(), 0, None, Content::Json(text.as_bytes())).is_none());
+    }
+    check(&index);
+    let (bytes, freed_before, mut cursor) = (index.bytes(), FREED.get(), IndexCursor::default());
+    while index.compact(&mut cursor, &mut Compactor::moving_everything()).is_break() {}
+    assert!(FREED.get() - freed_before >= bytes);
+    for key in 0..1500_u16 {
+        index.remove(&key.to_be_bytes());
+        check(&index);
+    }
+    assert_eq!(index.bytes(), 0);
+}
+
+#[test]
 fn typical_record_is_small_and_near_the_estimate() {
     const COUNT: usize = 6000;
     let fields = "$.id TAG $.city TAG $.kind TAG $.age NUMERIC $.time NUMERIC $.text TEXT";
