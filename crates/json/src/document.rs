@@ -1,10 +1,12 @@
 //! Reads normalised text: finds where values end, and visits the contents of arrays and objects.
 
-use crate::limits::DEPTH_MAX;
+use crate::limits::{DEPTH_MAX, UNMARKED_ELEMENTS};
 use crate::members::Members;
+use crate::seek::Marked;
 use crate::{Budget, Error, Number};
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use values::{Large, Outline, View};
 
 /// The type of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +58,7 @@ pub struct Node {
 pub struct Document<'a> {
     pub(crate) text: &'a [u8],
     pub(crate) budget: &'a Budget,
+    outline: Option<&'a Outline>,
 }
 
 impl<'a> Document<'a> {
@@ -67,7 +70,17 @@ impl<'a> Document<'a> {
 
     /// Begins to read text for which the budget was already increased.
     pub fn within(text: &'a [u8], budget: &'a Budget) -> Document<'a> {
-        Document { text, budget }
+        Document { text, budget, outline: None }
+    }
+
+    /// Like [`Document::new`], for a stored value. Returns `None` if that is empty.
+    pub fn stored(view: View<'a>, budget: &'a Budget) -> Option<Document<'a>> {
+        view.get(0).map(|text| Document::new(text, budget).with_outline_of(view))
+    }
+
+    /// Lets it use the outline of the stored value whose text it reads.
+    pub fn with_outline_of(self, view: View<'a>) -> Document<'a> {
+        Document { outline: view.as_large().and_then(Large::outline), ..self }
     }
 
     /// The whole document.
@@ -133,8 +146,11 @@ impl<'a> Document<'a> {
         let first = self.text(node).first().filter(|_| node.depth < DEPTH_MAX);
         let end = if matches!(first, Some(b'[' | b'{')) { node.end - 1 } else { 0 };
         Children {
-            inside: Document { text: &self.text[..end], ..self },
+            document: self,
+            start: node.start,
+            end,
             at: node.start + 1,
+            index: 0,
             has_names: first == Some(&b'{'),
             depth: node.depth + 1,
         }
@@ -196,26 +212,72 @@ pub(crate) fn clamp(index: i64, len: usize) -> usize {
 /// The elements or members of a value, in order.
 #[derive(Clone, Debug)]
 pub struct Children<'a> {
-    /// The text up to the closing bracket.
-    inside: Document<'a>,
+    document: Document<'a>,
+    /// The offsets of the brackets.
+    start: usize,
+    end: usize,
+    /// The offset and the index of the next child.
     at: usize,
+    index: usize,
     has_names: bool,
     depth: usize,
+}
+
+impl<'a> Children<'a> {
+    #[inline]
+    fn marked(&self) -> Option<Marked<'a>> {
+        self.document.outline.map(|outline| Marked { text: self.document.text, outline })
+    }
+
+    /// Advances to the element of a large array with this index, or else to its last one.
+    fn approach(&mut self, goal: usize) {
+        let (bytes, depth) = (self.end.saturating_sub(self.at), self.depth - 1);
+        let is_far = goal - self.index > UNMARKED_ELEMENTS && !self.has_names;
+        if let Some(marked) = self.marked().filter(|it| is_far && it.is_far(bytes, depth)) {
+            let found = marked.seek((self.start, depth), (self.index, self.at), goal);
+            // The cost must not depend on the marks, or a path would be refused only sometimes.
+            self.document.budget.spend(found.from.saturating_sub(self.at));
+            (self.at, self.index) = (found.from, found.index);
+        }
+    }
 }
 
 impl Iterator for Children<'_> {
     type Item = Node;
 
     fn next(&mut self) -> Option<Node> {
-        let (text, from) = (self.inside.text, self.at);
+        let (text, from) = (&self.document.text[..self.end], self.at);
         if from >= text.len() {
             return None;
         }
         let start = if self.has_names { text.len().min(string_end(text, from) + 1) } else { from };
-        let end = value_end(text, start);
-        self.inside.budget.spend(end - from);
-        self.at = end + 1;
+        let end = match (self.marked(), text.get(start)) {
+            (Some(it), Some(b'[' | b'{')) => it.container_end(start, self.depth).min(self.end),
+            _ => value_end(text, start),
+        };
+        self.document.budget.spend(end - from);
+        (self.at, self.index) = (end + 1, self.index + 1);
         Some(Node { from, start, end, depth: self.depth })
+    }
+
+    fn nth(&mut self, skipped: usize) -> Option<Node> {
+        let goal = self.index.saturating_add(skipped);
+        self.approach(goal);
+        while self.index < goal {
+            self.next()?;
+        }
+        self.next()
+    }
+
+    fn count(mut self) -> usize {
+        let first = self.index;
+        self.nth(usize::MAX);
+        self.index - first
+    }
+
+    fn last(mut self) -> Option<Node> {
+        self.approach(usize::MAX);
+        self.reduce(|_, next| next)
     }
 }
 
@@ -251,26 +313,29 @@ pub(crate) fn string_end(text: &[u8], start: usize) -> usize {
 }
 
 /// The offset after the value that begins at `at`.
-pub(crate) fn value_end(text: &[u8], mut at: usize) -> usize {
-    let scalar_len = |rest: &[u8]| rest.iter().take_while(|byte| **byte != b',').count();
+pub(crate) fn value_end(text: &[u8], at: usize) -> usize {
+    match text.get(at) {
+        Some(b'"') => string_end(text, at),
+        Some(b'[' | b'{') => container_end(text, at).unwrap_or(text.len()),
+        _ => at + text[at..].iter().take_while(|byte| **byte != b',').count(),
+    }
+}
+
+/// The offset after the array or object that begins at `at`, unless the text ends first.
+#[inline]
+pub(crate) fn container_end(text: &[u8], mut at: usize) -> Option<usize> {
     // Brackets of the other kind are balanced within the value, so they need no count.
-    let structure = match text.get(at) {
-        Some(b'"') => return string_end(text, at),
-        Some(b'[') => *b"\"[]",
-        Some(b'{') => *b"\"{}",
-        _ => return at + scalar_len(&text[at..]),
-    };
+    let structure = if text[at] == b'[' { *b"\"[]" } else { *b"\"{}" };
     let mut depth = 0_usize;
-    while let Some(found) = find(structure, &text[at..]) {
-        at += found;
+    loop {
+        at += find(structure, &text[at..])?;
         match text[at] {
             b'"' => at = string_end(text, at),
             b'[' | b'{' => (depth, at) = (depth + 1, at + 1),
-            _ if depth == 1 => return at + 1,
+            _ if depth == 1 => return Some(at + 1),
             _ => (depth, at) = (depth - 1, at + 1),
         }
     }
-    text.len()
 }
 
 /// The contents of a string with its quotes.

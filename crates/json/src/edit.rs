@@ -43,7 +43,8 @@ impl Splices {
         std::mem::take(&mut self.results)
     }
 
-    fn len_after(&self, before: usize) -> usize {
+    /// The length that they give a document of this length.
+    pub fn len_after(&self, before: usize) -> usize {
         self.ranges.iter().fold(before, |len, it| len + it.new.len() - it.old.len())
     }
 
@@ -51,7 +52,7 @@ impl Splices {
     ///
     /// # Errors
     /// When the budget has no work or memory for the copy.
-    pub fn apply(&self, Document { text, budget }: Document<'_>) -> Result<Vec<u8>, Error> {
+    pub fn apply(&self, Document { text, budget, .. }: Document<'_>) -> Result<Vec<u8>, Error> {
         let capacity = self.len_after(text.len()) + SPARE_BYTES;
         budget.copy(text.len()).and_then(|()| budget.reserve(capacity))?;
         let (mut out, mut at) = (Vec::with_capacity(capacity), 0);
@@ -333,7 +334,7 @@ impl<'a> Editor<'a> {
 
     /// Appends a string to another one, and returns the new length in bytes.
     pub fn append(&mut self, node: Node, string: &Value) -> Result<usize, Error> {
-        let more = Document { text: string.text(), ..self.document };
+        let more = Document::within(string.text(), self.document.budget);
         let escaped = more.text.get(1..more.text.len() - 1).unwrap_or_default();
         self.splice(node.end - 1..node.end - 1, &[escaped])?;
         Ok(self.document.string_len(node) + more.string_len(more.root()))
@@ -370,20 +371,22 @@ impl<'a> Editor<'a> {
         let element = match index {
             -1 => elements.last(),
             ..0 => elements.nth(clamp(index, elements.clone().count())),
-            0.. => elements.take(clamp(index, usize::MAX).saturating_add(1)).last(),
+            0.. => elements.clone().nth(clamp(index, usize::MAX)).or_else(|| elements.last()),
         };
         element.map(|element| self.remove(element).map(|()| element)).transpose()
     }
 
     /// Keeps the elements of an array from `start` to `stop`, both included. Returns their number.
     pub fn trim(&mut self, array: Node, start: i64, stop: i64) -> Result<usize, Error> {
-        let elements = self.document.children(array);
+        let mut elements = self.document.children(array);
         let len = elements.clone().count();
         let (start, end) = (clamp(start, len), (clamp(stop, len) + 1).min(len));
-        let mut kept = elements.take(end).skip(start);
-        let (inside, first) = (array.start + 1..array.end - 1, kept.next());
-        let (from, to) = match first {
-            Some(first) => (first.start, kept.last().unwrap_or(first).end),
+        let (inside, first) = (array.start + 1..array.end - 1, elements.nth(start));
+        let (from, to) = match first.filter(|_| start < end) {
+            Some(first) => {
+                let last = (end - start).checked_sub(2).and_then(|between| elements.nth(between));
+                (first.start, last.unwrap_or(first).end)
+            }
             None => (inside.end, inside.end),
         };
         for removed in [inside.start..from, to..inside.end] {

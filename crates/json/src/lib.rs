@@ -19,6 +19,7 @@ mod normalise;
 mod number;
 mod path;
 mod patterns;
+mod seek;
 mod select;
 mod sizes;
 mod text;

@@ -49,3 +49,10 @@ pub(crate) const FIRST_BUFFER_BYTES: usize = 64;
 pub(crate) const SPARE_BYTES: usize = 16;
 /// A stored document has fewer spare bytes than this part of its length.
 pub(crate) const OUTGROWN_PART: usize = 8;
+
+/// This much of an array or object is scanned before a mark is looked for.
+pub(crate) const UNMARKED_BYTES: usize = 256;
+/// Deeper arrays and objects get no marks. Each level above may scan their start once more.
+pub(crate) const MARKED_DEPTH_MAX: usize = 6;
+/// This many elements of an array are skipped one by one.
+pub(crate) const UNMARKED_ELEMENTS: usize = 8;

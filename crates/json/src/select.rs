@@ -150,7 +150,7 @@ impl<'a> Search<'a> {
             Operand::Current(steps) => self.only(current, steps)?,
             Operand::Root(index) => self.roots[*index],
             Operand::Literal(value) => {
-                let literal = Document { text: value.text(), ..self.document };
+                let literal = Document::within(value.text(), self.document.budget);
                 return Ok(Some((literal, literal.root())));
             }
         };

@@ -1,10 +1,13 @@
 //! Compares paths and edits on text with the same operations on trees of `serde_json`.
 
-use json::{Arithmetic, Budget, Document, Editor, Error, Node, Number, Path, Style, Type, Value};
+use json::{
+    Arithmetic, Budget, Document, Editor, Error, Node, Number, Path, Splices, Style, Type, Value,
+};
 use proptest::collection::{btree_map, vec};
-use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
+use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop_oneof, proptest};
 use proptest::sample::select;
 use serde_json::{Value as Tree, json};
+use values::{Collection, Edits, Hint};
 
 const NAMES: [&str; 4] = ["a", "b", "]\",", "é\\"];
 
@@ -128,9 +131,17 @@ fn edited(tree: &Tree, at: &str, chosen: &[String], (edit, value): (u8, &Tree)) 
     })
 }
 
-fn edit_text(text: &[u8], path: &Path, (edit, value): (u8, &Value)) -> Result<Vec<u8>, Error> {
+fn edit_text(text: &[u8], path: &Path, edit: (u8, &Value)) -> Result<Vec<u8>, Error> {
     let budget = Budget::default();
     let document = Document::new(text, &budget);
+    plan(document, path, edit)?.apply(document)
+}
+
+fn plan(
+    document: Document<'_>,
+    path: &Path,
+    (edit, value): (u8, &Value),
+) -> Result<Splices, Error> {
     let matches = document.select(path)?;
     let (two, quote) = ([value.clone(), value.clone()], parse(r#""\"""#)?);
     let each = |editor: &mut Editor<'_>, node: Node| match (edit, document.type_of(node), node) {
@@ -153,7 +164,7 @@ fn edit_text(text: &[u8], path: &Path, (edit, value): (u8, &Value)) -> Result<Ve
         3 => editor.clear(&matches).map(drop),
         _ => editor.each(&matches, each),
     })?;
-    splices.apply(document)
+    Ok(splices)
 }
 
 fn select_all(text: &str, path: &str) -> Result<Vec<String>, Error> {
@@ -166,6 +177,85 @@ fn select_all(text: &str, path: &str) -> Result<Vec<String>, Error> {
 
 fn parse(text: &str) -> Result<Value, Error> {
     Value::parse(text.as_bytes(), usize::MAX)
+}
+
+/// It has long arrays and objects, also within each other.
+fn long_document() -> Vec<u8> {
+    let text = "],\"{ ".repeat(6);
+    let rows: Vec<_> = (0..300).map(|id| json!({"a": [id, id], "b": text})).collect();
+    let lists = json!([0, vec![&text; 300], "c", vec![&text; 150], [1]]);
+    let names: Tree = (0..200).map(|id| (id.to_string(), json!([text]))).collect();
+    json!({"first": 1, "lists": lists, "names": names, "rows": rows, "z": 2}).to_string().into()
+}
+
+fn paths_in_long_document(i: i64) -> [Path; 10] {
+    let (name, list) = (i.abs(), i % 5);
+    let paths = format!(
+        "first rows rows[{i}] rows[{i}].a rows[{i}]['b','a'] lists[{list}] lists[1][{i},3] \
+         names['{name}'] lists[-2][{name}:-99:30] z"
+    );
+    let mut paths = paths.split(' ').map(|path| Path::parse(format!("$.{path}").as_bytes()));
+    std::array::from_fn(|_| paths.next().expect("ten paths").expect("a valid path"))
+}
+
+fn nodes_and_lengths(document: Document<'_>, path: &Path) -> Vec<(Node, usize)> {
+    let (matches, mut found) = (document.select(path).expect("matches"), Vec::new());
+    matches.for_each(|node| found.push((node, document.children(node).count())));
+    found
+}
+
+#[test]
+fn marks_are_learned_by_reading_and_survive_edits() {
+    let (mut stored, budget) = (Collection::document(long_document()), Budget::default());
+    let last_row = |stored: &Collection| {
+        let (view, path) = (stored.view(), Path::parse(b"$.rows").unwrap());
+        let text = view.get(0).unwrap();
+        let plain = Document::new(text, &budget);
+        let rows = plain.text(plain.select(&path).unwrap().first().unwrap());
+        let start = rows.as_ptr().addr() - text.as_ptr().addr();
+        view.as_large()
+            .unwrap()
+            .outline()
+            .unwrap()
+            .before(start as u32, u32::MAX)
+            .map(|it| it.index)
+    };
+    assert_eq!(last_row(&stored), None);
+    let value = parse(r#"{"x":[1,2],"y":3}"#).unwrap();
+    for (edit, path) in [(0, "$.z"), (0, "$.first"), (0, "$.rows[5]"), (4, "$.rows"), (6, "$.rows")]
+    {
+        let (document, mut edits) =
+            (Document::stored(stored.view(), &budget).unwrap(), Edits::new());
+        let splices =
+            plan(document, &Path::parse(path.as_bytes()).unwrap(), (edit, &value)).unwrap();
+        edits.replace_text(splices.iter(), |_| Ok::<_, ()>(())).unwrap();
+        stored.apply_all(edits.bytes(), Hint::default(), 0);
+        assert!(last_row(&stored) > Some(250), "after edit {edit} of {path}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn marks_change_no_result(steps in vec((0..EDITS, 0..8_usize, -40..40_i64, tree()), 12)) {
+        let mut stored = Collection::document(long_document());
+        for (edit, target, index, value) in steps {
+            let (budget, view) = (Budget::default(), stored.view());
+            let plain = Document::new(view.get(0).unwrap(), &budget);
+            let marked = plain.with_outline_of(view);
+            let paths = paths_in_long_document(7 * index);
+            for path in &paths {
+                assert_eq!(nodes_and_lengths(marked, path), nodes_and_lengths(plain, path));
+            }
+            let (edit, mut edits) = ((edit, &parse(&value.to_string()).unwrap()), Edits::new());
+            let splices = plan(marked, &paths[target], edit).unwrap();
+            let expected = plan(plain, &paths[target], edit).unwrap().apply(plain).unwrap();
+            edits.replace_text(splices.iter(), |_| Ok::<_, ()>(())).unwrap();
+            stored.apply_all(edits.bytes(), Hint::default(), 0);
+            assert!(stored.view().get(0) == Some(&expected));
+        }
+    }
 }
 
 proptest! {

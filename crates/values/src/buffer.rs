@@ -4,7 +4,7 @@
 use crate::edits::{Edit, each_edit};
 use crate::limits::{SPARE_BYTES, TEXT_SPARE_PART};
 use crate::run::{NUMBER_BYTES_MAX, Number, take_number};
-use crate::{Kind, Replacements, View};
+use crate::{Kind, Outline, Replacements, View};
 use std::iter::once;
 use std::sync::Arc;
 
@@ -124,20 +124,21 @@ pub(crate) fn replace_text(elements: &mut Vec<u8>, replacements: Replacements<'_
     Rewrite::of(replacements, 0, elements).into_iter().for_each(|it| it.apply(elements));
 }
 
-/// A large document or a filter, as a packed run. A change copies all of one that is shared.
+/// A large document or a filter, as a packed run. A change copies all of one that is shared. The
+/// outline of a filter stays empty.
 #[derive(Clone, Debug)]
-pub(crate) struct Buffer(pub(crate) Arc<Vec<u8>>);
+pub(crate) struct Buffer(pub(crate) Arc<Vec<u8>>, pub(crate) Outline);
 
 impl Buffer {
     pub(crate) fn of_text(text: Vec<u8>) -> Buffer {
-        Buffer(Arc::new(adopt(&[1; COUNT_BYTES], text)))
+        Buffer(Arc::new(adopt(&[1; COUNT_BYTES], text)), Outline::default())
     }
 
     /// Takes over packed elements, of which there is at most one.
     pub(crate) fn of_elements(len: usize, mut elements: Vec<u8>) -> Buffer {
         elements.reserve_exact(COUNT_BYTES);
         elements.insert(0, len as u8);
-        Buffer(Arc::new(elements))
+        Buffer(Arc::new(elements), Outline::default())
     }
 
     pub(crate) fn view(&self, kind: Kind) -> View<'_> {
@@ -146,6 +147,8 @@ impl Buffer {
 
     pub(crate) fn apply(&mut self, replacements: Replacements<'_>) {
         let Some(rewrite) = Rewrite::of(replacements, COUNT_BYTES, &self.0) else { return };
+        let new_len = rewrite.after - COUNT_BYTES - rewrite.new_head.len();
+        self.1.adapt(&self.0[rewrite.text_start..], replacements, new_len);
         match Arc::get_mut(&mut self.0) {
             Some(run) => rewrite.apply(run),
             None => self.0 = Arc::new(rewrite.copy(&self.0)),

@@ -10,7 +10,7 @@ use crate::element::{self, field};
 use crate::run::{Packed, fits_packed};
 use crate::sequence::{Names, Order, Sequence, block_bytes};
 use crate::stream::Stream;
-use crate::{Kind, View};
+use crate::{Kind, Outline, View};
 use deadlines::Deadlines;
 use std::ops::ControlFlow::{self, Continue};
 use std::sync::Arc;
@@ -92,6 +92,11 @@ impl Large {
         if let Form::Buffer(buffer) = &self.form { Some(buffer) } else { None }
     }
 
+    /// The marks of a document that is long enough to have any.
+    pub fn outline(&self) -> Option<&Outline> {
+        self.buffer().filter(|buffer| Outline::bytes(buffer.0.len()) > 0).map(|buffer| &buffer.1)
+    }
+
     /// The packed run of a document or filter.
     pub fn run(&self) -> Option<&[u8]> {
         self.buffer().map(|buffer| &buffer.0[..])
@@ -154,7 +159,10 @@ impl Large {
                 Form::Plain(elements) => elements.bytes(),
                 Form::Sorted { ordered, named } => ordered.bytes() + named.bytes(),
                 Form::Stream(stream) => stream.bytes(),
-                Form::Buffer(Buffer(run)) => 2 * size_of::<Vec<u8>>() + block_bytes(run.capacity()),
+                Form::Buffer(Buffer(run, _)) => {
+                    let marks = if self.kind == Kind::Json { Outline::bytes(run.len()) } else { 0 };
+                    2 * size_of::<Vec<u8>>() + block_bytes(run.capacity()) + marks
+                }
             }
     }
 
@@ -280,7 +288,9 @@ impl Large {
             Form::Plain(elements) => [Some(elements), deadlines.as_deref_mut()],
             Form::Sorted { ordered, named } => [Some(ordered), Some(named)],
             Form::Stream(stream) => return stream.compact(from, compactor),
-            Form::Buffer(Buffer(run)) => {
+            Form::Buffer(Buffer(run, outline)) => {
+                // Its memory may be all that keeps a page.
+                *outline = Outline::default();
                 Arc::get_mut(run).into_iter().for_each(|run| compactor.visit_vec(run));
                 return Continue(());
             }

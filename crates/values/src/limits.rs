@@ -56,3 +56,12 @@ const _: () = assert!(LEAF_BYTES_MAX <= PACKED_BYTES_MAX, "a packed run becomes 
 const _: () = assert!(LONG_LEAF_BYTES_MAX / 4 <= u16::MAX as usize, "spare bytes have 16 bits");
 const _: () = assert!(CHUNK_ENTRIES_MAX >= 4, "halves of a chunk have at least two entries");
 const _: () = assert!(CHUNK_ENTRIES_MAX.is_power_of_two(), "steps of a path are whole bits");
+
+/// A document of this length has an outline.
+pub(crate) const OUTLINED_BYTES_MIN: usize = 8 * 1024;
+/// The least distance of its marks, …
+pub(crate) const MARK_SPACING_BYTES_MIN: usize = 2 * 1024;
+/// … and their largest number.
+pub(crate) const MARKS_MAX: usize = 1024;
+/// An edit with more replacements removes all marks instead of moving them.
+pub(crate) const MARKED_REPLACEMENTS_MAX: usize = 16;

@@ -19,7 +19,8 @@ impl Engine {
         self.pool.headroom()
     }
 
-    /// The memory that the replies of a transaction may take. Nothing is evicted for them in time.
+    /// The memory that the replies of a transaction may take. They are not reserved, so a full node
+    /// allows no more than it has beside its limit.
     #[inline]
     pub fn transaction_reply_bytes(&self) -> u64 {
         working_bytes(self.pool.limit(), self.pool.usable(), self.pool.charged(), TRANSIENT_PART)

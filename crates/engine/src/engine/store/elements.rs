@@ -110,13 +110,14 @@ impl Store {
         now: Time,
     ) -> Result<Option<Working>, Full> {
         let large = large.map(|id| self.larges.get(id));
-        if large.map_or(0, Large::bytes) + 2 * edits.len() <= WORKING_STEP_BYTES {
+        let stored_bytes = large.map_or(0, Large::bytes);
+        if stored_bytes + 2 * edits.len() <= WORKING_STEP_BYTES {
             return Ok(None);
         }
         let buffer_bytes = large.map_or(edits.len(), |large| large.copy_bytes(edits));
         let record_bytes = if self.is_recording() { edits.len() } else { 0 };
         if let growth @ 1.. = added_bytes(Kind::Json, edits) as usize {
-            self.check_buffer(key, large.map_or(0, Large::bytes) + growth)?;
+            self.check_buffer(key, stored_bytes + growth)?;
         }
         match self.reserve_copy(buffer_bytes + record_bytes, now) {
             Err(Full) if self.cannot_fail(key) => Ok(None),
@@ -130,7 +131,7 @@ impl Store {
     }
 
     /// Refuses a document or filter of this size if replicas could not receive it.
-    fn check_buffer(&self, key: &Key<'_>, bytes: usize) -> Result<(), Full> {
+    fn check_buffer(&mut self, key: &Key<'_>, bytes: usize) -> Result<(), Full> {
         let is_allowed = bytes <= WORKING_STEP_BYTES
             || bytes <= self.buffer_bytes_max()
             || self.cannot_fail(key)

@@ -181,8 +181,11 @@ fn a_cluster_stores_no_filter_or_document_that_a_replica_could_not_copy() {
     let string = |mebibytes| format!("\"{}\"", "x".repeat(mebibytes * MIB as usize));
     command(&engine, &format!("json.set j $ [{}]", string(11)));
     assert_refused(command(&engine, "bf.reserve f 0.01 12000000"));
-    let writes =
-        [format!("json.set k $ {}", string(13)), format!("json.arrappend j $ {}", string(2))];
+    let writes = [
+        format!("json.set k $ {}", string(13)),
+        format!("json.arrappend j $ {}", string(2)),
+        format!("json.mset k $ 1 j $[0] {}", string(13)),
+    ];
     for line in writes {
         let reply = command(&engine, &line);
         assert!(matches!(&reply, Reply::Error(text) if text.starts_with("OOM ")), "{line:.20}");

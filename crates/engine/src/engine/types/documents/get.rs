@@ -24,7 +24,8 @@ pub(super) fn get(
 ) -> Result<(), Failure> {
     let mut working = at.working(op.args.len() * NAME_BYTES)?;
     let (style, paths) = options(op)?;
-    let Some(text) = at.read(Kind::Json)?.get(0) else {
+    let view = at.read(Kind::Json)?;
+    let Some(text) = view.get(0) else {
         out.null();
         return Ok(());
     };
@@ -34,7 +35,7 @@ pub(super) fn get(
         return Ok(());
     }
     let (budget, bytes_max) = (budget(working), reply_bytes_max(text.len(), out));
-    let document = Document::new(text, &budget);
+    let document = Document::new(text, &budget).with_outline_of(view);
     let path;
     let mut result = match paths[..] {
         [] => text.into(),
@@ -171,7 +172,7 @@ pub(super) fn get_several(
     let (mut stored, mut total, mut copied) = (0, 0, 0);
     for i in 0..locked.len() {
         let view = locked.elements(i).flatten().filter(|view| view.kind() == Kind::Json);
-        let Some(text) = view.and_then(|view| view.get(0)) else {
+        let Some((view, text)) = view.and_then(|view| Some((view, view.get(0)?))) else {
             results.push(None);
             continue;
         };
@@ -180,7 +181,8 @@ pub(super) fn get_several(
             // Each document may be returned once, within brackets.
             stored += text.len() + "[]".len();
         }
-        let found = Found::of(Document::within(text, &budget), &path, Path::is_legacy(name))?;
+        let document = Document::within(text, &budget).with_outline_of(view);
+        let found = Found::of(document, &path, Path::is_legacy(name))?;
         let bytes = found.as_ref().map_or(0, Found::len);
         total += bytes;
         if total > reply_bytes_max(stored, out) {

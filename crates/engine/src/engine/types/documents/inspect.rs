@@ -27,8 +27,10 @@ pub(super) fn inspect(
 ) -> Result<(), Failure> {
     let (command, (path, rest), budget) = (op.command, op.path(), new_budget(at)?);
     let is_legacy = Path::is_legacy(path);
-    let Some(text) = at.read(Kind::Json)?.get(0) else { return no_key(command, path, out) };
-    let (document, parsed) = (Document::new(text, &budget), Path::parse(path)?);
+    let Some(document) = Document::stored(at.read(Kind::Json)?, &budget) else {
+        return no_key(command, path, out);
+    };
+    let parsed = Path::parse(path)?;
     let mut matches = document.select(&parsed)?;
     let wanted = match command {
         StringLen => Some(Type::String),

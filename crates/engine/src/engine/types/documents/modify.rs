@@ -22,12 +22,11 @@ pub(super) fn remove(
 ) -> Result<(), Failure> {
     let (path, is_delete) = (Path::parse(op.path().0)?, op.command == JsonCommand::Delete);
     let (bytes_max, budget) = (at.store.value_bytes_max(), new_budget(at)?);
-    let count = match at.look(Kind::Json)?.get(0) {
+    let count = match Document::stored(at.look(Kind::Json)?, &budget) {
         None if is_delete => 0,
         None => return Err(NO_KEY.into()),
         Some(_) if is_delete && path.is_root() => usize::from(at.remove()),
-        Some(text) => {
-            let document = Document::new(text, &budget);
+        Some(document) => {
             let matches = document.select(&path)?;
             let (splices, count) = Editor::plan(document, bytes_max, |editor| match is_delete {
                 true => editor.delete(&matches),
@@ -150,7 +149,7 @@ pub(super) fn modify(
     let ((path, rest), bytes_max, budget) =
         (op.path(), at.store.value_bytes_max(), new_budget(at)?);
     let action = Action::parse(op.command, rest, bytes_max, &budget)?;
-    let document = Document::new(at.look(Kind::Json)?.get(0).ok_or(NO_KEY)?, &budget);
+    let document = Document::stored(at.look(Kind::Json)?, &budget).ok_or(NO_KEY)?;
     let parsed = Path::parse(path)?;
     let matches = document.select(&parsed)?;
     check_reply(document, &matches, matches!(action, Action::Pop(_)), out)?;

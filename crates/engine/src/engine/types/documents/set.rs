@@ -1,6 +1,7 @@
 //! JSON.SET, JSON.MERGE and JSON.MSET, which store whole documents or values at a path.
 
 use super::{Failure, NAME_BYTES, apply, new_budget};
+use crate::engine::Full;
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
 use crate::engine::types::lookup::NameMap;
@@ -71,7 +72,7 @@ pub(super) fn set(
     let (is_merge, budget) = (op.command == JsonCommand::Merge, new_budget(at)?);
     let assignment = Assignment::new(op.args.get(0), op.args.get(1), bytes_max, &budget)?;
     let assignment = Assignment { condition, is_merge, ..assignment };
-    let old = at.look(Kind::Json)?.get(0).map(|text| Document::new(text, &budget));
+    let old = Document::stored(at.look(Kind::Json)?, &budget);
     match assignment.plan(old, bytes_max)? {
         Plan::Nothing => {
             out.null();
@@ -201,18 +202,24 @@ fn plan_several(
         // Naming a key again allows no more work on it.
         budget.grant(if pending.index == index { stored_len } else { 0 } + value.len());
         let old = pending.text.as_deref().or(stored).map(|text| Document::within(text, &budget));
+        // Only the first key can be refused while it is written.
+        let check_len = |len| if len > at.store.buffer_bytes_max() { Err(Full) } else { Ok(()) };
         match (assignment.plan(old, bytes_max)?, old) {
             (Plan::Whole, _) => {
+                check_len(assignment.value.text().len())?;
                 bytes += name.len() + assignment.value.text().len();
                 (pending.text, pending.edits) = (Some(assignment.value.into_text()), None);
             }
             (Plan::Part(splices), Some(old)) => {
+                let old_len = old.text(old.root()).len();
+                if splices.len_after(old_len) > old_len {
+                    check_len(splices.len_after(old_len))?;
+                }
                 bytes += splices.iter().map(|(_, new)| new.len()).sum::<usize>();
                 if let Some(edits) = &mut pending.edits {
                     edits.replace_text(splices.iter(), |bytes| budget.reserve(bytes))?;
                 }
                 // The edits of a repeated key must not add up to a record of any size.
-                let old_len = old.text(old.root()).len();
                 pending.edits.take_if(|it| pending.index < index && it.bytes().len() > old_len);
                 let is_needed = pending.edits.is_none() || last[name] > index;
                 pending.text = is_needed.then(|| splices.apply(old)).transpose()?;
