@@ -1,7 +1,7 @@
 //! Remembers where some elements of a large JSON document begin, so that paths need not scan it.
 //!
-//! Readers add the marks that they pass, and edits move or remove them. Marks are derived data: they
-//! are not stored, logged or cloned, and a reader that finds none scans the text.
+//! Readers add the marks that they pass, and edits move or remove them. Marks are derived data:
+//! they are not stored, logged or cloned, and a reader that finds none scans the text.
 
 use crate::Replacements;
 use crate::limits::{

@@ -115,7 +115,7 @@ pub(crate) struct SignQuery {
     direction: Vec<f32>,
     /// For each number of different signs, the highest cosine that is still likely.
     cosines: Vec<f32>,
-    /// A distance is `base + square * n² - (factor + linear * n) * cosine` for a vector of norm `n`.
+    /// The distance of a vector of norm n is `base + square * n² - (factor + linear * n) * cosine`.
     base: f32,
     square: f32,
     factor: f32,

@@ -191,8 +191,10 @@ impl FullNodes {
         // A node must receive and parse the arguments before it knows what a command needs.
         let has_evicted_much = evicted_bytes > 3 * request.len() + EVICTED_BYTES_TOLERATED;
         println!("{outcome:.220}");
-        // Only running a script or a query shows how much it needs.
-        let is_foreseeable = !["eval", "fcall", "ft."].iter().any(|name| case.starts_with(name));
+        // Only running a script or a query shows how much it needs. A forwarded command also needs
+        // memory for its reply after it has run.
+        let is_foreseeable = setup != Setup::Cluster
+            && !["eval", "fcall", "ft."].iter().any(|name| case.starts_with(name));
         let faults = [
             (peaks.iter().any(|peak| *peak >= CONTAINER_BYTES >> 20), "too much memory"),
             (is_refused && is_changed, "refused after a change"),
