@@ -179,6 +179,8 @@ pub const LOOSE_PART: u64 = 2;
 pub const TRANSIENT_PART: u64 = 8;
 /// … or this much, if that is more. The rest counts against the limit.
 pub const TRANSIENT_BYTES_MIN: u64 = 16 * 1024 * 1024;
+/// A value above this part of the limit is refused when it begins to arrive, if it cannot fit.
+pub const FORESEEN_VALUE_PART: u64 = 4;
 /// In a cluster, a document or filter may take this part of the limit. Two copies of it fit into
 /// what a node evicts for requests.
 pub const COPIED_VALUE_PART: u64 = 4;

@@ -7,7 +7,7 @@ pub use ahead::Room;
 
 use super::pool::{NO_LIMIT, signed};
 use super::{BigBuffer, Engine};
-use crate::limits::{COPY_LEAVES_PART, RESERVATION_PART, RESERVE_PART};
+use crate::limits::{COPY_LEAVES_PART, FORESEEN_VALUE_PART, RESERVATION_PART, RESERVE_PART};
 use cluster::database::Database;
 use crabcache_protocol::command::{Time, Value};
 
@@ -51,11 +51,29 @@ impl Engine {
         }
         let (own, added) = (buffer.claimed_bytes() + before, buffer.claimed_bytes() - old);
         self.pool.trim_retained();
-        let fits = self.make_loose_room(own, added, now);
+        let rest = self.value_bytes_of(buffer.len()).saturating_sub(buffer.claimed_bytes());
+        let fits =
+            (old > 0 || self.may_obtain(own, rest, now)) && self.make_loose_room(own, added, now);
         if !fits {
             buffer.set_claimed(old);
         }
         fits
+    }
+
+    /// Whether there may be space for the `rest` of a value, after `own` bytes of its command. A
+    /// huge one would otherwise evict everything as it arrives, and be refused in the end.
+    fn may_obtain(&self, own: u64, rest: u64, now: Time) -> bool {
+        let pool = &self.pool;
+        let is_owed = pool.is_shared() && signed(own + rest) <= pool.spread_shortfall();
+        if rest <= pool.limit() / FORESEEN_VALUE_PART || is_owed {
+            return true;
+        }
+        // The log will free its values, and primaries may evict huge replicas.
+        let needed = signed(rest) - signed(self.log.held_bytes() + pool.replica_bytes());
+        if pool.obtainable() < needed && rest <= pool.limit() {
+            self.compact_for(None, rest, now);
+        }
+        pool.obtainable() >= needed
     }
 
     /// Makes space for `added` bytes outside of the shards, which the pool already counts, and

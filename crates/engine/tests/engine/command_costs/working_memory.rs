@@ -194,6 +194,20 @@ fn a_cluster_stores_no_filter_or_document_that_a_replica_could_not_copy() {
 }
 
 #[test]
+fn a_value_that_cannot_fit_evicts_nothing_as_it_arrives() {
+    let engine = Engine::new(&options(4, Policy::CacheEntries));
+    (0..200).for_each(|_| _ = command(&engine, &format!("rpush l {}", "v".repeat(60_000))));
+    fill(&engine, 10_000);
+    let before = keys(&engine);
+    let receive = |mebibytes: usize| {
+        let mut buffer = engine.incoming_buffer(mebibytes << 20).expect("a buffer");
+        (1..=16 * mebibytes).all(|parts| engine.claim(&mut buffer, parts << 16, 0, NOW))
+    };
+    assert_eq!((receive(40), receive(60), keys(&engine)), (false, false, before));
+    assert!(receive(30));
+}
+
+#[test]
 fn a_small_result_of_huge_inputs_is_not_refused() {
     let engine = Engine::new(&options(4, Policy::CacheEntries));
     names("sadd s", "", 20).for_each(|line| _ = command(&engine, &line));
