@@ -81,8 +81,6 @@ fn selected<'l>(
     let window = skip..skip + count;
     let is_sorted = op.by.is_none_or(|by| by.contains(&b'*'));
     let is_ordered = !is_sorted && view.kind() != Kind::Set;
-    // A stable sort needs memory for half of the list.
-    let list_bytes = if is_ordered { 0 } else { view.len() * size_of::<Sorted<'_>>() / 2 * 3 };
     let values = count.saturating_mul(op.gets().count().max(1));
     if selection::is_many(values) || !is_ordered && selection::is_many(view.len()) {
         check_result(locked, op, (view, count), working)?;
@@ -91,6 +89,8 @@ fn selected<'l>(
         working.add(count * size_of::<&[u8]>())?;
         return Ok(in_stored_order(view, window, op.is_descending));
     }
+    // A stable sort needs memory for half of the list.
+    let list_bytes = view.len() * size_of::<Sorted<'_>>() / 2 * 3;
     working.add(list_bytes)?;
     let new = |element| Sorted { element: name(view, element), number: 0.0, text: None };
     let mut list = Vec::with_capacity(view.len());
