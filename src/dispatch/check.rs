@@ -170,7 +170,9 @@ impl Dispatch<'_> {
         let Request { spec, action } = match parse::parse(args, self.now, chance) {
             Ok(request) => request,
             // The decoder skips a command, leaving no arguments, if there is no memory for a value.
-            Err(_) if args.is_empty() => return refused(None, self.engine.out_of_memory()),
+            Err(_) if args.is_empty() => {
+                return refused(None, self.engine.no_memory_for_argument());
+            }
             Err(refusal) => return refused(refusal.spec, refusal.text),
         };
         let _checked = Checked(());

@@ -1,7 +1,8 @@
 //! The error for a write that finds no memory.
 
-use super::pool::NO_LIMIT;
+use super::pool::{NO_LIMIT, signed};
 use super::share::Share;
+use super::working::NO_WORKING_MEMORY;
 use super::{Engine, Store};
 use cluster::database::Database;
 use crabcache_protocol::command::reply::errors::OUT_OF_MEMORY;
@@ -55,6 +56,14 @@ impl Engine {
     pub fn out_of_memory(&self) -> &'static str {
         self.count_refusal();
         text(self.pool.share(self.database))
+    }
+
+    /// The same for a command whose argument found no memory as it arrived. Other keys are not to
+    /// blame for that while they leave much space.
+    pub fn no_memory_for_argument(&self) -> &'static str {
+        let (share, text) = (self.pool.share(self.database), self.out_of_memory());
+        let has_space = share.obtainable() >= signed(share.bound() / FILLING_PART);
+        if has_space && text != OUT_OF_MEMORY { NO_WORKING_MEMORY } else { text }
     }
 }
 

@@ -338,16 +338,13 @@ fn make_room_for_record(
         return true;
     }
     let mut has_room = false;
-    let mut attempt = |locked: &mut Locked<'_, '_>, _: &mut dyn ReplyWriter| {
+    types::run(locked, out, |locked, _| {
         working::begin_command();
         let Target { store, key, now, .. } = locked.at(0);
         store.make_room_for_record(key, now)?;
         has_room = true;
         Ok(())
-    };
-    if let Err(refusal) = attempt(locked, out) {
-        types::retry(locked, refusal, out, attempt);
-    }
+    });
     has_room
 }
 

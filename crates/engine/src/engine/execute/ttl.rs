@@ -54,15 +54,12 @@ pub(super) fn persist<W: ReplyWriter>(at: &mut Target<'_>, out: &mut W) {
     if deadline.is_none() {
         return out.integer(0);
     }
-    let attempt = |at: &mut Target<'_>, out: &mut dyn ReplyWriter| {
+    types::run(at, out, |at, out| {
         working::begin_command();
         at.set_deadline(None)?;
         out.integer(1);
         Ok(())
-    };
-    if let Err(refusal) = attempt(at, out) {
-        types::retry(at, refusal, out, attempt);
-    }
+    });
 }
 
 /// GETEX. The value is returned only if the deadline could be changed, so it is kept meanwhile.

@@ -57,8 +57,18 @@ use values::{Collection, Edits, Kind, View};
 /// Executes `op` and writes its reply.
 #[inline]
 pub(super) fn execute(at: &mut Target<'_>, op: &TypedOp<'_>, out: &mut dyn ReplyWriter) {
-    if let Err(refusal) = attempt(at, op, out) {
-        retry(at, refusal, out, |at, out| attempt(at, op, out));
+    run(at, out, |at, out| attempt(at, op, out));
+}
+
+/// Makes an `attempt` at a command, and handles its failure.
+#[inline]
+pub(super) fn run<H: HeldShards>(
+    held: &mut H,
+    out: &mut dyn ReplyWriter,
+    mut attempt: impl FnMut(&mut H, &mut dyn ReplyWriter) -> Done,
+) {
+    if let Err(refusal) = attempt(held, out) {
+        retry(held, refusal, out, attempt);
     }
 }
 
@@ -121,9 +131,7 @@ pub(super) fn execute_several(
     op: &SeveralOp<'_>,
     out: &mut dyn ReplyWriter,
 ) {
-    if let Err(refusal) = attempt_several(locked, op, out) {
-        retry(locked, refusal, out, |locked, out| attempt_several(locked, op, out));
-    }
+    run(locked, out, |locked, out| attempt_several(locked, op, out));
 }
 
 fn attempt_several(

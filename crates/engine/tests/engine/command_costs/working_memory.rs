@@ -204,7 +204,12 @@ fn a_value_that_cannot_fit_evicts_nothing_as_it_arrives() {
         (1..=16 * mebibytes).all(|parts| engine.claim(&mut buffer, parts << 16, 0, NOW))
     };
     assert_eq!((receive(40), receive(60), keys(&engine)), (false, false, before));
+    assert!(engine.no_memory_for_argument().contains("process less data at once"));
     assert!(receive(30));
+    while matches!(command(&engine, &format!("rpush l {}", "v".repeat(60_000))), Reply::Integer(_))
+    {
+    }
+    assert!(!receive(20) && engine.no_memory_for_argument().contains("not cache entries"));
 }
 
 #[test]
