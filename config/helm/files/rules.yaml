@@ -74,7 +74,7 @@ groups:
         labels: {severity: page}
         annotations: {summary: "{{ with $labels.db }}Database {{ . }}{{ else }}A database{{ end }} has run out of memory", playbook: "out_of_memory"}
       - alert: CrabMemoryNearlyFull
-        expr: max by (instance) (crabcache_finding{code="memory_nearly_full"}) > 0
+        expr: max by (instance) (crabcache_finding{code=~"memory_nearly_full|index_build_paused"}) > 0
         for: 1m
         labels: {severity: ticket}
         annotations: {summary: "Data that cannot be evicted is near a limit on {{ $labels.instance }}", playbook: "memory_nearly_full"}

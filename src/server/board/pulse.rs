@@ -164,9 +164,9 @@ impl Server {
             }),
             cgroup,
             lowered_bytes,
+            build_paused_ms: self.build_paused_ms(facts.now_ms),
         };
-        own.extend(signs.findings());
-        own.extend(self.shortage_finding());
+        own.extend(signs.findings().into_iter().chain(self.shortage_finding()));
         own.extend(self.balance.lock().findings.clone());
         own.extend(self.noisy_client(signs.node, &inner.history));
         own.extend(self.queue_in_cache(signs.node));
@@ -176,6 +176,10 @@ impl Server {
         let events = inner.find(headline(own), seen.as_ref());
         drop(inner);
         events.iter().for_each(Event::log);
+    }
+
+    fn build_paused_ms(&self, now_ms: u64) -> u64 {
+        self.shared.engine.build_paused_since().map_or(0, |since| now_ms.saturating_sub(since.0))
     }
 
     /// Returns the findings about commands that have recently failed, waited or been forwarded.

@@ -20,6 +20,20 @@ fn a_full_queue_takes_writes_after_its_quota_is_raised() {
 }
 
 #[test]
+fn a_paused_index_is_built_once_there_is_space() {
+    let single = Single::start(&["memory.policy=noeviction"]);
+    let mut client = single.node.connect();
+    (0..2000).for_each(|n| _ = client.number(&["HSET", &format!("doc:{n}"), "t", &n.to_string()]));
+    client.number(&["SETRANGE", "ballast", "40000000", "x"]);
+    client.check(&["CONFIG", "SET", "maxmemory", "32mb"], "+OK\r\n");
+    client.check(&["FT.CREATE", "docs", "SCHEMA", "t", "TEXT"], "+OK\r\n");
+    single.until_finding("index_build_paused", true);
+    client.check(&["CONFIG", "SET", "maxmemory", "128mb"], "+OK\r\n");
+    single.until_finding("index_build_paused", false);
+    client.check(&["FT.SEARCH", "docs", "*", "LIMIT", "0", "0"], "*1\r\n:2000\r\n");
+}
+
+#[test]
 fn a_full_database_takes_writes_with_more_space_or_with_keys_to_evict() {
     type Repair = fn(&mut Client, usize);
     fn set(client: &mut Client, name: &str, value: &str) {

@@ -56,6 +56,8 @@ pub const INCIDENT_QUIET_MS: u64 = 5000;
 pub const OUT_OF_MEMORY_MS: u64 = 45_000;
 /// The period for which the dashboard counts failed commands.
 pub const RECENT_FAILURES_MS: u64 = 60_000;
+/// The build of a search index that has found no memory for this long. Eviction takes less.
+pub const BUILD_PAUSE_MS_MAX: u64 = 2000;
 /// Writes that are not logged or committed after this time.
 pub const WRITE_AGE_MS_MAX: u64 = 6000;
 /// Writes that are not replicated after this time. A shorter lag is only a warning.

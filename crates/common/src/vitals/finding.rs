@@ -33,7 +33,7 @@ impl Level {
 pub const REPLICAS_DO_NOT_FIT: &str = "replicas_do_not_fit";
 
 /// All codes, each with its level. Causes come before the symptoms that they explain.
-pub const CODES: [(&str, Level); 53] = [
+pub const CODES: [(&str, Level); 54] = [
     ("no_cluster", Level::Bad),
     ("no_majority", Level::Bad),
     ("node_impaired", Level::Bad),
@@ -58,6 +58,7 @@ pub const CODES: [(&str, Level); 53] = [
     ("writes_refused", Level::Bad),
     ("commands_waiting", Level::Bad),
     ("memory_nearly_full", Level::Attention),
+    ("index_build_paused", Level::Attention),
     ("disk_full", Level::Attention),
     ("memory_pressure", Level::Attention),
     (REPLICAS_DO_NOT_FIT, Level::Attention),

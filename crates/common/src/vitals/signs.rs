@@ -3,8 +3,8 @@
 use super::finding::node_name;
 use super::{Finding, History, Series};
 use crate::limits::board::{
-    CERTIFICATE_DAYS_MIN, DISK_SLOW_MS, MEMORY_GROUP_PERCENT_MAX, NEARLY_FULL_PERCENT, SLOW_P99_US,
-    UNREPLICATED_MS_MAX, WRITE_AGE_MS_MAX,
+    BUILD_PAUSE_MS_MAX, CERTIFICATE_DAYS_MIN, DISK_SLOW_MS, MEMORY_GROUP_PERCENT_MAX,
+    NEARLY_FULL_PERCENT, SLOW_P99_US, UNREPLICATED_MS_MAX, WRITE_AGE_MS_MAX,
 };
 use crate::metrics::NodeFacts;
 
@@ -31,6 +31,8 @@ pub struct Signs<'a> {
     pub cgroup: Option<CgroupMemory>,
     /// Memory limit of the data, if it is lower than that of the settings for now.
     pub lowered_bytes: Option<u64>,
+    /// How long the build of a search index has been waiting for memory.
+    pub build_paused_ms: u64,
 }
 
 /// The disk with a node's data.
@@ -74,6 +76,7 @@ impl Signs<'_> {
             self.disk_slow(),
             self.disk_full(),
             self.memory_pressure(),
+            self.index_build_paused(),
             self.slow(),
             self.facts.standby.as_ref().and_then(|it| super::standby::finding(self.node, it)),
             self.nearly_full(
@@ -219,6 +222,14 @@ impl Signs<'_> {
         (!what.is_empty()).then(|| self.finding("memory_pressure", title).detail(what.join("; ")))
     }
 
+    fn index_build_paused(&self) -> Option<Finding> {
+        let found = || {
+            self.finding("index_build_paused", "has no memory to build a search index")
+                .detail("queries that need the index get LOADING")
+        };
+        (self.build_paused_ms > BUILD_PAUSE_MS_MAX).then(found)
+    }
+
     fn nearly_full(&self, code: &'static str, what: &str, used: u64, most: u64) -> Option<Finding> {
         let found = || {
             self.finding(code, &format!("is near its limit of {what}"))
@@ -264,6 +275,7 @@ mod tests {
             disk: None,
             cgroup: None,
             lowered_bytes: None,
+            build_paused_ms: 0,
         };
         change(&mut signs);
         signs.findings().iter().map(|one| format!("{}: {}", one.code, one.line())).collect()

@@ -32,6 +32,7 @@ pub(super) struct Published {
     positions: Mutex<Vec<(Group, Seq)>>,
     large_collection_bytes: AtomicU64,
     search_bytes: AtomicU64,
+    build_paused_since: Mutex<Option<Time>>,
     /// Items in the groups that this node is the primary of.
     primary_items: AtomicU64,
     /// Fields of hashes that were removed after their deadline.
@@ -67,6 +68,7 @@ impl Store {
     pub(super) fn publish(&mut self) {
         self.publish_stats();
         self.publish_demands();
+        *self.published.build_paused_since.lock() = self.build_paused_since();
         self.published.primary_items.store(self.primary_items(), Ordering::Relaxed);
         let mut positions = Vec::new();
         if let Some(journal) = self.journal() {
@@ -168,6 +170,12 @@ impl Engine {
     /// Memory of search indexes as of the last maintenance. Takes no lock.
     pub fn search_bytes(&self) -> u64 {
         self.published.iter().map(|shard| shard.search_bytes.load(Ordering::Relaxed)).sum()
+    }
+
+    /// Since when the build of a search index has been waiting for memory, as of the last
+    /// maintenance. Locks no shard.
+    pub fn build_paused_since(&self) -> Option<Time> {
+        self.published.iter().filter_map(|shard| *shard.build_paused_since.lock()).min()
     }
 
     /// Memory of large collections as of the last maintenance. Takes no lock.

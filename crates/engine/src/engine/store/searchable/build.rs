@@ -25,6 +25,8 @@ pub(super) struct Build {
     next: (usize, u32),
     /// Keys that were listed but not indexed yet.
     listed: Vec<Box<[u8]>>,
+    /// Since when no step has found memory for the next document.
+    paused_since: Option<Time>,
 }
 
 impl Build {
@@ -50,6 +52,11 @@ impl Store {
         // to the pool yet.
         let overdraft = if self.share().is_cache() { self.overdraft_max() } else { 0 };
         signed(self.missing_for(0)) <= self.share().free() + signed(overdraft)
+    }
+
+    /// Since when a build has been waiting for memory.
+    pub(in crate::engine) fn build_paused_since(&self) -> Option<Time> {
+        self.search.entries.iter().filter_map(|it| it.build.as_ref()?.paused_since).min()
     }
 
     /// Performs a step of the first build that can continue, and returns whether there was one.
@@ -82,6 +89,9 @@ impl Store {
         let Some(mut build) = self.search.entries[at].build.take() else { return Ok(()) };
         self.settle_later(now);
         let is_complete = self.advance(at, allowance, &mut build, now);
+        if is_complete.is_err() {
+            build.paused_since.get_or_insert(now);
+        }
         if is_complete != Ok(true) {
             self.search.entries[at].build = Some(build);
         }
@@ -101,6 +111,7 @@ impl Store {
             if let Some(name) = build.listed.last() {
                 work += self.index_listed(at, allowance, name, now)? + INDEX_DOCUMENT_WORK_BYTES;
                 build.listed.pop();
+                build.paused_since = None;
             } else if build.next.0 < self.groups.len() {
                 work += (1 + self.list_next_keys(at, build)) * INDEX_NAME_WORK_BYTES;
             } else {
