@@ -50,10 +50,10 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "trace", "acl", "audit", "wal", "config", "messages", "script", "engine", "resp", "command",
         "metrics", "clock", "nonblocking", "free_memory", "limits", "catalog",
     ]),
-    (
-        "forward",
-        &["trace", "acl", "dispatch", "peer", "engine", "resp", "command", "clock", "limits"],
-    ),
+    ("forward", &[
+        "trace", "acl", "dispatch", "peer", "engine", "resp", "command", "clock", "limits",
+        "catalog",
+    ]),
     ("worker", &[
         "insight", "trace", "acl", "audit", "dispatch", "wal", "security", "config", "messages",
         "script", "engine", "resp", "command", "metrics", "clock", "spare", "limits", "guard",

@@ -5,6 +5,7 @@ use cluster::control::{
     IndexesChange, Source,
 };
 use cluster::database::Database;
+use cluster::group_set::GroupSet;
 use search::Definition;
 
 // Applications compare these replies with those of Redis Stack 7.4, which have no error code.
@@ -24,8 +25,13 @@ pub(crate) enum Edit {
     Alter(Database, Vec<u8>, Vec<Vec<u8>>),
     /// Removes the index with this name or alias, and all its aliases.
     Drop(Database, Vec<u8>),
-    /// Removes all indexes and aliases of these databases.
-    Flush(Vec<Database>),
+    /// Removes all indexes and aliases of the flushed databases.
+    Flush {
+        databases: Vec<Database>,
+        /// Whether the flush has left out groups of the spread database, which then keeps its
+        /// indexes unless it is empty.
+        is_partial: bool,
+    },
     /// FT.ALIASADD, or FT.ALIASUPDATE with `replace`.
     AddAlias { database: Database, alias: Vec<u8>, index: Vec<u8>, replace: bool },
     /// FT.ALIASDEL.
@@ -33,6 +39,12 @@ pub(crate) enum Edit {
 }
 
 impl Edit {
+    /// The change for these databases, after a flush of these groups.
+    pub(crate) fn flush(databases: Vec<Database>, flushed: &GroupSet) -> Edit {
+        let is_partial = databases.iter().any(|it| !GroupSet::of(*it).is_subset(flushed));
+        Edit::Flush { databases, is_partial }
+    }
+
     /// The entries that change and the resulting indexes, or `None` if nothing changes.
     ///
     /// # Errors
@@ -73,7 +85,7 @@ impl Edit {
                 let alias = IndexEntry::Alias(index.to_vec());
                 Ok(remove(now, |(of, name), it| of == database && (name == index || *it == alias)))
             }
-            Edit::Flush(databases) => Ok(remove(now, |(of, _), _| databases.contains(of))),
+            Edit::Flush { databases, .. } => Ok(remove(now, |(of, _), _| databases.contains(of))),
             Edit::AddAlias { database, alias, index, replace } => {
                 if !matches!(entry(database, index), Some(IndexEntry::Definition(_))) {
                     return Err(UNKNOWN_INDEX_FOR_ALIAS.into());

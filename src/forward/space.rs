@@ -5,9 +5,11 @@
 use super::client::{Exchange, NONSENSE, RetryDeadline, Unit, harmless};
 use super::split::sum;
 use super::{PARTLY_DONE, Request, error};
+use crate::catalog::Edit;
 use crate::dispatch::{Caller, ClusterView, Origin, encoded};
 use crate::limits::{FORWARD_SCAN_COUNT_MAX, FORWARD_SCAN_RUNS_MAX, FORWARD_VALUES_BYTES};
 use bytes::Bytes;
+use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::slot::{GROUPS, Group};
@@ -34,23 +36,34 @@ impl Exchange {
         };
         let Caller { database, numbering, .. } = command.caller;
         let within = self.visible_groups(command, spec.is_write());
-        let replies = match self.look().filter(|_| spec.name == "flushall" && database.is_pinned())
-        {
+        let view = self.look().filter(|_| spec.name == "flushall" && database.is_pinned());
+        let of_all_databases;
+        let (command, groups) = match view {
             Some(view) => {
                 // The groups say which databases are meant; a node need not have the selected one.
                 let caller = Caller::remote(Origin::Client, command.version, false, false);
-                let command = Request { caller, forwarding: command.forwarding.clone() };
-                let groups = view.groups_seen_by(numbering).intersection(&within);
-                self.everywhere(spec, &command, groups).await
+                of_all_databases = Request { caller, forwarding: command.forwarding.clone() };
+                (&of_all_databases, view.groups_seen_by(numbering))
             }
-            None => {
-                self.everywhere(spec, command, GroupSet::of(database).intersection(&within)).await
-            }
+            None => (command, GroupSet::of(database)),
         };
-        match replies {
+        let groups = groups.intersection(&within);
+        match self.everywhere(spec, command, groups.clone()).await {
+            Ok(_) if spec.is_write() && !self.drop_spread_indexes(&groups).await => {
+                error(PARTLY_DONE)
+            }
             Ok(replies) => put_together(&replies).unwrap_or_else(|| error(NONSENSE)),
             Err(error) => error,
         }
+    }
+
+    /// Follows a flush of these groups, and returns whether it has succeeded. No single primary
+    /// knows how much of the spread database was flushed.
+    async fn drop_spread_indexes(&self, flushed: &GroupSet) -> bool {
+        let (catalog, spread) = (&self.server.node().catalog, Database::SPREAD);
+        flushed.iter().all(Group::is_pinned)
+            || catalog.list(spread).is_empty()
+            || catalog.change(Edit::flush(vec![spread], flushed)).await.is_ok()
     }
 
     /// The groups, of any database, that the caller's commands on all keys cover. `may_overlap`:

@@ -131,6 +131,22 @@ fn any_node_and_port_answers_for_the_whole_database() {
 }
 
 #[test]
+fn a_flush_of_one_node_drops_the_indexes_only_if_it_leaves_no_keys() {
+    let nodes = Nodes::steady();
+    fill(&mut nodes.plain(1));
+    for (number, indexes) in [(1, 1), (2, 1), (3, 0)] {
+        accept(&mut nodes.client(number), "FLUSHALL");
+        assert_eq!(index_count(&nodes, 1), indexes, "after node {number}");
+    }
+    // Cluster clients also flush all primaries at once.
+    fill(&mut nodes.plain(1));
+    let mut clients = [1, 2, 3].map(|number| nodes.client(number));
+    clients.iter_mut().for_each(|client| client.send("FLUSHDB\r\n"));
+    clients.iter_mut().for_each(|client| client.expect("+OK\r\n"));
+    assert_eq!(index_count(&nodes, 2), 0);
+}
+
+#[test]
 fn silent_nodes_end_a_query_at_its_timeout_and_a_flush_is_not_repeated() {
     let nodes = Nodes::steady();
     let mut client = nodes.plain(1);

@@ -1,10 +1,12 @@
 //! Drops the search indexes of flushed databases, as Redis does. The flush is answered only when
 //! they are gone, so that its client can create them again through any node. If they cannot be
-//! dropped, it gets no reply, like a write that the log has lost.
+//! dropped, it gets no reply, like a write that the log has lost. If several primaries share a
+//! flush of the spread database, `forward` drops its indexes on the client's node.
 
 use crate::catalog::Edit;
 use crate::dispatch::{Dispatch, NodeContext, ReplyState};
 use cluster::database::{Database, DatabaseSet};
+use cluster::group_set::GroupSet;
 use cluster::slot::Group;
 use crabcache_protocol::command::{Command, SpaceOp};
 use crabcache_wal::wal::commits::Commits;
@@ -62,15 +64,18 @@ impl Dispatch<'_> {
         if let Command::Space(op @ (SpaceOp::Flush | SpaceOp::FlushAll { .. })) = command {
             self.node.tracking.forget_all();
             if has_succeeded && !self.node.catalog.is_empty() {
-                self.drop_indexes(self.local_groups(op).iter().map(Group::database).collect());
+                self.drop_indexes(&self.local_groups(op));
             }
         }
     }
 
     #[cold]
-    fn drop_indexes(&self, flushed: DatabaseSet) {
+    fn drop_indexes(&self, groups: &GroupSet) {
         let catalog = &self.node.catalog;
-        let indexed = Vec::from_iter(flushed.iter().filter(|it| !catalog.list(*it).is_empty()));
+        let flushed: DatabaseSet = groups.iter().map(Group::database).collect();
+        let is_own = |it: &Database| it.is_pinned() || self.scope.is_none();
+        let indexed = flushed.iter().filter(is_own).filter(|it| !catalog.list(*it).is_empty());
+        let indexed = Vec::from_iter(indexed);
         if indexed.is_empty() {
             return;
         }
@@ -91,7 +96,8 @@ impl Dispatch<'_> {
         };
         let new = Vec::from_iter(indexed.iter().copied().filter(needs_removal));
         if !new.is_empty() {
-            let removal = catalog.change(Edit::Flush(new.clone())).map(report).boxed().shared();
+            let removal =
+                catalog.change(Edit::flush(new.clone(), groups)).map(report).boxed().shared();
             removals.extend(new.into_iter().map(|database| (database, (version, removal.clone()))));
         }
         self.dropped_indexes.set(self.dropped_indexes.get().iter().chain(indexed).collect());

@@ -4,6 +4,7 @@
 
 use super::{spawn, store};
 use crate::catalog::{Edit, PendingEdit};
+use crate::dispatch::{Caller, Origin};
 use crate::limits::catalog::{
     INDEX_ATTEMPTS_MAX, INDEX_CONFIRM_MS_MAX, INDEX_RETRY_MS, INDEX_SPREAD_MS_MAX,
 };
@@ -15,7 +16,10 @@ use cluster::call::CallKind;
 use cluster::control::{ControlCommand, ControlState, Indexes, Outcome, Rejection};
 use crabcache_control::control::{Control, ControlError};
 use crabcache_control::peer::{Answer, Endpoint};
+use crabcache_protocol::command::spec::{self, CommandId};
+use crabcache_protocol::resp::{Forwarding, Scope, Version};
 use crabcache_wal::wal::indexes::FILE;
+use futures_util::StreamExt;
 use std::fmt::Display;
 use std::io;
 use std::path::PathBuf;
@@ -27,6 +31,7 @@ use tokio::time::timeout;
 
 /// The definitions that a node had before it joined a cluster which lacks some of them.
 const FILE_OLD: &str = "indexes.old";
+const DBSIZE: CommandId = spec::id_of("dbsize");
 const RETRY: Duration = Duration::from_millis(INDEX_RETRY_MS);
 const SPREAD: Spread = Spread { kind: CallKind::Indexes, wait_ms_max: INDEX_SPREAD_MS_MAX };
 
@@ -128,7 +133,12 @@ impl ReplicatedIndexes {
 
     /// Proposes the changes of this node's clients, one at a time.
     async fn serve(self: &Arc<Self>, endpoint: Endpoint) {
-        while let Some(PendingEdit { edit, reply }) = self.shared.catalog.next_edit().await {
+        while let Some(PendingEdit { mut edit, reply }) = self.shared.catalog.next_edit().await {
+            if let Edit::Flush { databases, is_partial: true } = &mut edit
+                && !self.is_spread_database_empty().await
+            {
+                databases.retain(|it| it.is_pinned());
+            }
             let decided = self.decide(&edit).await;
             let Ok(Some(version)) = decided else {
                 let _ = reply.send(decided.map(drop));
@@ -138,6 +148,16 @@ impl ReplicatedIndexes {
             let (this, endpoint) = (self.clone(), endpoint.clone());
             tokio::spawn(async move { reply.send(this.confirm(&endpoint, version).await) });
         }
+    }
+
+    /// Cluster clients flush each primary, and the last of these flushes finds no keys. A primary
+    /// that does not reply may still have some.
+    async fn is_spread_database_empty(&self) -> bool {
+        let Some(forwarder) = self.shared.others.forwarder.get() else { return false };
+        let mut request = Forwarding::new(Version::Resp2, false);
+        request.add(spec::by_id(DBSIZE), Scope::Everywhere, [&b"DBSIZE"[..]].into_iter());
+        let caller = Caller::remote(Origin::Loopback, Version::Resp2, false, false);
+        forwarder.forward(caller, request).next().await.is_some_and(|reply| reply == ":0\r\n")
     }
 
     /// Waits until a version is in force here and on the other nodes that respond.
