@@ -243,9 +243,10 @@ impl Execution {
             Phase::Load(winners) => winners.locations.capacity() * size_of::<Location>(),
             _ => self.collector.shortlist.as_ref().map_or(0, Shortlist::bytes),
         };
-        let Collector { best, reduction, texts, .. } = &self.collector;
+        let Collector { best, reduction, texts, nearest, .. } = &self.collector;
+        let prepared = self.expansion_bytes + nearest.as_ref().map_or(0, SignQuery::bytes);
         let second = self.second.as_ref().map_or(0, |it| it.bytes());
-        pending + best.bytes() + reduction.bytes() + texts.bytes() + self.expansion_bytes + second
+        pending + best.bytes() + reduction.bytes() + texts.bytes() + prepared + second
     }
 
     /// The result, once [`Execution::next_shard`] returns `None`.

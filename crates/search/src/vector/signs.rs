@@ -141,6 +141,10 @@ impl SignQuery {
         };
         Some(SignQuery { direction, cosines, base, square, factor, linear })
     }
+
+    pub(crate) fn bytes(&self) -> usize {
+        heap::buffer(&self.direction) + heap::buffer(&self.cosines)
+    }
 }
 
 /// The cosine at the lower end of Wilson's interval for the share of signs that differ.
