@@ -51,6 +51,7 @@ mod rollback;
 mod rust_client;
 mod scale;
 mod search_libraries;
+mod search_restarts;
 mod single_node;
 mod slot_maps;
 mod slow_links;
