@@ -32,6 +32,7 @@ WORDS = [f"word{number}" for number in range(2000)]
 CORPUS = [word for rank, word in enumerate(WORDS, 1) for _ in range(len(WORDS) // rank)]
 FIELDS = {"id": "TAG", "city": "TAG", "plan": "TAG", "age": "NUMERIC SORTABLE", "visits": "NUMERIC", "about": "TEXT"}
 PIPELINE = 16
+PATHS_MIN = 20_000
 SENTENCES = [" ".join(random.Random(number).choices(CORPUS, k=33)) for number in range(1000)]
 LARGE_QUERIES = {
     "all documents": "FT.SEARCH index * SORTBY age LIMIT 0 1000000",
@@ -39,6 +40,8 @@ LARGE_QUERIES = {
     "a group for each": "FT.AGGREGATE index * GROUPBY 1 @id REDUCE COUNT 0",
     "COUNT_DISTINCT": "FT.AGGREGATE index * GROUPBY 0 REDUCE COUNT_DISTINCT 1 @id",
     "an error after loading all": "FT.AGGREGATE index * LOAD * APPLY @about+1 AS sum",
+    "300 words": f"FT.SEARCH index {'|'.join(WORDS[:300])}",
+    "400 infixes in a document of 90,000 words": f"FT.SEARCH long {'|'.join(f'*{n}x*' for n in range(100, 500))}",
 }
 
 Figures = Iterator[tuple[str, float]]
@@ -149,8 +152,11 @@ def documents(make: Callable[[int], object], count: int, server: Server) -> Figu
     microseconds, memory = fill(server, json_sets("doc", make, count))
     yield "memory, bytes", memory
     yield "JSON.SET, µs", microseconds
-    for command, *words in (["JSON.GET"], ["JSON.GET", "$.visits"], ["JSON.NUMINCRBY", "$.visits", "1"]):
-        commands = (encode(command, f"doc:{n}", *words) for n in range(count))
+    yield "JSON.GET, µs", measure(server, (encode("JSON.GET", f"doc:{n}") for n in range(count)))
+    first = (encode("JSON.GET", f"doc:{n}", "$.visits") for n in range(count))
+    yield "the first JSON.GET $.visits, µs", measure(server, first)
+    for command, *words in (["JSON.GET", "$.visits"], ["JSON.NUMINCRBY", "$.visits", "1"]):
+        commands = (encode(command, f"doc:{n % count}", *words) for n in range(max(count, PATHS_MIN)))
         yield f"{' '.join([command, *words])}, µs", measure(server, commands)
 
 
@@ -168,6 +174,10 @@ def records(count: int, server: Server) -> Figures:
     queries = [f"@city:{{city{n % 20}}} @age:[30 50]" for n in few]
     yield "tag, range and SORTBY, µs", search(server, queries, "SORTBY", "age")
     yield "two words, µs", search(server, [f"{WORDS[5 + n % 7]} {WORDS[12 + n % 11]}" for n in few])
+    yield "a common word and a rare one, µs", search(server, [f"{WORDS[0]} {WORDS[-1 - n % 500]}" for n in few])
+    for name, reducer in (("COUNT", "COUNT 0"), ("AVG", "AVG 1 @age")):
+        groups = encode(*f"FT.AGGREGATE index * GROUPBY 1 @city REDUCE {reducer} TIMEOUT 9000".split())
+        yield f"GROUPBY with {name}, µs", measure(server, [groups] * 4)
     yield "a narrow range, µs", search(server, [f"@visits:[{n} {n + 9}]" for n in many])
 
 
@@ -215,7 +225,9 @@ def delays(count: int, nodes: int, program: str) -> Iterator[tuple[str, str]]:
             base = stack.enter_context(demo(program, nodes, 1, "--memory 4GiB")).base + compare_servers.FORWARD_OFFSET
             ports = {", the client's node": base + 1, ", another node": base + 2}
         client = stack.enter_context(closing(Client(min(ports.values()))))
-        commands = [create_index(), *json_sets("doc", record, count)]
+        long_index = encode("FT.CREATE", "long", "PREFIX", "1", "long:", "SCHEMA", "t", "TEXT")
+        long_text = encode("HSET", "long:1", "t", " ".join(f"w{n}x{n % 7}" for n in range(90_000)))
+        commands = [create_index(), long_index, long_text, *json_sets("doc", record, count)]
         for at in range(0, len(commands), 1000):
             client.parse(b"".join(commands[at : at + 1000]) + PING)
         try:
@@ -242,6 +254,7 @@ def main() -> None:
         "JSON, 270 B record": partial(documents, record, count),
         "JSON, 2.8 KB checkpoint": partial(documents, partial(checkpoint, 10), count // 4),
         "JSON, 8 KB embedding": partial(documents, embedding, count // 10),
+        "JSON, 60 KB": partial(documents, partial(checkpoint, 215), count // 100),
         "JSON, 1 MB": partial(documents, partial(checkpoint, 3600), count // 1000),
         "search, records": partial(records, count),
         "search, vectors": partial(vectors, count),
