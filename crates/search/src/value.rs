@@ -83,10 +83,11 @@ impl Value {
         size_of_val(values) + values.iter().map(Value::bytes).sum::<usize>()
     }
 
-    /// The order of SORTBY, in which nulls come last in both directions.
+    /// The order of SORTBY, in which NaN and then nulls come last in both directions.
     pub(crate) fn order(&self, other: &Value, descending: bool) -> Ordering {
-        let is_reversed = descending && !self.is_null() && !other.is_null();
-        if is_reversed { other.cmp(self) } else { self.cmp(other) }
+        let class = |it: &Value| (it.is_null(), matches!(it, Value::Number(it) if it.is_nan()));
+        let within = || if descending { other.cmp(self) } else { self.cmp(other) };
+        class(self).cmp(&class(other)).then_with(within)
     }
 
     fn rank(&self) -> u8 {

@@ -112,6 +112,7 @@ impl Reducer {
                     state.truncate(size);
                 }
             }
+            Reducer::FirstValue { column, by: Some(_) } if row.column(column).is_null() => {}
             Reducer::FirstValue { column, by } => {
                 let rank = by.map_or(&Value::Null, |(by, _)| row.column(by));
                 work.count(rank)?;
@@ -187,7 +188,7 @@ impl Reducer {
             Reducer::Count | Reducer::CountDistinct(_) => Value::Number(state.numbers.count),
             Reducer::Statistic(_, statistic) => Value::Number(statistic(&state.numbers)),
             Reducer::ToList(_) | Reducer::Sample { .. } => Value::List(state.list),
-            Reducer::Quantile { .. } => state.list.into_iter().next().unwrap_or(Value::Null),
+            Reducer::Quantile { .. } => state.list.into_iter().next().unwrap_or(Value::Number(0.0)),
             Reducer::FirstValue { .. } => match state.first.map(|first| *first) {
                 Some([.., value]) => value.or_null(),
                 None => Value::Null,

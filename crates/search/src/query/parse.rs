@@ -386,7 +386,7 @@ impl<'a> Parser<'a> {
     fn term(&mut self) -> Parsed {
         self.count_conditions(1)?;
         if let Some(pattern) = self.wildcard(true)? {
-            return Ok(Some(self.in_scope(TextPattern::Like(pattern))));
+            return Ok(Some(self.in_scope(TextPattern::Like(pattern.for_words()))));
         }
         let follows_star = self.scanner.accept("*");
         let is_parameter = self.scanner.peek() == Some(b'$');
@@ -425,7 +425,7 @@ impl<'a> Parser<'a> {
             return Err(Error::unsupported("a phrase as a prefix"));
         }
         let mut terms = Vec::new();
-        if text.is_empty() {
+        if text.is_empty() && !self.scope.is_empty() {
             self.require_index_empty(&self.scope)?;
             terms.push(Vec::new());
         }

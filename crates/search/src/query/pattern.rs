@@ -27,12 +27,19 @@ impl TermPattern {
             }
             TermPattern::Fuzzy(word, edits) => {
                 let Ok(term) = str::from_utf8(term) else { return false };
-                // These two bounds rule out nearly all terms.
+                // The bounds rule out nearly all terms. An empty text has no word to resemble.
                 term.chars().count().abs_diff(word.len()) <= *edits
+                    && !term.is_empty()
                     && term.chars().filter(|it| !word.contains(it)).nth(*edits).is_none()
                     && strsim::generic_levenshtein(word, &Vec::from_iter(term.chars())) <= *edits
             }
         }
+    }
+
+    /// The same pattern for words, of which an empty text has none.
+    pub(crate) fn for_words(self) -> TermPattern {
+        let matches_all = self.matches(b"") && self.matches(b"a");
+        if matches_all { TermPattern::Wildcard(WildMatch::new("?*")) } else { self }
     }
 
     /// About how often [`TermPattern::matches`] reads each byte of a term.
