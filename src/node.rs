@@ -37,7 +37,6 @@ mod shard_filters;
 mod shared;
 mod shares;
 mod signals;
-mod spread;
 mod storage;
 mod streams;
 mod subscriber_counts;

@@ -59,6 +59,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "script", "engine", "resp", "command", "metrics", "clock", "spare", "limits", "guard",
         "memcached", "peer", "free_memory",
     ]),
+    ("replicated", &["worker", "dispatch", "limits"]),
     ("standby", &[
         "worker", "dispatch", "replication", "wal", "security", "config", "engine", "resp",
         "command", "metrics", "clock", "limits",
@@ -66,7 +67,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("server", &[
         "standby", "insight", "trace", "acl", "audit", "worker", "dispatch", "wal", "security",
         "config", "messages", "engine", "resp", "command", "vitals", "metrics", "clock", "limits",
-        "guard", "catalog",
+        "guard", "catalog", "replicated",
     ]),
     ("http", &[
         "insight", "guard", "security", "wal", "engine", "vitals", "metrics", "spare",
@@ -80,7 +81,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "standby", "insight", "trace", "acl", "api", "control", "guard", "http", "server", "worker",
         "forward", "dispatch", "replication", "peer", "wal", "security", "config", "messages",
         "engine", "script", "resp", "command", "vitals", "metrics", "clock", "folder",
-        "nonblocking", "free_memory", "limits", "catalog",
+        "nonblocking", "free_memory", "limits", "catalog", "replicated",
     ]),
     ("cli", &[
         "insight", "node", "engine", "command", "wal", "security", "config", "resp", "vitals",

@@ -8,10 +8,14 @@ use crabcache_protocol::command::error_codes::ErrorClass;
 use crabcache_protocol::command::reply::{Buffering, ReplyWriter};
 use crabcache_protocol::resp::{Encoder, Mark, Output, Version};
 
+/// Begins the errors about changes of users, functions, indexes and settings that are no outage.
+pub(crate) const UNCERTAIN_CHANGE: &str = "UNCERTAIN the change of the";
+
 /// Whether an error means that the cluster cannot serve some keys now. A single Redis has no such
 /// errors.
 pub(crate) fn is_outage(error: &str) -> bool {
     matches!(ErrorClass::of(error), ErrorClass::Outage | ErrorClass::Uncertain)
+        && !error.starts_with(UNCERTAIN_CHANGE)
 }
 
 /// Receives the replies of a batch, and detects errors among them.

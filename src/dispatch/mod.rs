@@ -51,8 +51,8 @@ mod wakeup;
 mod watch_tickets;
 
 pub(crate) use admission::{Admission, ExecutedAt};
-pub(crate) use answer::is_outage;
 pub use answer::{Answer, encoded};
+pub(crate) use answer::{UNCERTAIN_CHANGE, is_outage};
 pub(crate) use audit::{audited_name, is_flush, outcome_of};
 pub use buffers::{Buffers, Left};
 pub use caller::{Caller, Origin, Reports};

@@ -24,10 +24,6 @@ pub const ADMIN_SYNC_MS_MAX: u64 = 5000;
 
 /// How long a change of shared settings waits until all nodes that are up obey it.
 pub const SHARED_SETTINGS_MS_MAX: u64 = 3000;
-/// How long CONFIG SET waits for other changes of the shared settings.
-pub const CONFIG_SET_MS_MAX: u64 = 10_000;
-/// Pause before a node tries again to store or import shared settings.
-pub const SHARED_SETTINGS_RETRY_MS: u64 = 1000;
 /// How long a node of a new cluster waits for the others to offer newer shared settings.
 pub const SHARED_SETTINGS_IMPORT_MS_MAX: u64 = 30_000;
 /// How often it asks them.

@@ -29,14 +29,8 @@ pub const FUNCTION_LOAD_MS_MAX: u64 = 2000;
 
 /// The same on a node that receives a library from its cluster, where it has been loaded before.
 pub const FUNCTION_FOLLOW_MS_MAX: u64 = 10_000;
-/// Wait before a node tries again to take over the libraries of its cluster.
-pub const FUNCTION_RETRY_MS: u64 = 1000;
-/// Longest wait until all nodes have a library, before the client that changed it gets its reply.
-pub const FUNCTION_SPREAD_MS_MAX: u64 = 2000;
 /// Changes of libraries by the clients of a node that wait; further ones are refused.
 pub const FUNCTION_EDITS_MAX: usize = 16;
-/// Attempts to change the libraries of a cluster while other nodes change them.
-pub const FUNCTION_ATTEMPTS_MAX: usize = 64;
 
 /// Libraries of functions, and the bytes of their sources together.
 pub const LIBRARIES_MAX: usize = 1024;

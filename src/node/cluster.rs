@@ -148,7 +148,8 @@ impl Cluster {
         let (followers, heard) = (Arc::new(Followers::default()), Arc::new(Heard::default()));
         let replicas = Arc::<LocalReplicas>::default();
         let control = start_control(config, &membership, replicas.clone(), announced, run)?;
-        let (functions, indexes) = attach(&control, shared, config);
+        let functions = Functions::new(shared, &config.data.dir);
+        let indexes = ReplicatedIndexes::new(shared);
         let (asked, here) = (snapshots.cloned(), forward::server(shared));
         let (notified, pressed) = (shared.clone(), shared.clone());
         let (told, post) = ((followers.clone(), heard.clone()), Post::new(shared));
@@ -182,10 +183,10 @@ impl Cluster {
         .map_err(NodeError::System)?;
         let voter = (control.clone(), may_lose_vote(config));
         let known = Known::new(voter, shared.clone(), followers, heard, &replicator, &call_thread);
-        introduce(&known, &server);
+        introduce(&known, &server, &control);
         let (refused, (stop, stopped)) = (Arc::<OnceLock<_>>::default(), watch::channel(false));
-        functions.start(replicator.endpoint().clone(), stopped.clone())?;
-        indexes.start(membership.history.as_deref(), known.endpoint.clone(), stopped.clone())?;
+        functions.start(stopped.clone())?;
+        indexes.start(membership.history.as_deref(), stopped.clone())?;
         let pair = standby.start(stopped.clone()).map_err(NodeError::System)?;
         let glue = Glue {
             me,
@@ -206,6 +207,7 @@ impl Cluster {
             withdrawal: RefCell::default(),
             history: membership.history,
             standby,
+            functions,
             indexes,
         };
         let (glue, replicator) = (glue.start(proposals, stopped)?, Arc::new(replicator));
@@ -255,17 +257,6 @@ impl Parted {
     }
 }
 
-/// Lets clients change the cluster's state: its membership and settings, libraries and indexes.
-fn attach(
-    control: &Arc<Control>,
-    shared: &Arc<Shared>,
-    config: &Config,
-) -> (Arc<Functions>, Arc<ReplicatedIndexes>) {
-    let _ = shared.others.admin.set(Box::new(Admin(control.clone())));
-    let functions = Functions::new(control.clone(), shared.clone(), &config.data.dir);
-    (functions, ReplicatedIndexes::new(control, shared))
-}
-
 /// Creates the node's part in a pair of clusters, and the backlog that replication fills for it.
 fn standby(
     config: &Config,
@@ -313,8 +304,10 @@ fn save_copy(shared: &Shared, snapshots: Option<&Arc<Snapshotter>>) -> SaveCopy 
     })
 }
 
-/// Lets this node query other nodes and count their replicas, and starts to record for them.
-fn introduce(known: &Known, server: &Arc<Server>) {
+/// Lets this node change the cluster, query other nodes and count their replicas, and starts to
+/// record for them.
+fn introduce(known: &Known, server: &Arc<Server>, control: &Arc<Control>) {
+    let _ = known.shared.others.admin.set(Box::new(Admin(control.clone(), known.endpoint.clone())));
     let _ = known.shared.others.copies.set(Box::new(known.clone()));
     server.set_neighbours(Arc::new(Neighbourhood(known.endpoint.clone())));
     if known.shared.log.is_none() {
@@ -378,8 +371,8 @@ fn calls(
         Some(CallKind::Streams) => streams::answer(shared.clone(), from, body),
         Some(CallKind::View) => handovers::answer(shared.clone(), body),
         Some(CallKind::Query) => queries.answer(body),
-        Some(CallKind::Functions) => functions.answer(body),
-        Some(CallKind::Indexes) => indexes.answer(body),
+        Some(CallKind::Functions) => functions.replicated.answer(body),
+        Some(CallKind::Indexes) => indexes.replicated.answer(body),
         // Of another release.
         None => Box::pin(async { None }),
     })
@@ -486,6 +479,7 @@ struct Glue {
     withdrawal: RefCell<Withdrawal>,
     history: Option<Arc<DataHistory>>,
     standby: Arc<Standby>,
+    functions: Arc<Functions>,
     indexes: Arc<ReplicatedIndexes>,
 }
 

@@ -118,7 +118,15 @@ impl Scripting {
     ///
     /// # Errors
     /// None.
-    pub fn follow(&self, _functions: &Functions) -> Result<(), String> {
+    pub fn follow(&self, _functions: &Functions) -> Result<bool, String> {
+        Ok(false)
+    }
+
+    /// Writes nothing.
+    ///
+    /// # Errors
+    /// None.
+    pub fn save_libraries(&self, _folder: &std::path::Path) -> std::io::Result<()> {
         Ok(())
     }
 

@@ -61,6 +61,16 @@ fn folded(name: &[u8]) -> impl Iterator<Item = u8> {
 }
 
 impl Kept {
+    /// Replaces the libraries, and remembers those that are removed.
+    fn install(&mut self, libraries: Shelf) {
+        for name in self.replace(libraries).keys() {
+            if !self.libraries.contains_key(name) {
+                self.removed.push_front(Sha1::of(name.as_bytes()));
+            }
+        }
+        self.removed.truncate(LIBRARIES_MAX);
+    }
+
     fn find(&self, name: &[u8]) -> Option<&Arc<Found>> {
         let is_before = |found: &Arc<Found>| folded(found.name.as_bytes()).lt(folded(name));
         let found = self.functions.get(self.functions.partition_point(is_before))?;
@@ -159,13 +169,18 @@ impl Libraries {
             save(folder, &libraries)
                 .map_err(|error| format!("ERR cannot save the function libraries: {error}"))?;
         }
-        for name in kept.replace(libraries).keys() {
-            if !kept.libraries.contains_key(name) {
-                kept.removed.push_front(Sha1::of(name.as_bytes()));
-            }
-        }
-        kept.removed.truncate(LIBRARIES_MAX);
+        kept.install(libraries);
         Ok(result)
+    }
+
+    /// Replaces the libraries in memory, for a change that the cluster has stored already.
+    pub(super) fn install(&self, libraries: Shelf) {
+        self.kept.write().install(libraries);
+    }
+
+    /// Writes the libraries to a data directory.
+    pub(super) fn save_in(&self, folder: &Path) -> io::Result<()> {
+        save(folder, &self.all())
     }
 }
 

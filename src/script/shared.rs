@@ -79,19 +79,25 @@ impl Scripting {
         }
     }
 
-    /// Takes over the libraries of the cluster, on disk first.
+    /// Takes over the libraries of the cluster in memory, and returns whether they have changed.
     ///
     /// # Errors
     /// Why this is not possible now, for people.
-    pub fn follow(&self, functions: &Functions) -> Result<(), String> {
+    pub fn follow(&self, functions: &Functions) -> Result<bool, String> {
         let next = self.compiled(functions)?;
-        if sources(&self.libraries.all()) == sources(&next) {
-            return Ok(());
+        let is_change = sources(&self.libraries.all()) != sources(&next);
+        if is_change {
+            self.libraries.install(next);
         }
-        self.libraries.change(|libraries| {
-            *libraries = next;
-            Ok(())
-        })
+        Ok(is_change)
+    }
+
+    /// Writes the libraries that [`Scripting::follow`] has installed to a data directory.
+    ///
+    /// # Errors
+    /// When the disk refuses that.
+    pub fn save_libraries(&self, folder: &std::path::Path) -> std::io::Result<()> {
+        self.libraries.save_in(folder)
     }
 
     /// The libraries of this node by name, each with what adds it to others.

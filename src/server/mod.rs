@@ -102,8 +102,6 @@ pub struct Server {
     standby: OnceLock<Arc<Standby>>,
     /// Held while CLUSTER SLOT-STATS counts keys, so that it takes one thread at most.
     slot_stats_turn: Arc<tokio::sync::Mutex<()>>,
-    /// Held while a CONFIG SET changes the shared settings.
-    config_turn: Arc<tokio::sync::Mutex<()>>,
     /// Limits the connections of MIGRATE.
     migrate_connections: Arc<Semaphore>,
     /// Limits the queries of CRABCACHE INSIGHT, which share a queue with the dashboard's.
@@ -157,7 +155,7 @@ impl Server {
             shard_stats,
             is_cluster_enabled: config.cluster.enabled,
             has_changed_users: AtomicBool::new(false),
-            cluster_users: acl::ClusterUsers::new(&config),
+            cluster_users: acl::ClusterUsers::new(&config, &shared),
             tokens: Tokens::new(&config.server.tokens),
             sentinels: sentinel::Sentinels::new(&config, &shared.entrances),
             backups: Backups::new(&config.data.dir),
@@ -165,7 +163,7 @@ impl Server {
             standby: OnceLock::new(),
             config: Mutex::new(config),
             changing_config: Mutex::default(),
-            shared_settings: shared_settings::SharedState::default(),
+            shared_settings: shared_settings::SharedState::new(&shared),
             known_offsets: deployment::KnownOffsets::default(),
             attempts: Attempts::default(),
             ending: Ending { shared: shared.clone(), told: ending, save_error: Arc::default() },
@@ -173,7 +171,6 @@ impl Server {
             identity,
             snapshots: None,
             slot_stats_turn: Arc::default(),
-            config_turn: Arc::default(),
             migrate_connections: Arc::new(Semaphore::new(MIGRATE_CONNECTIONS_MAX)),
             insight_requests: Arc::new(Semaphore::new(INSIGHT_REQUESTS_MAX)),
             client_lists: Arc::new(Semaphore::new(CLIENT_LISTS_MAX)),

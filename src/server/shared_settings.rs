@@ -2,30 +2,34 @@
 
 use super::Server;
 use super::peers::PeerQuery;
-use crate::limits::operators::{
-    SHARED_SETTINGS_IMPORT_MS_MAX, SHARED_SETTINGS_POLL_MS, SHARED_SETTINGS_RETRY_MS,
-};
-use cluster::control::{ControlCommand, Outcome, Rejection, SharedSettings};
+use crate::limits::operators::{SHARED_SETTINGS_IMPORT_MS_MAX, SHARED_SETTINGS_POLL_MS};
+use crate::replicated::Replicated;
+use crate::worker::{Document, Shared};
+use cluster::control::{ControlCommand, ControlState};
 use cluster::published::Published;
 use crabcache_common::clock;
 use crabcache_common::config::shared::{self, Source, StoredCopy, Values};
 use crabcache_common::config::{Config, Key};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
 
 /// What a node knows of its cluster's shared settings.
-#[derive(Default)]
 pub(super) struct SharedState {
-    /// The latest ones, with the cluster's ID; `None` before the node has joined.
-    decided: watch::Sender<Option<(String, Arc<SharedSettings>)>>,
-    /// The version that is in force.
-    applied: watch::Sender<Option<u64>>,
+    pub(super) replicated: Replicated,
     /// The version of the copy that the node would import, or 0; set once the node has joined.
     offered: OnceLock<u64>,
+}
+
+impl SharedState {
+    pub(super) fn new(shared: &Arc<Shared>) -> SharedState {
+        let replicated = Replicated::new(Document::Settings, shared);
+        SharedState { replicated, offered: OnceLock::new() }
+    }
 }
 
 /// A node's reply to [`PeerQuery::Settings`].
@@ -67,50 +71,43 @@ impl Server {
     /// Passes the cluster's settings on to [`Server::maintain_shared_settings`], since applying
     /// them waits for shards. Returns false while a node that has just started does not obey them.
     pub fn follow_shared_settings(&self, published: &Published) -> bool {
-        let (own, state) = (&self.shared_settings, &published.state);
-        // Before the node is registered, its state may be older than its copy.
-        if published.me.is_none() {
-            return true;
-        }
-        own.decided.send_if_modified(|decided| {
-            let is_new = decided.as_ref().is_none_or(|(_, it)| it.version != state.shared.version);
-            if is_new {
-                *decided = Some((state.cluster.to_string(), state.shared.clone()));
-            }
-            is_new
-        });
-        state.shared.version == 0 || own.applied.borrow().is_some()
+        let replicated = &self.shared_settings.replicated;
+        replicated.observe(published);
+        published.me.is_none() || replicated.is_adopted(&published.state)
     }
 
     /// Changes whenever another version of the shared settings has come into force.
     pub fn applied_shared_settings(&self) -> watch::Receiver<Option<u64>> {
-        self.shared_settings.applied.subscribe()
+        self.shared_settings.replicated.in_force()
     }
 
     /// Follows the cluster's settings forever. `copy` is what the node has started with. A slow
     /// disk delays only the copy.
     pub async fn maintain_shared_settings(self: Arc<Server>, copy: StoredCopy) {
-        tokio::join!(self.keep_applied(&copy), self.keep_stored(&copy));
+        let (replicated, stored) = (&self.shared_settings.replicated, Mutex::new(copy.clone()));
+        tokio::join!(
+            replicated.follow(|state| self.adopt_shared(state, &copy)),
+            replicated.follow(|state| self.store_shared(state, &copy, &stored)),
+        );
     }
 
-    async fn keep_applied(self: &Arc<Server>, copy: &StoredCopy) {
-        let own = &self.shared_settings;
-        let mut decided = own.decided.subscribe();
-        decided.mark_changed();
-        while decided.changed().await.is_ok() {
-            let Some((cluster, settings)) = decided.borrow_and_update().clone() else { continue };
-            let (offered, values) = match is_to_import(copy, &cluster, &settings) {
-                true => (copy.version, copy.values.clone()),
-                false => (0, settings.values()),
-            };
-            let _ = own.offered.set(offered);
-            let (server, version, before) = (self.clone(), settings.version, *own.applied.borrow());
-            let is_newer =
-                move |name: &str| before.is_some_and(|it| settings.is_set_since(name, it));
-            if spawn_blocking(move || server.apply_shared(&values, is_newer)).await.is_ok() {
-                own.applied.send_replace(Some(version));
-            }
-        }
+    async fn adopt_shared(
+        self: &Arc<Server>,
+        state: Arc<ControlState>,
+        copy: &StoredCopy,
+    ) -> Result<(), String> {
+        let (own, settings) = (&self.shared_settings, state.shared.clone());
+        let (offered, values) = match is_to_import(copy, &state) {
+            true => (copy.version, copy.values.clone()),
+            false => (0, settings.values()),
+        };
+        let _ = own.offered.set(offered);
+        let (server, before) = (self.clone(), *own.replicated.in_force().borrow());
+        let is_newer = move |name: &str| before.is_some_and(|it| settings.is_set_since(name, it));
+        let applied = spawn_blocking(move || server.apply_shared(&values, is_newer)).await;
+        applied.map_err(|error| error.to_string())?;
+        own.replicated.set_in_force(state.shared.version);
+        Ok(())
     }
 
     fn apply_shared(&self, values: &Values, is_newer: impl Fn(&str) -> bool) {
@@ -136,31 +133,19 @@ impl Server {
         self.install(&next);
     }
 
-    async fn keep_stored(&self, first: &StoredCopy) {
-        let mut decided = self.shared_settings.decided.subscribe();
-        let (mut stored, mut last_error) = (first.clone(), None);
-        decided.mark_changed();
-        while decided.changed().await.is_ok() {
-            let Some((cluster, settings)) = decided.borrow_and_update().clone() else { continue };
-            let done = match is_to_import(first, &cluster, &settings) {
-                true => self.import_shared(first).await,
-                false => {
-                    let (version, values) = (settings.version, settings.values());
-                    let copy = StoredCopy { cluster: Some(cluster), version, values };
-                    self.store_shared(copy, &mut stored).await
-                }
-            };
-            if let Err(reason) = done {
-                if last_error.replace(reason.clone()).as_ref() != Some(&reason) {
-                    tracing::warn!(reason, "cannot store the cluster's settings; retrying");
-                }
-                tokio::time::sleep(Duration::from_millis(SHARED_SETTINGS_RETRY_MS)).await;
-                decided.mark_changed();
-            }
+    /// `first` is the copy that the node has started with, and `stored` the one on its disk.
+    async fn store_shared(
+        &self,
+        state: Arc<ControlState>,
+        first: &StoredCopy,
+        stored: &Mutex<StoredCopy>,
+    ) -> Result<(), String> {
+        if is_to_import(first, &state) {
+            return self.import_shared(first).await;
         }
-    }
-
-    async fn store_shared(&self, copy: StoredCopy, stored: &mut StoredCopy) -> Result<(), String> {
+        let (version, values) = (state.shared.version, state.shared.values());
+        let copy = StoredCopy { cluster: Some(state.cluster.to_string()), version, values };
+        let mut stored = stored.lock().await;
         let directory = self.config.lock().data.dir.clone();
         let is_unused = copy.values.is_empty() && stored.values.is_empty();
         if directory.as_os_str().is_empty() || is_unused || copy == *stored {
@@ -174,37 +159,33 @@ impl Server {
     /// Proposes the copy until the cluster has shared settings, from this node or another. A node
     /// that was down has an outdated copy, so for a while it lets those with newer ones go first.
     async fn import_shared(&self, copy: &StoredCopy) -> Result<(), String> {
-        let admin = self.shared.others.admin.get().ok_or("the node is still starting")?;
+        let replicated = &self.shared_settings.replicated;
         let until = clock::boot_millis() + SHARED_SETTINGS_IMPORT_MS_MAX;
         loop {
             let others = self.peers().ask_all::<NodeSettings>(&PeerQuery::Settings).await;
-            let state = admin.published().state.clone();
-            if state.shared.version > 0 {
-                return Ok(());
-            }
+            let state = replicated.state()?;
             let is_not_newer = |it: &NodeSettings| it.offered.is_some_and(|v| v <= copy.version);
             let agreeing = 1 + others.iter().filter(|(_, other)| is_not_newer(other)).count();
             let members = state.nodes.values().filter(|node| node.is_member()).count();
-            if agreeing >= members || clock::boot_millis() >= until {
-                let entry = |(name, value): (String, String)| (name, Some(value));
-                let shared = copy.values.clone().into_iter().map(entry).collect();
-                let at = Some(state.revision);
-                match admin
-                    .propose(ControlCommand::Configure { shared, settings: None, at })
-                    .await?
-                {
-                    Outcome::Done => return Ok(()),
-                    Outcome::Rejected(Rejection::Revision) => {}
-                    outcome => return Err(format!("the cluster refused them: {outcome:?}")),
-                }
+            if state.shared.version > 0 || agreeing >= members || clock::boot_millis() >= until {
+                break;
             }
             tokio::time::sleep(Duration::from_millis(SHARED_SETTINGS_POLL_MS)).await;
         }
+        let plan = |state: Arc<ControlState>| {
+            let entry = |(name, value): (String, String)| (name, Some(value));
+            let shared = copy.values.clone().into_iter().map(entry).collect();
+            let command =
+                ControlCommand::Configure { shared, settings: None, at: Some(state.revision) };
+            ready(Ok(((state.shared.version == 0).then_some(command), ())))
+        };
+        replicated.commit(plan).await?;
+        Ok(())
     }
 
     /// The values in force on this node.
     pub(super) fn node_settings(&self) -> NodeSettings {
-        let version = self.shared_settings.applied.borrow().unwrap_or(0);
+        let version = self.applied_shared_settings().borrow().unwrap_or(0);
         let config = self.config.lock();
         let entry = |key: &Key| {
             let (value, source) = (shared::text(key, &config), shared::source(key, &config));
@@ -247,7 +228,7 @@ impl Server {
 const MAX_CLIENTS: &str = "server.max_clients";
 
 /// Whether the cluster is new, and is to continue with the settings in the node's copy.
-fn is_to_import(copy: &StoredCopy, cluster: &str, settings: &SharedSettings) -> bool {
-    let is_foreign = copy.cluster.as_ref().is_some_and(|id| id != cluster);
-    settings.version == 0 && *copy != StoredCopy::default() && !is_foreign
+fn is_to_import(copy: &StoredCopy, state: &ControlState) -> bool {
+    let is_foreign = copy.cluster.as_ref().is_some_and(|id| *id != state.cluster.to_string());
+    state.shared.version == 0 && *copy != StoredCopy::default() && !is_foreign
 }

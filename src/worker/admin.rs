@@ -8,13 +8,37 @@ use cluster::group_set::GroupSet;
 use cluster::liveness::{Impairments, Reachability};
 use cluster::node::NodeId;
 use cluster::published::Published;
+use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// Future result of a command to the cluster, or an explanation for people why it is unknown or
-/// failed.
-pub type Ordered = Pin<Box<dyn Future<Output = Result<Outcome, String>> + Send>>;
+/// Future result of a command to the cluster.
+pub type Ordered = Pin<Box<dyn Future<Output = Result<Outcome, Undecided>> + Send>>;
+
+/// Why a command to the cluster has no outcome.
+#[derive(Debug, thiserror::Error)]
+pub enum Undecided {
+    /// It was not committed, for this reason.
+    #[error("{0}")]
+    Refused(String),
+    /// It may have been committed.
+    #[error("the outcome of the change is unknown")]
+    Unknown,
+}
+
+/// What Raft stores for all nodes, and each node puts in force.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Document {
+    /// The users and their rules.
+    Users,
+    /// The libraries of functions.
+    Functions,
+    /// The definitions and aliases of search indexes.
+    Indexes,
+    /// The shared settings.
+    Settings,
+}
 
 /// Future result of a recovery from a lost majority: what it keeps and loses, `None` if nothing is
 /// left to do, or why it was refused.
@@ -51,6 +75,11 @@ pub trait ClusterAdmin: Send + Sync {
 
     /// Proposes a command, whichever node leads, and waits for a limited time.
     fn propose(&self, command: ControlCommand) -> Ordered;
+
+    /// Whether another node replies that this version of a document, or a later one, is in force.
+    fn has_version(&self, _: NodeId, _: Document, _version: u64) -> BoxFuture<'_, bool> {
+        Box::pin(async { true })
+    }
 
     /// Tells the planner which groups have no keys.
     fn set_empty_groups(&self, _groups: GroupSet) {}

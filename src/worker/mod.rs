@@ -25,7 +25,7 @@ mod survivors;
 mod timing;
 mod traced;
 
-pub use admin::{ClusterAdmin, Librarian, LibraryChange, Ordered, Recovery};
+pub use admin::{ClusterAdmin, Document, Librarian, LibraryChange, Ordered, Recovery, Undecided};
 pub use allocator::Allocator;
 pub(crate) use audited::Audited;
 pub use cache_queue::CacheQueue;

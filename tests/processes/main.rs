@@ -34,6 +34,8 @@ mod one_address;
 mod operator_api;
 mod outcomes;
 mod production;
+#[cfg(feature = "scripts")]
+mod replicated;
 mod rest_api;
 mod search;
 mod server_sent_events;

@@ -290,7 +290,8 @@ fn config_set_changes_all_nodes_or_none() {
     }
 
     (2..=3).for_each(|number| nodes.kill(number));
-    refused(client, "CONFIG SET timeout 700", "");
+    let reply = ask(client, "CONFIG SET timeout 700");
+    assert!(reply.starts_with('-') && !reply.contains("is stored"), "{reply}");
     assert_eq!(value(client, "timeout"), "900");
 }
 

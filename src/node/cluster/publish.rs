@@ -137,6 +137,8 @@ impl Glue {
             self.end(&reason);
             return BTreeSet::new();
         }
+        self.functions.replicated.observe(published);
+        self.indexes.replicated.observe(published);
         // First, so that the node serves no data with outdated users or settings.
         self.server.follow_users(published);
         if !self.server.follow_shared_settings(published) {
@@ -250,7 +252,7 @@ impl Glue {
         let serves =
             serves && self.control.reachability().admits_clients(&self.control.published());
         // Until then, a node that has just started would report existing indexes as unknown.
-        let serves = serves && self.indexes.has_adopted();
+        let serves = serves && self.indexes.replicated.is_adopted(&self.control.published().state);
         self.ready.store(serves, Ordering::Release);
         if lease.until_ms > 0 && lease.applied_index > self.told_index.get() {
             return;

@@ -5,43 +5,29 @@
 use super::{spawn, store};
 use crate::catalog::{Edit, PendingEdit};
 use crate::dispatch::{Caller, Origin};
-use crate::limits::catalog::{
-    INDEX_ATTEMPTS_MAX, INDEX_CONFIRM_MS_MAX, INDEX_RETRY_MS, INDEX_SPREAD_MS_MAX,
-};
+use crate::limits::replicated::{CONFIRM_CALL_MS_MAX, CONFIRM_MS_MAX};
 use crate::node::history::DataHistory;
-use crate::node::spread::Spread;
-use crate::worker::Shared;
-use bytes::Bytes;
-use cluster::call::CallKind;
-use cluster::control::{ControlCommand, ControlState, Indexes, Outcome, Rejection};
-use crabcache_control::control::{Control, ControlError};
-use crabcache_control::peer::{Answer, Endpoint};
+use crate::replicated::{Plan, Refusal, Replicated};
+use crate::worker::{Document, Shared};
+use cluster::control::{ControlCommand, ControlState, Indexes};
 use crabcache_protocol::command::spec::{self, CommandId};
 use crabcache_protocol::resp::{Forwarding, Scope, Version};
 use crabcache_wal::wal::indexes::FILE;
 use futures_util::StreamExt;
-use std::fmt::Display;
+use std::future::ready;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::timeout;
 
 /// The definitions that a node had before it joined a cluster which lacks some of them.
 const FILE_OLD: &str = "indexes.old";
 const DBSIZE: CommandId = spec::id_of("dbsize");
-const RETRY: Duration = Duration::from_millis(INDEX_RETRY_MS);
-const SPREAD: Spread = Spread { kind: CallKind::Indexes, wait_ms_max: INDEX_SPREAD_MS_MAX };
 
 /// A node's part in distributing the indexes of its cluster.
 pub(in crate::node) struct ReplicatedIndexes {
-    control: Arc<Control>,
+    pub(in crate::node) replicated: Replicated,
     shared: Arc<Shared>,
-    /// The version of the cluster's indexes that is in force on this node.
-    in_force: watch::Sender<u64>,
-    has_adopted: AtomicBool,
 }
 
 /// The file in the data directory.
@@ -53,70 +39,27 @@ struct LocalCopy {
 }
 
 impl ReplicatedIndexes {
-    pub(in crate::node) fn new(control: &Arc<Control>, shared: &Arc<Shared>) -> Arc<Self> {
-        let (control, shared) = (control.clone(), shared.clone());
-        Arc::new(ReplicatedIndexes {
-            control,
-            shared,
-            in_force: watch::Sender::new(0),
-            has_adopted: AtomicBool::new(false),
-        })
+    pub(in crate::node) fn new(shared: &Arc<Shared>) -> Arc<Self> {
+        let replicated = Replicated::new(Document::Indexes, shared);
+        Arc::new(ReplicatedIndexes { replicated, shared: shared.clone() })
     }
 
     /// Starts the thread. `history` is `None` without a data directory.
     pub(in crate::node) fn start(
         self: &Arc<Self>,
         history: Option<&DataHistory>,
-        endpoint: Endpoint,
         stopped: watch::Receiver<bool>,
     ) -> io::Result<()> {
-        let copy = LocalCopy {
+        let mut copy = LocalCopy {
             directory: history.map(|it| it.directory().to_owned()).unwrap_or_default(),
             content: self.shared.catalog.stored(),
             is_foreign: history.is_some_and(|it| !it.is_restart()),
         };
         let this = self.clone();
         spawn(stopped, async move {
-            tokio::join!(this.follow(copy), this.serve(endpoint));
+            let adopt = |state: Arc<ControlState>| ready(this.adopt(&state.indexes, &mut copy));
+            tokio::join!(this.replicated.follow(adopt), this.serve());
         })
-    }
-
-    /// Whether this node has adopted the cluster's indexes since it started, if there are any.
-    pub(in crate::node) fn has_adopted(&self) -> bool {
-        self.has_adopted.load(Ordering::Acquire)
-            || self.control.published().state.indexes.version == 0
-    }
-
-    /// Replies to another node once a version is in force here.
-    pub(in crate::node) fn answer(&self, body: Bytes) -> Answer {
-        SPREAD.answer(&self.in_force, body)
-    }
-
-    /// The cluster's state, once this node has registered. An earlier one may be older than the
-    /// file, since it is still being replayed.
-    fn state(&self) -> Option<Arc<ControlState>> {
-        let published = self.control.published();
-        published.me.map(|_| published.state.clone())
-    }
-
-    /// Adopts the cluster's indexes whenever they change.
-    async fn follow(&self, mut copy: LocalCopy) {
-        let (mut changes, mut reported) = (self.control.changes(), None);
-        loop {
-            changes.mark_unchanged();
-            let failure = self.state().and_then(|it| self.adopt(&it.indexes, &mut copy).err());
-            if let Some(reason) = failure.as_ref().filter(|_| failure != reported) {
-                tracing::warn!(reason, "cannot store the cluster's search indexes; trying again");
-            }
-            reported = failure;
-            let changed = match reported {
-                Some(_) => timeout(RETRY, changes.changed()).await.unwrap_or(Ok(())),
-                None => changes.changed().await,
-            };
-            if changed.is_err() {
-                return;
-            }
-        }
     }
 
     /// Puts indexes in force even if the file cannot be written, since Raft has stored them.
@@ -125,28 +68,42 @@ impl ReplicatedIndexes {
         if catalog.stored() != *indexes {
             catalog.install(catalog.parse(indexes.clone())?, &self.shared.engine);
         }
-        self.has_adopted.store(true, Ordering::Release);
-        let stored = copy.replace(indexes);
-        self.in_force.send_replace(indexes.version);
-        stored
+        self.replicated.set_in_force(indexes.version);
+        copy.replace(indexes)
     }
 
-    /// Proposes the changes of this node's clients, one at a time.
-    async fn serve(self: &Arc<Self>, endpoint: Endpoint) {
+    /// Commits the changes of this node's clients in their order.
+    async fn serve(self: &Arc<Self>) {
         while let Some(PendingEdit { mut edit, reply }) = self.shared.catalog.next_edit().await {
             if let Edit::Flush { databases, is_partial: true } = &mut edit
                 && !self.is_spread_database_empty().await
             {
                 databases.retain(|it| it.is_pinned());
+                if databases.is_empty() {
+                    let _ = reply.send(Ok(()));
+                    continue;
+                }
             }
-            let decided = self.decide(&edit).await;
-            let Ok(Some(version)) = decided else {
-                let _ = reply.send(decided.map(drop));
-                continue;
-            };
+            let committed = self.replicated.commit(|state| ready(plan(&edit, &state))).await;
             // A node that is slow to confirm must not delay the changes that follow.
-            let (this, endpoint) = (self.clone(), endpoint.clone());
-            tokio::spawn(async move { reply.send(this.confirm(&endpoint, version).await) });
+            let this = self.clone();
+            tokio::spawn(async move { reply.send(this.confirm(&edit, committed).await) });
+        }
+    }
+
+    /// A flush has deleted its keys and cannot report a slow node, so it waits only briefly.
+    async fn confirm(
+        &self,
+        edit: &Edit,
+        committed: Result<((), u64), Refusal>,
+    ) -> Result<(), String> {
+        match (edit, committed) {
+            (Edit::Flush { .. }, Ok(((), version))) => {
+                self.replicated.unconfirmed(version, CONFIRM_CALL_MS_MAX).await;
+                self.replicated.has_version(version, CONFIRM_MS_MAX).await;
+                Ok(())
+            }
+            (_, committed) => self.replicated.confirm(committed).await,
         }
     }
 
@@ -159,44 +116,11 @@ impl ReplicatedIndexes {
         let caller = Caller::remote(Origin::Loopback, Version::Resp2, false, false);
         forwarder.forward(caller, request).next().await.is_some_and(|reply| reply == ":0\r\n")
     }
+}
 
-    /// Waits until a version is in force here and on the other nodes that respond.
-    async fn confirm(&self, endpoint: &Endpoint, version: u64) -> Result<(), String> {
-        SPREAD.wait(&self.shared, endpoint, version).await;
-        match self.wait_for(version, Duration::from_millis(INDEX_CONFIRM_MS_MAX)).await {
-            true => Ok(()),
-            false => Err("ERR the cluster has made the change, but this node lags behind".into()),
-        }
-    }
-
-    /// Returns whether this version or a later one has come into force within a limited time.
-    async fn wait_for(&self, version: u64, longest: Duration) -> bool {
-        let mut in_force = self.in_force.subscribe();
-        timeout(longest, in_force.wait_for(|own| *own >= version)).await.is_ok()
-    }
-
-    /// Commits a change. Returns the version that has it, or `None` if there is nothing to change.
-    async fn decide(&self, edit: &Edit) -> Result<Option<u64>, String> {
-        let mut unconfirmed = None;
-        for _ in 0..INDEX_ATTEMPTS_MAX {
-            let state = self.state().ok_or_else(|| try_again("this node is not a member yet"))?;
-            let at = state.indexes.version;
-            if unconfirmed.as_ref().is_some_and(|change| state.indexes.has(change)) {
-                return Ok(Some(at));
-            }
-            let Some((change, next)) = edit.plan(&state.indexes)? else { return Ok(None) };
-            let command = ControlCommand::Indexes { at, change: change.clone() };
-            match self.control.propose(command).await {
-                Ok(Outcome::Done) => return Ok(Some(next.version)),
-                Ok(Outcome::Rejected(Rejection::Revision)) => {}
-                Err(ControlError::Unknown) => unconfirmed = Some(change),
-                Ok(outcome) => return Err(try_again(format!("{outcome:?}"))),
-                Err(error) => return Err(try_again(error)),
-            }
-            self.wait_for(next.version, RETRY).await;
-        }
-        Err(try_again("other nodes are changing them concurrently"))
-    }
+fn plan(edit: &Edit, state: &ControlState) -> Plan<()> {
+    let change = edit.plan(&state.indexes)?.map(|(change, _)| change).unwrap_or_default();
+    Ok((Some(ControlCommand::Indexes { at: state.indexes.version, change }), ()))
 }
 
 impl LocalCopy {
@@ -220,8 +144,4 @@ impl LocalCopy {
         self.content = indexes.clone();
         Ok(())
     }
-}
-
-fn try_again(reason: impl Display) -> String {
-    format!("TRYAGAIN indexes cannot be changed now: {reason}")
 }

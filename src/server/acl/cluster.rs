@@ -4,20 +4,17 @@
 //! configured users imports them. A node keeps a copy in its data directory, because it accepts
 //! connections before it has caught up with Raft.
 
-use crate::limits::acl::{CHANGE_ATTEMPTS_MAX, RETRY_MS, SPREAD_MS_MAX, SPREAD_POLL_MS};
+use crate::replicated::{Plan, Replicated};
 use crate::server::Server;
-use crate::server::peers::PeerQuery;
-use cluster::control::{ControlCommand, LoginKey, Outcome, Rejection, Users};
+use crate::worker::{Document, Shared};
+use cluster::control::{ControlCommand, ControlState, LoginKey, Users};
 use cluster::published::Published;
 use crabcache_common::acl::{Definitions, Edit, User};
-use crabcache_common::clock;
 use crabcache_common::config::{self, Config};
 use parking_lot::Mutex;
+use std::future::ready;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
 
 pub(super) const NO_MEMBER: &str =
     "TRYAGAIN users cannot be changed now: this node does not belong to a cluster yet";
@@ -33,21 +30,17 @@ pub(in crate::server) struct ClusterUsers {
     configured: Definitions,
     /// What the node has taken over from Raft; `None` before it has joined.
     applied: Mutex<Option<Arc<Users>>>,
-    /// Wakes [`Server::maintain_users`].
-    changed: Notify,
-    /// Serialises this node's proposals.
-    turn: tokio::sync::Mutex<()>,
+    replicated: Replicated,
     copies: Vec<PathBuf>,
 }
 
 impl ClusterUsers {
-    pub(in crate::server) fn new(config: &Config) -> ClusterUsers {
+    pub(in crate::server) fn new(config: &Config, shared: &Arc<Shared>) -> ClusterUsers {
         ClusterUsers {
             // The node has read them before, and would not have started with an error.
             configured: config.users().unwrap_or_default(),
             applied: Mutex::default(),
-            changed: Notify::new(),
-            turn: tokio::sync::Mutex::default(),
+            replicated: Replicated::new(Document::Users, shared),
             copies: copy_paths(config),
         }
     }
@@ -150,7 +143,8 @@ impl Server {
             clients.filter(|it| it.user().is_some_and(is_doubtful)).for_each(|it| it.abort());
         }
         *applied = Some(users.clone());
-        own.changed.notify_one();
+        own.replicated.set_in_force(users.version);
+        own.replicated.observe(published);
     }
 
     /// The key that signs dashboard logins in this cluster, once there is one.
@@ -160,24 +154,18 @@ impl Server {
 
     /// Imports the configured users into Raft, and keeps the copy on disk current, forever.
     pub async fn maintain_users(self: Arc<Server>) {
-        let own = &self.cluster_users;
-        let mut last_error = None;
-        loop {
-            own.changed.notified().await;
-            while let Err(reason) = self.import_or_copy().await {
-                if last_error.replace(reason.clone()).as_ref() != Some(&reason) {
-                    tracing::warn!(reason, "cannot store the cluster's users; retrying");
-                }
-                sleep(Duration::from_millis(RETRY_MS)).await;
-            }
-        }
+        self.cluster_users
+            .replicated
+            .follow(|state| self.import_or_copy(state.users.clone()))
+            .await;
     }
 
-    async fn import_or_copy(&self) -> Result<(), String> {
+    async fn import_or_copy(&self, users: Arc<Users>) -> Result<(), String> {
         let own = &self.cluster_users;
-        let Some(users) = own.applied.lock().clone() else { return Ok(()) };
         if users.rules.is_empty() && own.configured != Definitions::default() {
-            return self.change_cluster_users(&Edit::Keep, None).await.map(drop);
+            let plan =
+                |it: Arc<ControlState>| ready(self.plan_change(&it.users, &Edit::Keep, None));
+            return own.replicated.commit(plan).await.map(drop).map_err(String::from);
         }
         if own.copies.is_empty() {
             return Ok(());
@@ -195,66 +183,21 @@ impl Server {
         edit: &Edit,
         login_key: Option<LoginKey>,
     ) -> Result<usize, String> {
-        let (own, admin) = (&self.cluster_users, self.shared.others.admin.get().ok_or(NO_MEMBER)?);
-        let turn = own.turn.lock().await;
-        for _ in 0..CHANGE_ATTEMPTS_MAX {
-            let published = admin.published();
-            let (state, at) = (&published.state, published.state.users.version);
-            published.me.ok_or(NO_MEMBER)?;
-            let before = own.effective(&state.users);
-            let (next, deleted) = self.plan_users(&before, edit)?;
-            let mut change = next.change_from(&state.users.rules);
-            if state.users.rules.is_empty() && next == Definitions::default() && next == before {
-                // The cluster can still import configured users later.
-                change.rules.clear();
-            }
-            change.login_key = login_key;
-            // Even a change without effect is proposed, which shows that this state is current.
-            let version = at + u64::from(!state.users.has(&change));
-            match admin.propose(ControlCommand::Users { at, change }).await {
-                Ok(Outcome::Done) => {
-                    self.wait_for_own_users(version).await;
-                    drop(turn);
-                    self.wait_for_peers_users(version).await;
-                    return Ok(deleted);
-                }
-                Ok(Outcome::Rejected(Rejection::Revision)) => self.wait_for_own_users(at + 1).await,
-                Ok(outcome) => {
-                    return Err(format!("ERR the cluster refused the change: {outcome:?}"));
-                }
-                Err(reason) => {
-                    return Err(format!(
-                        "TRYAGAIN the change of users was not confirmed: {reason}"
-                    ));
-                }
-            }
-        }
-        Err("TRYAGAIN users cannot be changed now: other nodes are changing them".into())
+        let plan =
+            |state: Arc<ControlState>| ready(self.plan_change(&state.users, edit, login_key));
+        self.cluster_users.replicated.change(plan).await
     }
 
-    /// Waits for a limited time until this node has a version of the users.
-    async fn wait_for_own_users(&self, version: u64) {
-        let until = clock::monotonic_nanos() + SPREAD_MS_MAX * 1_000_000;
-        while self.cluster_users.version() < version && clock::monotonic_nanos() < until {
-            sleep(Duration::from_millis(SPREAD_POLL_MS)).await;
+    fn plan_change(&self, users: &Users, edit: &Edit, login_key: Option<LoginKey>) -> Plan<usize> {
+        let before = self.cluster_users.effective(users);
+        let (next, deleted) = self.plan_users(&before, edit)?;
+        let mut change = next.change_from(&users.rules);
+        if users.rules.is_empty() && next == Definitions::default() && next == before {
+            // The cluster can still import configured users later.
+            change.rules.clear();
         }
-    }
-
-    /// The same for the other nodes that are up.
-    async fn wait_for_peers_users(&self, version: u64) {
-        let peers = self.peers();
-        let spread = async {
-            loop {
-                let replies = peers.ask_all::<u64>(&PeerQuery::UsersVersion).await;
-                if replies.iter().filter(|(_, theirs)| *theirs >= version).count()
-                    >= peers.up().len()
-                {
-                    return;
-                }
-                sleep(Duration::from_millis(SPREAD_POLL_MS)).await;
-            }
-        };
-        let _ = timeout(Duration::from_millis(SPREAD_MS_MAX), spread).await;
+        change.login_key = login_key;
+        Ok((Some(ControlCommand::Users { at: users.version, change }), deleted))
     }
 }
 

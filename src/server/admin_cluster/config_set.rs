@@ -1,22 +1,22 @@
 //! CONFIG SET on a connection that sees the cluster as one server. It changes the shared settings,
 //! and replies OK only if the running nodes obey them and will do so after a restart.
 
+use super::majority;
 use super::sharing::{Reports, name_nodes};
-use super::{majority, newer, outcome_of};
-use crate::limits::operators::{CONFIG_SET_MS_MAX, SHARED_SETTINGS_POLL_MS};
+use crate::dispatch::UNCERTAIN_CHANGE;
+use crate::limits::replicated::CONFLICT_MS_MAX;
+use crate::replicated::Plan;
 use crate::server::Server;
 use crate::server::settings::POLICY;
 use crate::server::shared_settings::{NodeSettings, NodeValue};
 use crate::worker::Client;
-use cluster::control::{ControlCommand, ControlState, Outcome, Rejection, SharedChange};
+use cluster::control::{ControlCommand, ControlState, SharedChange};
 use cluster::database::Database;
-use crabcache_common::clock;
 use crabcache_common::config::shared::{self, Source, Values};
 use crabcache_common::config::{Config, Key};
-use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use futures_util::TryFutureExt;
+use std::sync::Arc;
 
-const CONTENDED: &str = "other changes of the settings are still in progress; try again";
 const ONE_NODE: &str = "To change one node until it restarts, send CONFIG SET to its server.port, \
     after CLIENT ROUTING REDIRECT if cluster.routing is forward";
 
@@ -36,95 +36,93 @@ impl Server {
         database: Database,
         client: &Client,
     ) -> Result<(), String> {
-        let done = self.store_assignments(assignments, database, client).await;
-        done.map_err(|text| format!("ERR CONFIG SET failed - {}", text.trim_start_matches("ERR ")))
-    }
-
-    async fn store_assignments(
-        &self,
-        assignments: &[Assignment],
-        database: Database,
-        client: &Client,
-    ) -> Result<(), String> {
-        const NO_MEMBER: &str = "this node has not joined its cluster yet; try again";
-        let until = clock::boot_millis() + CONFIG_SET_MS_MAX;
-        let admin = self.shared.others.admin.get().ok_or(NO_MEMBER)?.as_ref();
-        let turn = timeout(Duration::from_millis(CONFIG_SET_MS_MAX), self.config_turn.lock());
-        let _turn = turn.await.map_err(|_| CONTENDED)?;
-        while clock::boot_millis() < until {
-            majority::refusal(admin).map_or(Ok(()), Err)?;
-            let published = admin.published();
-            let state = published.me.map(|_| &*published.state).ok_or(NO_MEMBER)?;
-            // A list of policies depends on the stored one, so each attempt computes it again.
-            let reports = self.settings_of_nodes().await;
-            let stored = state.shared.values();
-            let in_force = with_own_policies(&stored, reports.values());
-            let values = new_values(&in_force, assignments, database)?;
-            if awaits_import(state, &reports) {
-                sleep(Duration::from_millis(SHARED_SETTINGS_POLL_MS)).await;
-                continue;
-            }
-            // Every instance of an application may send the same command when it starts.
-            let is_leased = self.shared.views.get().is_some_and(|view| view.is_leased());
-            if is_leased && is_in_force(state, &values, &reports) {
-                return Ok(());
-            }
-            check_own_values(&values, &reports)?;
-            let sets_list = assignments.iter().any(|it| it.key.name == "databases.policy");
-            if sets_policy(assignments) && !sets_list {
-                check_other_databases(&stored, &values, database, &reports)?;
-            }
-            let entry = |(name, value): (&String, &String)| (name.clone(), Some(value.clone()));
-            let change: SharedChange = values.iter().map(entry).collect();
-            if let Some(why) = self.lockout(state, &change, client)? {
-                return Err(format!(
-                    "this would lock you out: {why}; to do it anyway, use `crabcache cluster \
-                     config set --force`"
-                ));
-            }
-            self.check_on_nodes(state, &change).await?;
-            let at = Some(state.revision);
-            let command = ControlCommand::Configure { shared: change, settings: None, at };
-            let outcome = admin.propose(command).await;
-            match outcome.map_err(|reason| majority::failure(&self.shared, &reason))? {
-                Outcome::Rejected(Rejection::Revision) => drop(newer(admin, state.revision).await),
-                outcome => {
-                    outcome_of(outcome, "", 0)?;
-                    return self.confirm_values(state, &values).await;
-                }
-            }
+        let failed =
+            |text: String| format!("ERR CONFIG SET failed - {}", text.trim_start_matches("ERR "));
+        let plan = |state| self.plan_assignments(state, assignments, database, client);
+        let replicated = &self.shared_settings.replicated;
+        let state = replicated.state()?;
+        if state.shared.version == 0 && awaits_import(&state, &self.settings_of_nodes().await) {
+            replicated.unconfirmed(1, CONFLICT_MS_MAX).await;
         }
-        Err(CONTENDED.into())
-    }
-
-    /// Waits until the nodes obey a change that followed `state`. A node that does not reply counts
-    /// as down: it applies the change when it returns.
-    async fn confirm_values(&self, state: &ControlState, values: &Values) -> Result<(), String> {
-        let version = state.shared.version + 1;
-        let obeys = |report: &NodeSettings| {
-            // Each node turns a percentage into a size of its own.
-            let has = |(name, value): (&String, &String)| {
-                value.ends_with('%') || report.values.get(name).is_some_and(|it| it.value == *value)
-            };
-            // A later change may have replaced the values already.
-            report.version > version || report.version == version && values.iter().all(has)
-        };
-        let reports = self.reports_when(obeys).await;
-        let stored = |why: String| format!("the cluster has stored the change, but {why}");
-        // A node may have missed the first check.
-        check_own_values(values, &reports).map_err(stored)?;
-        let late = nodes_where(&reports, |report| !obeys(report));
-        if !late.is_empty() {
-            let nodes = name_nodes(&late);
-            return Err(stored(format!(
-                "it is not in force on {nodes}: see the log, or try again"
-            )));
-        }
+        let committed = replicated.commit(|state| plan(state).map_err(failed)).await;
+        let version = committed.as_ref().map_or(0, |(_, version)| *version);
+        let values = replicated.confirm(committed).await?;
+        self.check_values(version, &values)
+            .await
+            .map_err(|reason| format!("{UNCERTAIN_CHANGE} settings is stored, but {reason}"))?;
         // The client's next write may be one whose event it expects.
         if let Some(relayed) = self.shared.others.messenger.get().and_then(|it| it.relay()) {
             relayed.await;
         }
         Ok(())
+    }
+
+    /// The result has the values that change.
+    async fn plan_assignments(
+        &self,
+        state: Arc<ControlState>,
+        assignments: &[Assignment],
+        database: Database,
+        client: &Client,
+    ) -> Plan<Values> {
+        let admin = self.shared.others.admin.get();
+        admin.and_then(|it| majority::refusal(it.as_ref())).map_or(Ok(()), Err)?;
+        // A list of policies depends on the stored one, so each attempt computes it again.
+        let reports = self.settings_of_nodes().await;
+        let stored = state.shared.values();
+        let in_force = with_own_policies(&stored, reports.values());
+        let values = new_values(&in_force, assignments, database)?;
+        if awaits_import(&state, &reports) {
+            return Err("the cluster is still importing its nodes' settings; try again".into());
+        }
+        // Every instance of an application may send the same command when it starts.
+        let is_leased = self.shared.views.get().is_some_and(|view| view.is_leased());
+        if is_leased && is_in_force(&state, &values, &reports) {
+            return Ok((None, Values::new()));
+        }
+        check_own_values(&values, &reports)?;
+        let sets_list = assignments.iter().any(|it| it.key.name == "databases.policy");
+        if sets_policy(assignments) && !sets_list {
+            check_other_databases(&stored, &values, database, &reports)?;
+        }
+        let entry = |(name, value): (&String, &String)| (name.clone(), Some(value.clone()));
+        let shared: SharedChange = values.iter().map(entry).collect();
+        if let Some(why) = self.lockout(&state, &shared, client)? {
+            return Err(format!(
+                "this would lock you out: {why}; to do it anyway, use `crabcache cluster config \
+                 set --force`"
+            ));
+        }
+        self.check_on_nodes(&state, &shared).await?;
+        let at = Some(state.revision);
+        Ok((Some(ControlCommand::Configure { shared, settings: None, at }), values))
+    }
+
+    /// Checks that the nodes obey the values of a version, since one may have missed the checks
+    /// before the change.
+    async fn check_values(&self, version: u64, values: &Values) -> Result<(), String> {
+        if values.is_empty() {
+            return Ok(());
+        }
+        let mut reports = self.settings_of_nodes().await;
+        // A later change may have replaced the values already.
+        let stored = self.shared_settings.replicated.state()?.shared.values();
+        reports.retain(|_, report| report.version == version);
+        check_own_values(values, &reports)?;
+        let nodes = nodes_where(&reports, |report| {
+            // Each node turns a percentage into a size of its own.
+            let is_due = |(name, it): &(&String, &String)| {
+                stored.get(*name) == Some(it) && !it.ends_with('%')
+            };
+            let has = |(name, it): (&String, &String)| {
+                report.values.get(name).is_some_and(|own| own.value == *it)
+            };
+            !values.iter().filter(is_due).all(has)
+        });
+        match nodes.is_empty() {
+            true => Ok(()),
+            false => Err(format!("it is not in force on {}: see the log", name_nodes(&nodes))),
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! CRABCACHE RECOVER-MAJORITY, and the errors of other commands while the majority is lost.
 
 use super::message;
-use crate::worker::{ClusterAdmin, Shared};
+use crate::worker::{ClusterAdmin, Shared, Undecided};
 use cluster::control::Settings;
 use cluster::control::majority::{Census, Presence, Summary, name_nodes};
 use cluster::database::name_groups;
@@ -25,7 +25,7 @@ pub(super) fn refusal(admin: &dyn ClusterAdmin) -> Option<String> {
 }
 
 /// The error for a proposal that failed for this reason.
-pub(super) fn failure(shared: &Shared, reason: &str) -> String {
+pub(super) fn failure(shared: &Shared, reason: &Undecided) -> String {
     let refusal = shared.others.admin.get().and_then(|admin| refusal(admin.as_ref()));
     refusal.unwrap_or_else(|| format!("ERR {reason}; you can safely try again"))
 }

@@ -96,7 +96,7 @@ impl Server {
             Completed::Now(text) => Ok(text),
             Completed::Later(reply) => reply.await,
             Completed::Ordered(Order { outcome, told, left, .. }) => {
-                let failed = |reason: String| super::majority::failure(&self.shared, &reason);
+                let failed = |reason| super::majority::failure(&self.shared, &reason);
                 outcome_of(outcome.await.map_err(failed)?, &told, left)
             }
         }

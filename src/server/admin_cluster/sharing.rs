@@ -4,19 +4,17 @@
 use super::lockout::Operator;
 use super::settings;
 use crate::guard::address_group;
-use crate::limits::operators::{ADMIN_NEWS_LOOK_MS, SHARED_SETTINGS_MS_MAX};
+use crate::limits::operators::SHARED_SETTINGS_MS_MAX;
 use crate::server::Server;
 use crate::server::peers::PeerQuery;
 use crate::server::shared_settings::NodeSettings;
 use crate::worker::Client;
 use cluster::control::{ControlState, SharedChange};
-use crabcache_common::clock;
 use crabcache_common::config::Config;
 use crabcache_common::config::shared::{self, Values};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::time::Duration;
 
 /// The replies of nodes, by their numbers.
 pub(super) type Reports = BTreeMap<u64, NodeSettings>;
@@ -65,23 +63,11 @@ impl Server {
     /// Waits for a limited time until the nodes that are up obey a change that followed `state`.
     /// Returns the text to add to the reply, about nodes that do not.
     pub(super) async fn until_shared(&self, state: &ControlState, change: &SharedChange) -> String {
-        let is_newer = |report: &NodeSettings| report.version > state.shared.version;
-        let mut reports = self.reports_when(is_newer).await;
-        reports.retain(|_, report| is_newer(report));
+        let version = state.shared.version + 1;
+        self.shared_settings.replicated.unconfirmed(version, SHARED_SETTINGS_MS_MAX).await;
+        let mut reports = self.settings_of_nodes().await;
+        reports.retain(|_, report| report.version >= version);
         exceptions(change, &reports, &missing(state, &reports))
-    }
-
-    /// The nodes' reports, once all that are up are done, or after a limited time.
-    pub(super) async fn reports_when(&self, is_done: impl Fn(&NodeSettings) -> bool) -> Reports {
-        let until = clock::boot_millis() + SHARED_SETTINGS_MS_MAX;
-        loop {
-            let reports = self.settings_of_nodes().await;
-            let done = reports.values().filter(|report| is_done(report)).count();
-            if done > self.peers().up().len() || clock::boot_millis() >= until {
-                return reports;
-            }
-            tokio::time::sleep(Duration::from_millis(ADMIN_NEWS_LOOK_MS)).await;
-        }
     }
 
     /// The reply to CRABCACHE SETTINGS NODES.
