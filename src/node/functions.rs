@@ -167,8 +167,8 @@ pub(super) fn mark(folder: &Path) -> PathBuf {
 
 /// The version of the libraries in a data directory; 0 if they are not known to be a cluster's.
 fn version(folder: &Path) -> u64 {
-    let text = fs::read_to_string(folder.join(FILE_VERSION)).unwrap_or_default();
-    text.trim_start_matches('\u{feff}').trim().parse().unwrap_or(0)
+    let text = config::text::read(&folder.join(FILE_VERSION)).unwrap_or_default();
+    text.trim().parse().unwrap_or(0)
 }
 
 /// The libraries of the node's last cluster, for a new cluster that forms from its data.

@@ -3,7 +3,7 @@
 use crate::limits::standby::{CALL_MS_MAX, LINE_BYTES_MAX, REPLY_BYTES_MAX};
 use bytes::{Buf, Bytes, BytesMut};
 use cluster::features::OLDEST_PEER_RELEASE;
-use crabcache_common::config::{self, Text, host_of};
+use crabcache_common::config::{self, host_of, text};
 use crabcache_common::security::{PemFile, TrustedCas, crypto_provider, outgoing_config};
 use crabcache_protocol::resp::write_command;
 use std::io;
@@ -73,9 +73,9 @@ fn is_set(path: &Path) -> bool {
 impl Credentials {
     fn load(settings: &config::Standby) -> Result<Credentials, LinkError> {
         let tls = settings.tls.then(|| connector(settings)).transpose();
-        let read = |path: &Path| match Text::read(path) {
-            Ok(file) if file.text.trim().is_empty() => Err("the file is empty".to_owned()),
-            Ok(file) => Ok(Zeroizing::new(file.text.trim().to_owned())),
+        let read = |path: &Path| match text::read(path) {
+            Ok(file) if file.trim().is_empty() => Err("the file is empty".to_owned()),
+            Ok(file) => Ok(Zeroizing::new(file.trim().to_owned())),
             Err(error) => Err(error.to_string()),
         };
         let path = &settings.token_file;

@@ -59,6 +59,7 @@ mod search;
 mod search_replies;
 mod server_sent_events;
 mod shell;
+mod shell_text;
 mod signals;
 mod stopping;
 mod stored_databases;

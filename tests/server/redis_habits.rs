@@ -271,7 +271,7 @@ fn lost_security_or_durability_gets_a_warning_without_secrets() {
 fn invalid_files_are_refused_with_their_line() {
     for (text, error) in [
         ("\nrequirepass \"hunter2", "redis.conf:2: this line has unbalanced quotes"),
-        ("requirepass\u{a0}hunter2", "redis.conf:1: column 12 has a no-break space"),
+        ("requirepass\u{a0}hunter2", "redis.conf:1: column 12 has the non-ASCII character"),
         ("maxmemory 1gb # cache", "a comment needs a line of its own"),
         ("save 60", "save takes pairs"),
         ("bind cache.example", "expected an IP address"),

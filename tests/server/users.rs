@@ -178,7 +178,7 @@ fn acl_files_of_other_programs_are_read() {
     let node = Node::start(&[&format!("server.acl_file={}", file.path().display())]);
     let mut admin = node.connect();
     fs::write(&file, "# pasted\r\nuser\u{a0}third on\r\n").unwrap();
-    assert!(ask(&mut admin, "ACL LOAD").contains(":2: column 5 has a no-break space"));
+    assert!(ask(&mut admin, "ACL LOAD").contains(":2: column 5 has the non-ASCII character"));
     assert_eq!(ask(&mut admin, "ACL USERS"), "[app default second]");
 
     // As ACL SAVE of Redis 8 writes them.

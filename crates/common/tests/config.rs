@@ -187,7 +187,7 @@ fn files_are_read_as_windows_saves_them() {
     );
     assert!(mistake(utf16(toml)).starts_with("node.toml:1: byte 0x00 is not valid UTF-8"));
     let told = mistake("[server]\nport\u{a0}= 7002\n");
-    let space = "node.toml:2: column 5 has a no-break space (U+00A0), expected an ordinary space";
+    let space = "node.toml:2: column 5 has the non-ASCII character U+00A0";
     assert!(told.starts_with(space), "{told}");
 }
 

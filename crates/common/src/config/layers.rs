@@ -4,7 +4,7 @@ mod variables;
 
 use super::keys::REMOVED_FLAGS;
 use super::redis::{self, Directive, Note, Origin, Translator, instead_of};
-use super::text::{Text, TextError, lookalike};
+use super::text::{self, TextError, special_character};
 use super::value::{Flag, Kind, Raw};
 use super::{Config, ConfigError, KEYS, Key, Place, password_in_variable, passwords};
 use std::collections::BTreeSet;
@@ -39,8 +39,8 @@ impl Config {
         }
         let default_dir = config.data.dir.clone();
         if let Some(path) = file {
-            let read = Text::read(path).map_err(|error| unreadable(path, &error))?;
-            read_file(&mut config, path, &read.text)?;
+            let read = text::read(path).map_err(|error| unreadable(path, &error))?;
+            read_file(&mut config, path, &read)?;
         }
         read_env(&mut config, env.into_iter())?;
         let mut translator = Translator::new(Origin::CommandLine);
@@ -127,11 +127,13 @@ pub(super) fn read_file(config: &mut Config, path: &Path, text: &str) -> Result<
         let at = error.span().map_or(0, |span| span.start);
         let reason = error.message().replace('\n', ", ");
         let line = source.line(at);
-        let reason =
-            match lookalike(line).or_else(|| code_fence(line)).or_else(|| instead_of(path, line)) {
-                Some(found) => format!("{found} ({reason})"),
-                None => reason,
-            };
+        let reason = match special_character(line)
+            .or_else(|| code_fence(line))
+            .or_else(|| instead_of(path, line))
+        {
+            Some(found) => format!("{found} ({reason})"),
+            None => reason,
+        };
         ConfigError::Syntax { place: source.place(at), reason }
     })?;
     for (section, value) in table.get_ref() {

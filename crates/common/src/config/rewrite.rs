@@ -3,8 +3,7 @@
 //! changed is the session's business.
 
 use super::layers::read_file;
-use super::text::Text;
-use super::{Config, KEYS, Key};
+use super::{Config, KEYS, Key, text};
 use crate::acl::Definitions;
 use crate::folder;
 use std::fs::{self, OpenOptions};
@@ -60,8 +59,8 @@ fn change_file(
     if !fs::metadata(&path).map_err(|e| e.to_string())?.is_file() {
         return Err(format!("{}: not a regular file", path.display()));
     }
-    let read = Text::read(&path).map_err(|e| e.to_string())?;
-    replace_file(&path, &read.encode(&change(&path, read.text.clone())?))
+    let read = text::read(&path).map_err(|e| e.to_string())?;
+    replace_file(&path, change(&path, read)?.as_bytes())
 }
 
 /// Replaces a file in one step, keeping its permissions. A new file is readable only by its owner.
@@ -314,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_stays() {
+    fn utf16_is_rewritten_as_utf8() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("node.toml");
         let utf16 = |text: &str| -> Vec<u8> {
@@ -326,7 +325,7 @@ mod tests {
         let key = Key::find("server.max_clients").expect("a key");
         assert_eq!(rewrite(&path, &config, &[key]), Ok(()));
         let after = std::fs::read(&path).expect("the file");
-        assert_eq!(after, utf16("[server]\r\nmax_clients = 5\r\n"));
+        assert_eq!(after, b"[server]\r\nmax_clients = 5\r\n");
     }
 
     #[test]

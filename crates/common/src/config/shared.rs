@@ -2,7 +2,7 @@
 //! them. They replace the defaults; a node's file, environment and `--set` override them.
 
 use super::value::{Raw, Setting};
-use super::{Config, KEYS, Key, Scope, Text, redis, replace_file};
+use super::{Config, KEYS, Key, Scope, redis, replace_file, text};
 use std::collections::BTreeMap;
 use std::path::Path;
 use toml::{Table, Value};
@@ -198,8 +198,8 @@ impl StoredCopy {
         if !path.exists() {
             return Ok(StoredCopy::default());
         }
-        let text = Text::read(&path).map_err(|error| error.to_string());
-        text.and_then(|it| StoredCopy::parse(&it.text)).map_err(|reason| {
+        let text = text::read(&path).map_err(|error| error.to_string());
+        text.and_then(|it| StoredCopy::parse(&it)).map_err(|reason| {
             format!(
                 "{}: {reason}; this is a copy of the cluster's settings: replace it with another \
                  node's",

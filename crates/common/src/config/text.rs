@@ -1,32 +1,11 @@
-//! Files that people write, as their editors save them: UTF-8 with or without a byte-order mark,
-//! and UTF-16 with one. Knows no setting.
+//! Decodes the text that people write, as their editors save it: UTF-8 with or without a byte-order
+//! mark, and UTF-16 with one.
 
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::path::Path;
-
-const UTF8_MARK: &[u8] = &[0xef, 0xbb, 0xbf];
-const UTF16_MARK: char = '\u{feff}';
-
-/// How the characters of a file are written as bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Encoding {
-    Utf8,
-    /// UTF-8 behind a byte-order mark.
-    Utf8Marked,
-    /// UTF-16 behind a byte-order mark, the low byte of each unit first.
-    Utf16Le,
-    /// UTF-16 after a byte-order mark, with the high byte of each unit first.
-    Utf16Be,
-}
-
-/// The text of a file, without its byte-order mark.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Text {
-    /// The decoded text.
-    pub text: String,
-    encoding: Encoding,
-}
+use zeroize::Zeroizing;
 
 /// Why a file has no text.
 #[derive(Debug, thiserror::Error)]
@@ -44,109 +23,82 @@ pub enum TextError {
     },
 }
 
-impl Text {
-    /// Reads a file.
-    ///
-    /// # Errors
-    /// When the system refuses, or the file is in another encoding.
-    pub fn read(path: &Path) -> Result<Text, TextError> {
-        Text::decode(&fs::read(path).map_err(TextError::System)?)
-    }
+/// Removes a byte-order mark from the start of a stream, and converts UTF-16 to UTF-8. All other
+/// bytes pass unchanged, even if they are not valid UTF-8.
+pub fn decoder(input: impl Read) -> impl Read {
+    DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input)
+}
 
-    /// The text of these bytes.
-    ///
-    /// # Errors
-    /// When they are in another encoding.
-    pub fn decode(bytes: &[u8]) -> Result<Text, TextError> {
-        let wide = |encoding, unit: fn([u8; 2]) -> u16| -> Result<Text, TextError> {
-            let (units, rest) = bytes[2..].as_chunks::<2>();
-            let text: Result<String, _> =
-                char::decode_utf16(units.iter().map(|bytes| unit(*bytes))).collect();
-            let text = text.ok().filter(|text| rest.is_empty() && !text.contains('\0'));
-            let text = text.ok_or(TextError::Encoding { line: 1, byte: bytes[0] })?;
-            Ok(Text { text, encoding })
-        };
-        match bytes {
-            [0xff, 0xfe, ..] => wide(Encoding::Utf16Le, u16::from_le_bytes),
-            [0xfe, 0xff, ..] => wide(Encoding::Utf16Be, u16::from_be_bytes),
-            _ => match bytes.strip_prefix(UTF8_MARK) {
-                Some(rest) => utf8(rest, Encoding::Utf8Marked),
-                None => utf8(bytes, Encoding::Utf8),
-            },
-        }
-    }
+/// Applies [`decoder`] to bytes in memory.
+pub fn decode(bytes: &[u8]) -> Vec<u8> {
+    let mut decoded = Vec::with_capacity(bytes.len());
+    // Reading from a slice cannot fail.
+    let _ = decoder(bytes).read_to_end(&mut decoded);
+    decoded
+}
 
-    /// Another text in the encoding of this one.
-    pub(super) fn encode(&self, text: &str) -> Vec<u8> {
-        let units = || std::iter::once(UTF16_MARK).chain(text.chars()).collect::<String>();
-        match self.encoding {
-            Encoding::Utf8 => text.into(),
-            Encoding::Utf8Marked => units().into(),
-            Encoding::Utf16Le => units().encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            Encoding::Utf16Be => units().encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        }
+/// Reads a file that must contain only text.
+///
+/// # Errors
+/// When the file cannot be read, or has an unsupported encoding.
+pub fn read(path: &Path) -> Result<String, TextError> {
+    to_string(&fs::read(path).map_err(TextError::System)?)
+}
+
+/// Like [`read`], for bytes in memory.
+pub(crate) fn to_string(bytes: &[u8]) -> Result<String, TextError> {
+    // The file may hold a private key.
+    let (is_converted, bytes) = (str::from_utf8(bytes).is_err(), Zeroizing::new(decode(bytes)));
+    let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+    // A zero byte is valid UTF-8, but indicates UTF-32, or UTF-16 without a byte-order mark.
+    // The decoder replaces damaged UTF-16.
+    let text = valid
+        .split(|c| c == '\0' || is_converted && c == char::REPLACEMENT_CHARACTER)
+        .next()
+        .unwrap_or_default();
+    match bytes.get(text.len()) {
+        Some(&byte) => Err(TextError::Encoding { line: 1 + text.matches('\n').count(), byte }),
+        None => Ok(text.to_owned()),
     }
 }
 
-/// A zero byte is legal UTF-8, and shows that it is UTF-16 or UTF-32 without a mark.
-fn utf8(bytes: &[u8], encoding: Encoding) -> Result<Text, TextError> {
-    let valid = std::str::from_utf8(bytes).map_or_else(|error| error.valid_up_to(), str::len);
-    let end = bytes[..valid].iter().position(|byte| *byte == 0).unwrap_or(valid);
-    if let Some(byte) = bytes.get(end) {
-        let line = 1 + bytes[..end].iter().filter(|byte| **byte == b'\n').count();
-        return Err(TextError::Encoding { line, byte: *byte });
-    }
-    Ok(Text { text: String::from_utf8_lossy(bytes).into_owned(), encoding })
-}
-
-/// Characters that look like others, with their names and what is meant: web pages and word
-/// processors put them in.
-const LOOKALIKES: [(char, &str, &str); 12] = [
-    ('\u{a0}', "a no-break space", "an ordinary space"),
-    ('\u{202f}', "a narrow no-break space", "an ordinary space"),
-    ('\u{2003}', "an em space", "an ordinary space"),
-    ('\u{3000}', "a wide space", "an ordinary space"),
-    ('\u{200b}', "an invisible zero-width space", "nothing"),
-    ('\u{feff}', "an invisible byte-order mark", "nothing"),
-    ('\u{201c}', "a typographic quotation mark", "\""),
-    ('\u{201d}', "a typographic quotation mark", "\""),
-    ('\u{201e}', "a typographic quotation mark", "\""),
-    ('\u{2018}', "a typographic quotation mark", "'"),
-    ('\u{2019}', "a typographic quotation mark", "'"),
-    ('\u{ff1d}', "a wide equals sign", "="),
-];
-
-/// The first character of a line that looks like another one, if there is one: where it is, and
-/// what to put there instead.
-pub(super) fn lookalike(line: &str) -> Option<String> {
-    let known = |c: char| LOOKALIKES.iter().find(|(other, ..)| *other == c);
-    let (at, (c, name, meant)) =
-        line.chars().enumerate().find_map(|(at, c)| Some((at, known(c)?)))?;
-    let (column, code) = (at + 1, u32::from(*c));
-    Some(format!("column {column} has {name} (U+{code:04X}), expected {meant}"))
+/// Names the first space or quotation mark of a line that is not ASCII. Web pages and word
+/// processors insert such characters, and they look like ordinary ones.
+/// Any other character could be part of a password.
+pub(super) fn special_character(line: &str) -> Option<String> {
+    let is_special = |c: char| {
+        !c.is_ascii() && c.is_whitespace()
+            || matches!(c, '\u{200b}' | '\u{feff}' | '‘'..='‟' | '＝')
+    };
+    let (column, c) = (1..).zip(line.chars()).find(|(_, c)| is_special(*c))?;
+    Some(format!("column {column} has the non-ASCII character U+{:04X}", u32::from(c)))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Text, lookalike};
+    use super::{decode, special_character, to_string};
 
     fn decoded(bytes: &[u8]) -> Result<String, String> {
-        Text::decode(bytes).map(|text| text.text).map_err(|error| error.to_string())
+        to_string(bytes).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn marked_files_are_read_and_written_as_they_were() {
+    fn byte_order_mark_selects_the_encoding() {
         let text = "zone = \"Köln 🦀\"\r\n";
         let marked = format!("\u{feff}{text}");
-        let units: Vec<u16> = marked.encode_utf16().collect();
-        let low_first: Vec<u8> = units.iter().flat_map(|unit| unit.to_le_bytes()).collect();
-        let high_first: Vec<u8> = units.iter().flat_map(|unit| unit.to_be_bytes()).collect();
+        let low_first: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let high_first: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
         for bytes in [text.as_bytes(), marked.as_bytes(), &low_first, &high_first] {
-            let read = Text::decode(bytes).expect("a text");
-            assert_eq!(read.text, text);
-            assert_eq!(read.encode(text), bytes);
+            assert_eq!(decoded(bytes).as_deref(), Ok(text));
         }
         assert_eq!(decoded(b""), Ok(String::new()));
+    }
+
+    #[test]
+    fn binary_data_passes_unchanged() {
+        let binary = b"*\xff\xfe\0\xef\xbb\xbf\r";
+        assert_eq!(decode(binary), binary);
+        assert_eq!(decode(&[b"\xef\xbb\xbf", &binary[..]].concat()), binary);
     }
 
     #[test]
@@ -155,16 +107,17 @@ mod tests {
         assert_eq!(decoded(b"[cluster]\nzone = \"K\xf6ln\"\n"), Err(latin.into()));
         let unmarked: Vec<u8> = "[a]".encode_utf16().flat_map(u16::to_le_bytes).collect();
         let utf32: Vec<u8> = "\u{feff}[a]".chars().flat_map(|c| (c as u32).to_le_bytes()).collect();
-        for bytes in [&unmarked[..], &utf32, b"\xff\xfea", b"\xff\xfe\x00\xd8"] {
-            let error = decoded(bytes).expect_err("no text");
-            assert!(error.starts_with("line 1: byte 0x"), "{error}");
+        for bytes in [unmarked, utf32] {
+            let error = decoded(&bytes).expect_err("no text");
+            assert!(error.starts_with("line 1: byte 0x00"), "{error}");
         }
+        assert!(decoded(b"\xff\xfea").is_err() && decoded(b"\xff\xfe\x00\xd8").is_err());
     }
 
     #[test]
-    fn characters_that_look_like_others_are_named() {
-        let told = lookalike("port\u{a0}= 1").expect("one");
-        assert_eq!(told, "column 5 has a no-break space (U+00A0), expected an ordinary space");
-        assert_eq!(lookalike("zone = 'Köln'"), None);
+    fn special_characters_are_named_but_letters_are_not() {
+        let found = special_character("port\u{a0}= 1");
+        assert_eq!(found.as_deref(), Some("column 5 has the non-ASCII character U+00A0"));
+        assert_eq!(special_character("user köln on >pa€ss"), None);
     }
 }

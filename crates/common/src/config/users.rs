@@ -1,8 +1,8 @@
 //! The settings that define users, and the ACL file.
 
-use super::text::lookalike;
+use super::text::{self, special_character};
 use super::value::{Expected, Kind, Raw, Setting, toml_list};
-use super::{Config, Secret, Text};
+use super::{Config, Secret};
 use crate::acl::{Definitions, Edit};
 use std::path::Path;
 
@@ -86,11 +86,11 @@ pub fn read_acl_file(path: &Path) -> Result<Definitions, String> {
 /// Like [`read_acl_file`], and also returns the text with its comments.
 pub fn read_acl_file_and_text(path: &Path) -> Result<(Definitions, String), String> {
     let name = path.display();
-    let text = Text::read(path).map_err(|error| format!("cannot read {name}: {error}"))?;
+    let text = text::read(path).map_err(|error| format!("cannot read {name}: {error}"))?;
     // If a lone carriage return ended no line, a comment at the top would hide all users.
-    let text = text.text.replace("\r\n", "\n").replace('\r', "\n");
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let users = Definitions::parse_file(&text).map_err(|(line, reason)| {
-        match text.lines().nth(line.saturating_sub(1)).and_then(lookalike) {
+        match text.lines().nth(line.saturating_sub(1)).and_then(special_character) {
             Some(cause) => format!("{name}:{line}: {cause} ({reason})"),
             None => format!("{name}:{line}: {reason}"),
         }

@@ -2,7 +2,7 @@
 //! was cut short has left is put aside. Knows nothing of what is in them.
 
 use super::SecurityError;
-use crate::config::{Text, TextError};
+use crate::config::text::{self, TextError};
 use crate::folder;
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -105,7 +105,7 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
 pub(super) fn read(path: &Path) -> Result<String, SecurityError> {
     let failed =
         |error: TextError| SecurityError::File { path: path.to_owned(), reason: error.to_string() };
-    Ok(Text::read(path).map_err(failed)?.text)
+    text::read(path).map_err(failed)
 }
 
 pub(super) fn failed(path: &Path, error: &io::Error) -> SecurityError {

@@ -5,7 +5,7 @@
 //! which would drop a certificate from a chain that was indented or joined with `cat`.
 
 use super::{SecurityError, x509};
-use crate::config::Text;
+use crate::config::text;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -41,7 +41,7 @@ struct Section<'a> {
 }
 
 impl PemFile {
-    /// Reads a file, in any encoding that [`Text`] accepts.
+    /// Reads a file, in any encoding that [`text::read`] accepts.
     pub fn read(path: &Path) -> Result<PemFile, SecurityError> {
         let bytes = std::fs::read(path).map_err(|error| invalid(path, error))?;
         PemFile::decode(path, &Zeroizing::new(bytes))
@@ -49,8 +49,8 @@ impl PemFile {
 
     fn decode(path: &Path, bytes: &[u8]) -> Result<PemFile, SecurityError> {
         let has_section = || bytes.windows(BEGIN.len()).any(|it| it == BEGIN.as_bytes());
-        let text = Zeroizing::new(match Text::decode(bytes) {
-            Ok(decoded) => decoded.text,
+        let text = Zeroizing::new(match text::to_string(bytes) {
+            Ok(decoded) => decoded,
             // The text around the sections may have any encoding.
             Err(_) if has_section() => String::from_utf8_lossy(bytes).into_owned(),
             Err(_) if bytes.first() == Some(&DER_START) => return Err(invalid(path, BINARY)),

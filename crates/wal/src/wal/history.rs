@@ -2,6 +2,7 @@
 //! the name of a field of [`Record`] and 16 hexadecimal digits.
 
 use cluster::control::HistoryId;
+use crabcache_common::config::text::decode;
 use crabcache_common::folder;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -31,7 +32,7 @@ impl Record {
         match fs::read(dir.join(FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Record::default()),
             Err(error) => Err(format!("cannot read {FILE}: {error}")),
-            Ok(bytes) => Record::parse(&String::from_utf8_lossy(&bytes)).map_err(|line| {
+            Ok(bytes) => Record::parse(&String::from_utf8_lossy(&decode(&bytes))).map_err(|line| {
                 format!(
                     "line {line} of {FILE} is invalid: expected ASCII text such as `cluster \
                      0123456789abcdef`. Copy the file from another node of the same cluster, or \
@@ -44,7 +45,7 @@ impl Record {
     /// The error is the number of the first invalid line.
     fn parse(text: &str) -> Result<Record, usize> {
         let mut record = Record::default();
-        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        let text = text.replace("\r\n", "\n");
         for (number, line) in (1_usize..).zip(text.split(['\n', '\r']).map(str::trim)) {
             if !line.is_empty() && !line.starts_with('#') {
                 record.add(line).ok_or(number)?;
@@ -97,7 +98,8 @@ mod tests {
         assert_eq!(std::fs::read_to_string(dir.path().join(FILE)).unwrap(), STORED);
         assert_eq!(Record::read(dir.path()), Ok(record));
         let edited = format!("\u{feff}# note\r{}", STORED.replace('\n', " \r\n\r\n"));
-        assert_eq!(Record::parse(&edited), Ok(record));
+        std::fs::write(dir.path().join(FILE), edited).unwrap();
+        assert_eq!(Record::read(dir.path()), Ok(record));
     }
 
     #[test]

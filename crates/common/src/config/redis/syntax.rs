@@ -3,8 +3,8 @@
 
 use super::Directive;
 use super::limits::{FILE_BYTES_MAX, FILES_MAX};
-use crate::config::text::lookalike;
-use crate::config::{ConfigError, Place, Text};
+use crate::config::text::{self, special_character};
+use crate::config::{ConfigError, Place};
 use crabcache_engine::engine::glob_match;
 use std::fs::{self, File};
 use std::io::Read;
@@ -43,14 +43,15 @@ impl Reader {
 
     fn read_line(&mut self, line: &[u8], place: Place) -> Result<(), ConfigError> {
         // Files that were concatenated have byte-order marks in the middle.
-        let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
+        let line = &text::decode(line);
         if line.trim_ascii_start().starts_with(b"#") {
             return Ok(());
         }
         let invalid = |reason| ConfigError::Syntax { place: place.clone(), reason };
         let words = split(line).map_err(|reason| invalid(format!("this line {reason}")))?;
         let Some((name, arguments)) = words.split_first() else { return Ok(()) };
-        if let Some(cause) = lookalike(name).and_then(|_| lookalike(&String::from_utf8_lossy(line)))
+        if let Some(cause) =
+            special_character(name).and_then(|_| special_character(&String::from_utf8_lossy(line)))
         {
             return Err(invalid(cause));
         }
@@ -106,10 +107,9 @@ fn contents(path: &Path) -> Result<Vec<u8>, String> {
     if bytes.len() > FILE_BYTES_MAX {
         return Err(format!("the file is larger than {FILE_BYTES_MAX} bytes"));
     }
-    match Text::decode(&bytes) {
-        Ok(text) => Ok(text.text.into_bytes()),
+    match text::to_string(&bytes) {
         Err(error) if bytes.contains(&0) => Err(error.to_string()),
-        Err(_) => Ok(bytes),
+        _ => Ok(text::decode(&bytes)),
     }
 }
 

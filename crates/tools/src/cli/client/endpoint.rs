@@ -1,10 +1,10 @@
 //! Where a server is and how to connect and log in to it. Options override the URL, which
 //! overrides the environment.
 
-use super::options::{ConnectOptions, OptionNames};
+use super::options::{ConnectOptions, OptionNames, variable};
 use super::tls::Tls;
 use super::url::{Url, is_socket_path};
-use crabcache_common::config::Text;
+use crabcache_common::config::text;
 use std::fmt;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -47,17 +47,15 @@ impl Endpoint {
     ) -> Result<Endpoint, String> {
         let Url { host, port, mut user, mut password, database, .. } = url;
         if let Some(path) = &options.token_file {
-            let read = Text::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
-            if read.text.trim().is_empty() {
+            let read = text::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+            if read.trim().is_empty() {
                 let flag = names.password_flag;
                 return Err(format!("{flag} {}: the file is empty", path.display()));
             }
-            password = Some(read.text.trim().into());
+            password = Some(read.trim().into());
         }
         let variable = || {
-            let value =
-                std::env::var(names.password_variable).ok().filter(|_| names.reads_login)?;
-            Some(crabcache_common::config::password_in_variable(&value).into())
+            variable(names.password_variable).filter(|_| names.reads_login).map(String::into_bytes)
         };
         // Like redis-cli, take the only word before the `@` as the password if there is no other.
         let password = password.or_else(variable).or_else(|| user.take());

@@ -102,8 +102,14 @@ impl OptionNames {
 
     /// The value of the variable whose name ends in `name`, unless it is empty.
     pub(super) fn read(self, name: &str) -> Option<String> {
-        std::env::var(format!("{}{name}", self.variable)).ok().filter(|value| !value.is_empty())
+        variable(&format!("{}{name}", self.variable)).filter(|value| !value.is_empty())
     }
+}
+
+/// The value of an environment variable without the line breaks at its end. A shell keeps the CR of
+/// each line when it loads a file with CRLF.
+pub(super) fn variable(name: &str) -> Option<String> {
+    Some(crabcache_common::config::password_in_variable(&std::env::var(name).ok()?).to_owned())
 }
 
 impl TlsOptions {

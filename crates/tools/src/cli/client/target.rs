@@ -180,7 +180,7 @@ impl Target {
 
 /// The address that an option or the environment names, or the default.
 pub(in crate::cli) fn address_or_default(option: Option<&str>) -> String {
-    let named = option.map(str::to_owned).or_else(|| std::env::var("CRABCACHE_ADDRESS").ok());
+    let named = option.map(str::to_owned).or_else(|| super::options::variable("CRABCACHE_ADDRESS"));
     with_local_host(named.as_deref().unwrap_or(DEFAULT_ADDRESS))
 }
 

@@ -6,7 +6,7 @@ use super::tls_ca::{Issued, SERVER_CERT, SERVER_KEY, TlsCa};
 use crate::cli::client::CallError;
 use ::cluster::node::NodeId;
 use crabcache_common::config::shared::StoredCopy;
-use crabcache_common::config::{Config, KEYS, Setting, Text, replace_file};
+use crabcache_common::config::{Config, KEYS, Setting, replace_file, text};
 use crabcache_common::folder;
 use crabcache_common::security::{
     Authority, CA_CERT, Identity, JOIN_TOKEN, JoinToken, NODE_CERT, NODE_KEY, NodeName, is_written,
@@ -358,7 +358,7 @@ pub(super) fn update(path: &Path, text: &str) -> Result<(), CallError> {
 
 /// Reads a text file, as any editor may have saved it.
 pub(super) fn read_text(path: &Path) -> Result<String, CallError> {
-    Ok(Text::read(path).map_err(|error| other(format!("{}: {error}", path.display())))?.text)
+    text::read(path).map_err(|error| other(format!("{}: {error}", path.display())))
 }
 
 /// The configuration in a node's directory.

@@ -18,24 +18,34 @@ pub(super) use options::ShellOptions;
 
 use super::WRONG_USE;
 use super::client::{ClientError, Endpoint, Frame, exchange_within_rate};
-use crate::limits::{SHELL_LINE_BYTES_MAX, SHELL_SCAN_COUNT};
+use crate::limits::{SHELL_LINE_BYTES_MAX, SHELL_PIPELINE_BYTES_MAX, SHELL_SCAN_COUNT};
+use crabcache_common::config::text;
 use history::HistoryFile;
 use output::{Format, note};
 use request::Request;
 use session::{Failure, Session};
 use state::State;
 use std::fs::File;
-use std::io::{self, BufRead, IsTerminal, Read};
+use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::ExitCode;
 use std::thread;
 
+/// Standard input, from which the password, the commands and the value of `-x` are read.
+type Input = BufReader<Box<dyn Read>>;
+
 /// Runs the commands. Without a prompt, the exit code is 1 if any of them failed.
 pub(super) fn run(options: &ShellOptions) -> ExitCode {
-    let (reason, code) = match options.endpoint() {
+    // The value of -x is binary, even if it starts like a byte-order mark.
+    let source: Box<dyn Read> = match options.last_from_input && !options.askpass {
+        true => Box::new(io::stdin()),
+        false => Box::new(text::decoder(io::stdin())),
+    };
+    let mut input = BufReader::with_capacity(SHELL_PIPELINE_BYTES_MAX, source);
+    let (reason, code) = match options.endpoint(&mut input) {
         Err(reason) => (reason, ExitCode::from(WRONG_USE)),
-        Ok(endpoint) => match run_commands(options, endpoint) {
+        Ok(endpoint) => match run_commands(options, endpoint, &mut input) {
             Ok(code) => return code,
             Err(reason) => (reason, ExitCode::FAILURE),
         },
@@ -44,7 +54,11 @@ pub(super) fn run(options: &ShellOptions) -> ExitCode {
     code
 }
 
-fn run_commands(options: &ShellOptions, endpoint: Endpoint) -> Result<ExitCode, String> {
+fn run_commands(
+    options: &ShellOptions,
+    endpoint: Endpoint,
+    input: &mut Input,
+) -> Result<ExitCode, String> {
     let is_raw = options.raw || !(options.no_raw || io::stdout().is_terminal());
     let format = match is_raw {
         _ if options.json => Format::Json,
@@ -58,20 +72,20 @@ fn run_commands(options: &ShellOptions, endpoint: Endpoint) -> Result<ExitCode, 
         until_output_closes(scan(&mut session, options, format))?;
     } else if options.pipe {
         let mut client = session.take_client().map_err(|failure| failure.to_string())?;
-        session.has_error = pipe::run(&mut client, &session)?;
+        session.has_error = pipe::run(&mut client, &session, input)?;
     } else if !options.command.is_empty() || options.eval.is_some() {
-        until_output_closes(repeat(&mut session, &from_arguments(options)?, options))?;
+        until_output_closes(repeat(&mut session, &from_arguments(options, input)?, options))?;
     } else if io::stdin().is_terminal() {
         let file = HistoryFile::in_home().filter(|_| !options.no_history);
         prompt::run(&mut session, file).map_err(|error| format!("the terminal failed: {error}"))?;
         return Ok(ExitCode::SUCCESS);
     } else {
-        run_input(&mut session, options.stop_on_error)?;
+        run_input(&mut session, input, options.stop_on_error)?;
     }
     Ok(if session.has_error { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-fn from_arguments(options: &ShellOptions) -> Result<Request, String> {
+fn from_arguments(options: &ShellOptions, input: &mut Input) -> Result<Request, String> {
     let mut words: Vec<_> = options.command.iter().map(|word| word.as_bytes().to_vec()).collect();
     if let Some(path) = &options.eval {
         let keys = words.iter().position(|word| word == b",");
@@ -81,7 +95,7 @@ fn from_arguments(options: &ShellOptions) -> Result<Request, String> {
     }
     if options.last_from_input {
         let mut last = Vec::new();
-        read_input(|input| input.read_to_end(&mut last))?;
+        read_input(input, |input| input.read_to_end(&mut last))?;
         words.push(last);
     }
     Ok(Request::new(words))
@@ -89,7 +103,8 @@ fn from_arguments(options: &ShellOptions) -> Result<Request, String> {
 
 fn read_script(path: &Path) -> Result<Vec<u8>, String> {
     let mut script = Vec::new();
-    let mut read = |file: File| file.take(SHELL_LINE_BYTES_MAX as u64).read_to_end(&mut script);
+    let mut read =
+        |file: File| text::decoder(file).take(SHELL_LINE_BYTES_MAX as u64).read_to_end(&mut script);
     match File::open(path).and_then(&mut read) {
         Ok(SHELL_LINE_BYTES_MAX) => Err(format!("{}: the script is too long", path.display())),
         Ok(_) => Ok(script),
@@ -144,19 +159,13 @@ fn scan(session: &mut Session, options: &ShellOptions, format: Format) -> Result
 }
 
 /// Runs a command for each line, until one gets no reply.
-fn run_input(session: &mut Session, stop_on_error: bool) -> Result<(), String> {
+fn run_input(session: &mut Session, input: &mut Input, stop_on_error: bool) -> Result<(), String> {
     for number in 1_u64.. {
         let mut line = Vec::new();
-        if read_input(|input| input.read_until(b'\n', &mut line))? == 0 {
+        if read_input(input, |input| input.read_until(b'\n', &mut line))? == 0 {
             break;
         }
-        // Such a file would be one command, with all further lines as its arguments.
-        let has_only_cr =
-            number == 1 && !line.ends_with(b"\n") && line.trim_ascii().contains(&b'\r');
         let result = match Request::parse(&line) {
-            Ok(request) if has_only_cr && !request.words.concat().contains(&b'\r') => {
-                Err(Failure::NotSent(r"the lines end with CR: convert them with `tr '\r' '\n'`"))
-            }
             Ok(request) if request.words.is_empty() => continue,
             Ok(request) if request.has_word(0, "quit") || request.has_word(0, "exit") => break,
             Ok(request) => session.run(&request),
@@ -171,8 +180,11 @@ fn run_input(session: &mut Session, stop_on_error: bool) -> Result<(), String> {
 }
 
 /// Calls `read` with standard input, and returns the number of bytes that it has read.
-fn read_input(read: impl FnOnce(&mut dyn BufRead) -> io::Result<usize>) -> Result<usize, String> {
-    match read(&mut io::stdin().lock().take(SHELL_LINE_BYTES_MAX as u64)) {
+fn read_input(
+    input: &mut Input,
+    read: impl FnOnce(&mut dyn BufRead) -> io::Result<usize>,
+) -> Result<usize, String> {
+    match read(&mut input.take(SHELL_LINE_BYTES_MAX as u64)) {
         Ok(SHELL_LINE_BYTES_MAX) => Err("a command on standard input is too long".into()),
         count => count.map_err(|error| format!("cannot read standard input: {error}")),
     }

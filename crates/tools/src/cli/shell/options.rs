@@ -1,6 +1,6 @@
 //! The options of `crabcache cli`: those of the other subcommands, and redis-cli's common ones.
 
-use super::password;
+use super::{Input, password};
 use crate::cli::client::{
     ConnectOptions, Endpoint, OptionNames, Url, address_or_default, is_socket_path,
 };
@@ -47,7 +47,7 @@ pub(in crate::cli) struct ShellOptions {
     connect: ConnectOptions,
     /// Read the password from the terminal, or from the first line of standard input.
     #[arg(long, conflicts_with = "token_file")]
-    askpass: bool,
+    pub(super) askpass: bool,
     /// Start with RESP3.
     #[arg(long, short = '3')]
     resp3: bool,
@@ -115,14 +115,14 @@ pub(in crate::cli) struct ShellOptions {
 
 impl ShellOptions {
     /// The server, and how to log in to it.
-    pub(super) fn endpoint(&self) -> Result<Endpoint, String> {
+    pub(super) fn endpoint(&self, input: &mut Input) -> Result<Endpoint, String> {
         let address = self.named_address()?;
         let mut url = Url::parse(&address_or_default(address.as_deref()))
             .map_err(|reason| format!("invalid address: {reason}"))?;
         url.port = self.port.or(url.port);
         url.database = self.db.or(url.database);
         if self.askpass {
-            url.password = Some(password::ask()?);
+            url.password = Some(password::ask(input)?);
         }
         Endpoint::new(url, &self.connect, OptionNames::USUAL)
     }

@@ -6,10 +6,10 @@ use std::io::{self, IsTerminal, Read, Write};
 const CTRL_C: u8 = 3;
 
 /// Reads one line, and leaves the rest of standard input for commands.
-pub(super) fn ask() -> Result<Vec<u8>, String> {
+pub(super) fn ask(input: impl Read) -> Result<Vec<u8>, String> {
     let read = || {
         let _hidden = io::stdin().is_terminal().then(HiddenInput::begin).transpose()?;
-        read_line(io::stdin().lock())
+        read_line(input)
     };
     read().map_err(|error| format!("cannot read the password: {error}"))
 }

@@ -1,12 +1,13 @@
 //! `--pipe`: sends the commands of standard input in pipelines, and counts their replies.
 
+use super::Input;
 use super::output::note;
 use super::request::Request;
 use super::session::{Session, describe, request_forwarding};
 use crate::cli::client::{Client, ClientError, Frame, ListKind, read_frame};
 use crate::cli::say;
 use crate::limits::{SHELL_LINE_BYTES_MAX, SHELL_PIPELINE_BYTES_MAX};
-use std::io::{self, BufRead, BufReader, ErrorKind, Read};
+use std::io::{self, BufRead, ErrorKind, Read};
 
 const NO_EXEC: &str = "the input ends without EXEC, so the last transaction was not executed";
 
@@ -19,9 +20,13 @@ struct Counts {
 }
 
 /// Sends all commands, or those before an invalid one. Returns whether any reply was an error.
-pub(super) fn run(client: &mut Client, session: &Session) -> Result<bool, String> {
+pub(super) fn run(
+    client: &mut Client,
+    session: &Session,
+    input: &mut Input,
+) -> Result<bool, String> {
     let mut counts = Counts::default();
-    let sent = send_all(client, session, &mut counts);
+    let sent = send_all(client, session, input, &mut counts);
     if sent == Ok(None) {
         say("All data transferred. Waiting for the last reply...");
     }
@@ -45,14 +50,14 @@ pub(super) fn run(client: &mut Client, session: &Session) -> Result<bool, String
 fn send_all(
     client: &mut Client,
     session: &Session,
+    input: &mut Input,
     counts: &mut Counts,
 ) -> Result<Option<String>, String> {
-    let mut input = BufReader::with_capacity(SHELL_PIPELINE_BYTES_MAX, io::stdin().lock());
     let mut pipeline_bytes = 0;
     let (mut is_refused, mut may_be_spread) = (session.is_forwarding_refused, session.is_spread());
     let (mut is_queueing, mut has_new_scope) = (false, false);
     loop {
-        let request = match next_request(&mut input) {
+        let request = match next_request(input) {
             Ok(Some(request)) => request,
             Ok(None) => return Ok(is_queueing.then(|| NO_EXEC.to_owned())),
             Err(reason) => return Ok(Some(reason)),

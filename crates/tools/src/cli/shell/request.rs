@@ -21,8 +21,15 @@ impl Request {
         Request { spec: subcommand.or(command), words }
     }
 
-    /// Splits a line with redis-cli's quoting. An empty line has no words.
+    /// Splits a line with redis-cli's quoting. An empty line has no words. A CR within the line
+    /// must be in quotes.
     pub(super) fn parse(line: &[u8]) -> Result<Request, &'static str> {
+        // A file with such line ends would be one command, with all further lines as its arguments.
+        let line = line.trim_ascii_start();
+        let first_cr = memchr::memchr(b'\r', line.trim_ascii_end());
+        if first_cr.is_some_and(|at| split_line(&line[..at]).is_ok()) {
+            return Err(r"the lines end with CR: convert them with `tr '\r' '\n'`");
+        }
         split_line(line).map(Request::new).or(Err("unbalanced quotes: the command was not sent"))
     }
 

@@ -4,6 +4,7 @@ use super::binary::recognise;
 use super::csv;
 use super::field::{excerpt, fields, number};
 use super::input::PEEK_BYTES;
+use crabcache_common::config::text::decode;
 use std::fmt;
 
 /// The file format of a trace.
@@ -31,8 +32,6 @@ pub enum Format {
     Csv,
 }
 
-/// The byte-order mark that some editors and spreadsheets write at the start of a file.
-pub(super) const UTF8_MARK: &[u8] = &[0xef, 0xbb, 0xbf];
 /// This many bytes without a control character are text, even if they are not valid UTF-8.
 const TEXT_BYTES_MIN: usize = 64;
 
@@ -47,15 +46,14 @@ impl Format {
         if start.is_empty() {
             return Err("the trace is empty".to_owned());
         }
-        reject_utf16(start)?;
-        let text = start.strip_prefix(UTF8_MARK).unwrap_or(start);
+        let text = decode(start);
         let mut lines = text.split(|byte| b"\r\n".contains(byte)).map(<[u8]>::trim_ascii);
         let first_line = lines.find(|line| !csv::is_preamble(line) && *line != b"*");
         // A header outweighs control characters further down: exported text fields contain them.
         if first_line.is_some_and(csv::is_header) {
             return Ok(Format::Csv);
         }
-        if !is_text(start) {
+        if !is_text(&text) {
             return recognise(start, start.len() < PEEK_BYTES).ok_or_else(|| {
                 "cannot detect the format of this binary trace: set --trace-format, for example \
                  to u32be, u64be or oracleGeneral"
@@ -101,22 +99,6 @@ fn is_text_byte(byte: u8) -> bool {
     !byte.is_ascii_control() || b"\t\r\n".contains(&byte)
 }
 
-/// Fails if the trace starts with a UTF-16 byte-order mark and continues with mostly Latin text.
-/// The mark alone could be the start of a binary ID.
-pub(super) fn reject_utf16(start: &[u8]) -> Result<(), String> {
-    let decode = match start {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return Ok(()),
-    };
-    let units = start[2..].as_chunks::<2>().0;
-    let latin = units.iter().filter(|unit| u8::try_from(decode(**unit)).is_ok_and(is_text_byte));
-    if latin.count() * 2 > units.len() {
-        return Err("the trace is UTF-16 text: save it as UTF-8".to_owned());
-    }
-    Ok(())
-}
-
 impl fmt::Display for Format {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -156,11 +138,13 @@ mod tests {
             (b"\0\0\0\x01", Format::U32be),
             (b"1 2 3\n\xff", Format::U32be),
             (b"\xef\xbb\xbf1\n2\n", Format::Lirs),
+            (b"\xff\xfe1\0\n\0", Format::Lirs),
+            (b"\xff\xfe\0\0", Format::U32be),
             ("Zeit,Größe,id\n".as_bytes(), Format::Csv),
         ] {
             assert_eq!(Format::detect(start), Ok(format), "{}", start.escape_ascii());
         }
-        for unclear in [&b""[..], b"\n*\n", b"1 2\n", b"1 2 3 4 5\n", b"\xff\xfe1\0\n\0"] {
+        for unclear in [&b""[..], b"\n*\n", b"1 2\n", b"1 2 3 4 5\n"] {
             assert!(Format::detect(unclear).is_err());
         }
     }

@@ -1,6 +1,7 @@
 //! Reads a trace file as lines or fixed-size records, through gzip, xz or zstd if it is compressed.
 
 use crate::limits::BENCH_TRACE_LINE_BYTES_MAX;
+use crabcache_common::config::text;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read, Seek};
 use std::path::Path;
@@ -65,6 +66,12 @@ impl Input {
             input.end().map_err(|error| error.to_string())?;
         }
         Ok(input)
+    }
+
+    /// Decodes the trace as text. Call this before anything is read.
+    pub(super) fn into_text(self) -> Input {
+        let decoded: Box<dyn Read> = Box::new(text::decoder(self.reader.into_inner()));
+        Input { reader: BufReader::with_capacity(BUFFER_BYTES, decoded), ..self }
     }
 
     /// The first bytes of the trace, whether read already or not.

@@ -10,7 +10,7 @@ mod parser;
 mod tests;
 
 pub use format::Format;
-use format::{NO_ACCESSES, UTF8_MARK, reject_utf16};
+use format::NO_ACCESSES;
 use input::Input;
 use parser::Parser;
 use std::fmt;
@@ -67,17 +67,12 @@ impl Trace {
 }
 
 fn open_parser(path: &Path, format: Option<Format>) -> Result<Parser, String> {
-    let mut input = Input::open(path)?;
+    let input = Input::open(path)?;
     let format = match format {
         Some(format) => format,
         None => Format::detect(input.peek())?,
     };
-    if format.is_text() {
-        reject_utf16(input.peek())?;
-        if input.peek().starts_with(UTF8_MARK) {
-            let _mark: Option<[u8; 3]> = input.record().map_err(|error| error.to_string())?;
-        }
-    }
+    let input = if format.is_text() { input.into_text() } else { input };
     Parser::new(format, input).map_err(|error| error.to_string())
 }
 

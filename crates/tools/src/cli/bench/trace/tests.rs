@@ -116,10 +116,12 @@ fn unclosed_quote_does_not_swallow_the_following_rows() {
 #[test]
 fn text_is_not_mistaken_for_binary_ids() {
     assert_fails("1000\n2000\n3000\0\n", "line 3: '3000\\x00' is not a numeric ID");
+    let expected = read_as("key\tsize\nключ\t5\n", None).unwrap();
     let units = || "\u{feff}key\tsize\r\nключ\t5\r\n".encode_utf16();
     for encode in [u16::to_le_bytes, u16::to_be_bytes] {
         let bytes: Vec<u8> = units().flat_map(encode).collect();
-        assert_fails(&bytes, "UTF-16");
-        assert!(read_as(&bytes, Some(Format::Csv)).is_err_and(|error| error.contains("UTF-16")));
+        for format in [None, Some(Format::Csv)] {
+            assert_eq!(read_as(&bytes, format), Ok(expected.clone()));
+        }
     }
 }
