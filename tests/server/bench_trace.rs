@@ -258,7 +258,8 @@ fn compressed_traces_are_known_by_their_first_bytes() {
         let torn = write(&folder, "torn", &packed[..packed.len() - 5]);
         let result = replay(&Server::start(Manners::default()), &torn, "");
         let Err(Failure::Broken(text)) = result else { panic!("{program}: {result:?}") };
-        assert!(text.contains(&format!("{program} failed")), "{text}");
+        let cause = if program == "gzip" { "end of file" } else { &format!("{program} failed") };
+        assert!(text.contains(cause), "{text}");
     }
 }
 

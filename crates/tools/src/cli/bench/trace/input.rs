@@ -1,7 +1,8 @@
-//! Reads a trace file as lines or fixed-size records, through gzip, xz or zstd if it is compressed.
+//! Reads a trace file as lines or fixed-size records, and decompresses it if necessary.
 
 use crate::limits::BENCH_TRACE_LINE_BYTES_MAX;
 use crabcache_common::config::text;
+use flate2::read::MultiGzDecoder;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read, Seek};
 use std::path::Path;
@@ -11,7 +12,7 @@ use std::process::{Child, Command, Stdio};
 pub(super) const PEEK_BYTES: usize = 64 * 1024;
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// A readable trace. Ending it early ends the program that decompresses it.
+/// A readable trace.
 pub(super) struct Input {
     reader: BufReader<Box<dyn Read>>,
     peek: Vec<u8>,
@@ -19,53 +20,23 @@ pub(super) struct Input {
     line_number: u64,
     /// Whether the last line ended with CR, so that a following LF belongs to it.
     after_cr: bool,
-    unpacker: Option<Unpacker>,
-}
-
-struct Unpacker {
-    program: &'static str,
-    child: Child,
 }
 
 impl Input {
     /// Opens a file; one compressed by gzip, xz or zstd is known by its first bytes.
-    pub(super) fn open(path: &Path) -> Result<Input, String> {
-        let mut file = File::open(path).map_err(|error| error.to_string())?;
-        let magic = read_up_to(&mut file, 6).map_err(|error| error.to_string())?;
-        let Some(program) = unpacker_of(&magic) else {
-            return Input::new(Box::new(Cursor::new(magic).chain(file)), None);
+    pub(super) fn open(path: &Path) -> io::Result<Input> {
+        let mut file = File::open(path)?;
+        let magic = read_up_to(&mut file, 6)?;
+        let mut reader: Box<dyn Read> = match magic[..] {
+            [0x1f, 0x8b, ..] => Box::new(MultiGzDecoder::new(Cursor::new(magic).chain(file))),
+            [0xfd, b'7', b'z', b'X', b'Z', 0] => Box::new(Decompressor::start("xz", file)?),
+            [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(Decompressor::start("zstd", file)?),
+            _ => Box::new(Cursor::new(magic).chain(file)),
         };
-        file.rewind().map_err(|error| {
-            format!(
-                "cannot rewind the input ({error}): decompress a piped trace with {program} -dc"
-            )
-        })?;
-        let mut child = Command::new(program)
-            .arg("-dc")
-            .stdin(Stdio::from(file))
-            .stdout(Stdio::piped())
-            .spawn()
-            .map_err(|error| {
-                format!(
-                    "cannot run {program} to decompress the trace ({error}): install it, or \
-                     decompress the file first"
-                )
-            })?;
-        let Some(output) = child.stdout.take() else {
-            return Err(format!("cannot read the output of {program}"));
-        };
-        Input::new(Box::new(output), Some(Unpacker { program, child }))
-    }
-
-    fn new(mut reader: Box<dyn Read>, unpacker: Option<Unpacker>) -> Result<Input, String> {
-        let peek = read_up_to(&mut reader, PEEK_BYTES).map_err(|error| error.to_string())?;
+        let peek = read_up_to(&mut reader, PEEK_BYTES)?;
         let whole: Box<dyn Read> = Box::new(Cursor::new(peek.clone()).chain(reader));
         let reader = BufReader::with_capacity(BUFFER_BYTES, whole);
-        let mut input = Input { reader, peek, line_number: 0, after_cr: false, unpacker };
-        if input.peek.is_empty() {
-            input.end().map_err(|error| error.to_string())?;
-        }
-        Ok(input)
+        Ok(Input { reader, peek, line_number: 0, after_cr: false })
     }
 
     /// Decodes the trace as text. Call this before anything is read.
@@ -94,7 +65,6 @@ impl Input {
         loop {
             let buffer = self.reader.fill_buf()?;
             if buffer.is_empty() {
-                self.end()?;
                 return Ok(!line.is_empty());
             }
             let end = memchr::memchr2(b'\n', b'\r', buffer);
@@ -116,13 +86,11 @@ impl Input {
     /// Reads `N` bytes; `None` at the end of the trace.
     pub(super) fn record<const N: usize>(&mut self) -> io::Result<Option<[u8; N]>> {
         if self.reader.fill_buf()?.is_empty() {
-            self.end()?;
             return Ok(None);
         }
         let mut record = [0; N];
         match self.reader.read_exact(&mut record) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                self.end()?;
                 let text = "the file ends inside this record: it is truncated, or has another \
                             format (set --trace-format)";
                 Err(io::Error::new(error.kind(), text))
@@ -130,33 +98,42 @@ impl Input {
             result => result.map(|()| Some(record)),
         }
     }
+}
 
-    /// Called at the end of the input. Fails if the decompressor failed before the end of the file.
-    fn end(&mut self) -> io::Result<()> {
-        let Some(mut unpacker) = self.unpacker.take() else { return Ok(()) };
-        let status = unpacker.child.wait()?;
-        if status.success() {
-            return Ok(());
-        }
-        Err(io::Error::other(format!("{} failed ({status})", unpacker.program)))
+/// The output of a program that decompresses a file. Dropping it ends the program.
+struct Decompressor {
+    program: &'static str,
+    child: Child,
+}
+
+impl Decompressor {
+    fn start(program: &'static str, mut file: File) -> io::Result<Decompressor> {
+        let start = || {
+            file.rewind()?;
+            Command::new(program).arg("-dc").stdin(file).stdout(Stdio::piped()).spawn()
+        };
+        let advice = "install it and name a regular file, or decompress the trace first";
+        let failed = |error| io::Error::other(format!("cannot run {program} ({error}): {advice}"));
+        Ok(Decompressor { program, child: start().map_err(failed)? })
     }
 }
 
-impl Drop for Unpacker {
+impl Read for Decompressor {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.child.stdout.as_mut().map_or(Ok(0), |output| output.read(buffer))?;
+        if count == 0 && !buffer.is_empty() && !self.child.wait()?.success() {
+            return Err(io::Error::other(format!("{} failed", self.program)));
+        }
+        Ok(count)
+    }
+}
+
+impl Drop for Decompressor {
     fn drop(&mut self) {
         // It may have ended by itself, and been waited for: then both do nothing.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-fn unpacker_of(magic: &[u8]) -> Option<&'static str> {
-    const MAGICS: [(&[u8], &str); 3] = [
-        (&[0x1f, 0x8b], "gzip"),
-        (&[0xfd, b'7', b'z', b'X', b'Z', 0], "xz"),
-        (&[0x28, 0xb5, 0x2f, 0xfd], "zstd"),
-    ];
-    MAGICS.iter().find(|(start, _)| magic.starts_with(start)).map(|&(_, program)| program)
 }
 
 fn read_up_to(reader: &mut dyn Read, count: usize) -> io::Result<Vec<u8>> {

@@ -67,7 +67,7 @@ impl Trace {
 }
 
 fn open_parser(path: &Path, format: Option<Format>) -> Result<Parser, String> {
-    let input = Input::open(path)?;
+    let input = Input::open(path).map_err(|error| error.to_string())?;
     let format = match format {
         Some(format) => format,
         None => Format::detect(input.peek())?,
