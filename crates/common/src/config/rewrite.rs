@@ -3,14 +3,14 @@
 //! changed is the session's business.
 
 use super::layers::read_file;
-use super::{Config, KEYS, Key, text};
+use super::{Config, Key, text};
 use crate::acl::Definitions;
 use crate::folder;
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use toml::de::{DeTable, DeValue};
+use toml_edit::{DocumentMut, Item, TomlError, Value};
 
 /// Writes the values of `keys` in `config` to the file, all or none. A new file replaces the old
 /// one in one step and with the same permissions, so that no reader and no crash ever sees half of
@@ -33,20 +33,15 @@ pub fn rewrite_users(path: &Path, users: &Definitions) -> Result<(), String> {
     let entry = |(name, rules)| toml::Value::String(format!("{name} {rules}"));
     let lines: Vec<String> = users.iter().map(|user| format!("    {},\n", entry(user))).collect();
     let list = format!("[\n{}]", lines.concat());
-    change_file(path, |path, text| {
-        let read = |text: &str| {
-            let mut config = Config::default();
-            read_file(&mut config, path, text).ok().map(|()| config)
-        };
-        let text = match Places::of(&text, "server", "requirepass").value {
-            Some((start, end)) => format!("{}\"\"{}", &text[..start], &text[end..]),
-            None => text,
-        };
-        let mut texts =
-            Key::find("server.users").into_iter().flat_map(|key| candidates(&text, key, &list));
-        let has_users =
-            |text: &String| read(text).is_some_and(|it| it.users().as_ref() == Ok(users));
-        texts.find(has_users).ok_or_else(|| format!("{}: cannot add server.users", path.display()))
+    change_file(path, |path, mut text| {
+        if parse(path, &text)?.given.has("server.requirepass") {
+            text = set(&text, "server.requirepass", "\"\"")?;
+        }
+        let text = set(&text, "server.users", &list)?;
+        match parse(path, &text)?.users().as_ref() == Ok(users) {
+            true => Ok(text),
+            false => Err(format!("{}: cannot add server.users", path.display())),
+        }
     })
 }
 
@@ -88,104 +83,42 @@ fn refusal(path: &Path, error: &io::Error) -> String {
     }
 }
 
-/// The text with this key as it is in `config`. There are a few ways to write a key; the first that
-/// changes it and nothing else is taken.
+/// The settings in a file's text.
+fn parse(path: &Path, text: &str) -> Result<Config, String> {
+    let mut config = Config::default();
+    read_file(&mut config, path, text).map_err(|error| error.to_string())?;
+    Ok(config)
+}
+
+/// The text with this key as it is in `config`.
 fn with_value(path: &Path, text: &str, key: &Key, config: &Config) -> Result<String, String> {
-    let mut before = Config::default();
-    read_file(&mut before, path, text).map_err(|error| error.to_string())?;
-    let value = key.get(config);
+    let (before, value) = (parse(path, text)?, key.get(config));
     let overrides_cluster = config.given.in_cluster.contains(key.name);
     if key.get(&before) == value && (before.given.has(key.name) || !overrides_cluster) {
         return Ok(text.to_owned());
     }
-    let is_right = |changed: &String| {
-        let mut read = Config::default();
-        read_file(&mut read, path, changed).is_ok()
-            && KEYS.iter().all(|other| {
-                let from = if other.name == key.name { config } else { &before };
-                other.get(&read) == other.get(from)
-            })
-    };
-    let value = value.toml();
-    candidates(text, key, &value)
-        .into_iter()
-        .find(is_right)
-        .ok_or_else(|| format!("{}: cannot add {} to this file", path.display(), key.name))
+    let is_right = |text: &String| parse(path, text).is_ok_and(|after| key.get(&after) == value);
+    let changed = set(text, key.name, &value.toml()).ok().filter(is_right);
+    changed.ok_or_else(|| format!("{}: cannot add {} to this file", path.display(), key.name))
 }
 
-/// Candidate texts that contain `key = value`, the most natural one first.
-fn candidates(text: &str, key: &Key, value: &str) -> Vec<String> {
-    let (section, name) = key.name.split_once('.').unwrap_or_default();
-    let found = Places::of(text, section, name);
-    if let Some(span) = found.value {
-        return vec![format!("{}{value}{}", &text[..span.0], &text[span.1..])];
+/// Sets `section.name` to a value in TOML syntax, in a text that [`parse`] has accepted.
+fn set(text: &str, key: &str, value: &str) -> Result<String, String> {
+    let invalid = |error: TomlError| error.message().to_owned();
+    let (section, name) = key.split_once('.').unwrap_or_default();
+    let mut document: DocumentMut = text.parse().map_err(invalid)?;
+    if !document.contains_key(section) {
+        // A table that the library adds would precede the comments at the end of the file.
+        let text = format!("{}\n\n[{section}]\n", text.trim_end());
+        document = text.trim_start().parse().map_err(invalid)?;
     }
-    let mut texts = Vec::new();
-    let mut insert = |at: usize, what: String| {
-        texts.push(format!("{}{what}{}", &text[..at], &text[at..]));
-    };
-    let line_after = |at: usize| text[at..].find('\n').map_or(text.len(), |end| at + end + 1);
-    let begin = |at: usize| if at > 0 && !text[..at].ends_with('\n') { "\n" } else { "" };
-    if let Some(last) = found.last {
-        let at = line_after(last);
-        insert(at, format!("{}{name} = {value}\n", begin(at)));
-        insert(at, format!("{}{section}.{name} = {value}\n", begin(at)));
+    let (item, mut value) =
+        (&mut document[section][name], value.parse::<Value>().map_err(invalid)?);
+    if let Some(old) = item.as_value() {
+        value.decor_mut().clone_from(old.decor());
     }
-    if let Some(header) = found.header {
-        let at = line_after(header);
-        insert(at, format!("{}{name} = {value}\n", begin(at)));
-    }
-    if let Some(inside) = found.inline {
-        insert(inside, format!(" {name} = {value},"));
-        insert(inside, format!(" {name} = {value} "));
-    }
-    let gap = if text.trim().is_empty() { "" } else { "\n" };
-    let at = text.len();
-    insert(at, format!("{}{gap}[{section}]\n{name} = {value}\n", begin(at)));
-    texts
-}
-
-/// Positions of a section and one of its keys in a text, as far as they exist.
-#[derive(Default)]
-struct Places {
-    /// Start and end of the value.
-    value: Option<(usize, usize)>,
-    /// End of the section's last value.
-    last: Option<usize>,
-    /// The line `[section]`.
-    header: Option<usize>,
-    /// Position after the brace of `section = {`.
-    inline: Option<usize>,
-}
-
-impl Places {
-    fn of(text: &str, section: &str, name: &str) -> Places {
-        let mut places = Places::default();
-        let mut at = 0;
-        for line in text.split_inclusive('\n') {
-            let inner = line.trim_start().strip_prefix('[').and_then(|rest| rest.split_once(']'));
-            if inner.is_some_and(|(inner, _)| inner.trim() == section) {
-                places.header = Some(at);
-            }
-            at += line.len();
-        }
-        let Ok(table) = DeTable::parse(text) else { return places };
-        let known = table.get_ref().iter().find(|(key, _)| key.get_ref().as_ref() == section);
-        let Some((_, value)) = known else { return places };
-        let DeValue::Table(keys) = value.get_ref() else { return places };
-        if text[value.span()].starts_with('{') {
-            places.inline = Some(value.span().start + 1);
-            places.header = None;
-        }
-        for (key, value) in keys {
-            let span = value.span();
-            if key.get_ref().as_ref() == name {
-                places.value = Some((span.start, span.end));
-            }
-            places.last = places.last.max(Some(span.end.saturating_sub(1)));
-        }
-        places
-    }
+    *item = Item::Value(value);
+    Ok(document.to_string())
 }
 
 /// Replaces a file by a new one with these bytes.
@@ -260,6 +193,7 @@ mod tests {
             ("", format!("[memory]\n{lines}")),
             ("[server]\nport = 0", format!("[server]\nport = 0\n\n[memory]\n{lines}")),
             ("[memory]\n[server]\n", format!("[memory]\n{lines}[server]\n")),
+            ("[server]\n# port = 0\n", format!("[server]\n# port = 0\n\n[memory]\n{lines}")),
             ("[memory]", format!("[memory]\n{lines}")),
             (
                 "[memory]\nmax_items = 5 # few\n\n[server]\n",
@@ -273,7 +207,7 @@ mod tests {
             ),
             (
                 "memory = { max_items = 5 }\n",
-                "memory = { policy = \"allkeys-lru\", max_memory = \"100MiB\", max_items = 5 }\n"
+                "memory = { max_items = 5 , max_memory = \"100MiB\" , policy = \"allkeys-lru\" }\n"
                     .into(),
             ),
         ] {
@@ -325,7 +259,7 @@ mod tests {
         let key = Key::find("server.max_clients").expect("a key");
         assert_eq!(rewrite(&path, &config, &[key]), Ok(()));
         let after = std::fs::read(&path).expect("the file");
-        assert_eq!(after, b"[server]\r\nmax_clients = 5\r\n");
+        assert_eq!(after, b"[server]\nmax_clients = 5\n");
     }
 
     #[test]
