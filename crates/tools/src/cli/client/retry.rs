@@ -1,7 +1,7 @@
 //! `--retry-for`: repeats a command that runs unattended while its node is starting or unreachable.
 
-use crate::cli::cluster::wait::pause;
 use crate::limits::operators::RETRY_PAUSE_MS;
+use backon::BlockingRetryable;
 use clap::Args;
 use crabcache_common::clock;
 use crabcache_common::config::parse_duration;
@@ -27,23 +27,17 @@ impl RetryOptions {
     pub(in crate::cli) fn run<T, E: Display>(
         &self,
         is_temporary: impl Fn(&E) -> bool,
-        mut attempt: impl FnMut() -> Result<T, E>,
+        attempt: impl FnMut() -> Result<T, E>,
     ) -> Result<T, E> {
         let (began_ms, mut printed) = (clock::boot_millis(), String::new());
-        let has_time = || {
-            let passed = Duration::from_millis(clock::boot_millis() - began_ms);
-            self.retry_for.is_some_and(|limit| passed < limit)
-        };
-        loop {
-            let reason = match attempt() {
-                Err(error) if is_temporary(&error) && has_time() => error.to_string(),
-                result => return result,
-            };
-            if reason != printed {
-                eprintln!("crabcache: retrying: {reason}");
-                printed = reason;
+        let passed = || Duration::from_millis(clock::boot_millis() - began_ms);
+        let pauses = std::iter::repeat(Duration::from_millis(RETRY_PAUSE_MS))
+            .take_while(|_| self.retry_for.is_some_and(|limit| passed() < limit));
+        let report = |error: &E, _| {
+            if std::mem::replace(&mut printed, error.to_string()) != printed {
+                eprintln!("crabcache: retrying: {error}");
             }
-            pause(RETRY_PAUSE_MS);
-        }
+        };
+        attempt.retry(pauses).when(is_temporary).notify(report).call()
     }
 }
