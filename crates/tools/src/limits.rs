@@ -18,6 +18,8 @@ pub const BENCH_PIPELINE_MAX: usize = 100_000;
 pub const BENCH_OUT_BYTES_MAX: usize = 1024 * 1024;
 /// Bytes read from a socket at once.
 pub const BENCH_READ_BYTES: usize = 256 * 1024;
+/// Interval at which the progress line of `bench` is updated.
+pub const BENCH_PROGRESS_NANOS: u64 = 1_000_000_000;
 /// Longest line of a reply, not counting values.
 pub const BENCH_REPLY_LINE_BYTES_MAX: usize = 64 * 1024;
 /// Longest whole reply to a command of the set-up (AUTH, FLUSHALL, INFO).

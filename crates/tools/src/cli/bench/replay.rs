@@ -6,7 +6,7 @@ use super::control::Target;
 use super::error::BenchError;
 use super::keys::KeyText;
 use super::poll::Poller;
-use super::progress::Progress;
+use super::progress::progress;
 use super::random::Random;
 use super::tally::Tally;
 use super::team::{CpuMeter, Measured};
@@ -14,9 +14,10 @@ use super::trace::{Access, Format, Trace, TraceError};
 use super::watchdog::Watchdog;
 use super::wire::{Encoder, Kind, Outcome, Protocol};
 use super::workload::Span;
-use crate::limits::BENCH_READ_BYTES;
+use crate::limits::{BENCH_PROGRESS_NANOS, BENCH_READ_BYTES};
 use crabcache_common::clock::monotonic_nanos;
 use crabcache_protocol::limits::VALUE_BYTES_MAX;
+use indicatif::ProgressBar;
 use std::collections::HashSet;
 use std::path::PathBuf;
 
@@ -70,7 +71,8 @@ impl ReplayPlan {
             poller,
             connection,
             watchdog: Watchdog::new(start),
-            progress: Progress::new("replay", start),
+            progress: progress("replay"),
+            shown_nanos: start,
             encoder: Encoder::new(Protocol::Redis, self.key_size, 0, &mut random),
             key: KeyText::new(self.key_size),
             random,
@@ -81,7 +83,7 @@ impl ReplayPlan {
         };
         let accesses = trace.take(usize::try_from(self.limit).unwrap_or(usize::MAX));
         let failure = replay.replay(accesses).err();
-        replay.progress.clear();
+        replay.progress.finish_and_clear();
         let (hits, tally) = replay.finish();
         let elapsed_nanos = monotonic_nanos() - start;
         let (own_cpu_nanos, server_cpu_nanos) = meter.read();
@@ -144,7 +146,9 @@ struct Replay<'a> {
     poller: Poller,
     connection: Connection,
     watchdog: Watchdog,
-    progress: Progress,
+    progress: ProgressBar,
+    /// When the progress line was last updated.
+    shown_nanos: u64,
     encoder: Encoder,
     key: KeyText,
     random: Random,
@@ -208,10 +212,11 @@ impl Replay<'_> {
     fn receive_all(&mut self) -> Result<(), BenchError> {
         self.exchange(|connection| connection.waiting() == 0)?;
         let now = monotonic_nanos();
-        if self.progress.is_due(now) {
+        if now >= self.shown_nanos + BENCH_PROGRESS_NANOS {
             let ratio = self.hits.hits as f64 / self.hits.accesses.max(1) as f64;
-            let remark = format!(", hit ratio {:.2} %", ratio * 100.0);
-            self.progress.show(now, self.hits.accesses, &remark);
+            self.progress.set_position(self.hits.accesses);
+            self.progress.set_message(format!(", hit ratio {:.2} %", ratio * 100.0));
+            self.shown_nanos = now;
         }
         Ok(())
     }

@@ -1,7 +1,11 @@
 //! A report as text. Decides nothing about the numbers but how they are written.
 
 use super::report::{KindReport, PhaseReport, Report, Settings, TraceReport};
+use crate::cli::cluster::show::{Side, table};
 use std::fmt;
+
+const COLUMNS: [&str; 10] =
+    ["requests", "per second", "errors", "misses", "mean", "p50", "p95", "p99", "p99.9", "max"];
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -48,27 +52,14 @@ impl fmt::Display for Settings {
 
 impl fmt::Display for PhaseReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "{:<6} {:>11} {:>10} {:>8} {:>10} {:>9} {:>9} {:>9} {:>9} {:>9} {:>9}",
-            self.name,
-            "requests",
-            "per second",
-            "errors",
-            "misses",
-            "mean",
-            "p50",
-            "p95",
-            "p99",
-            "p99.9",
-            "max"
-        )?;
-        for (name, kind) in [("GET", &self.get), ("SET", &self.set)] {
-            if let Some(kind) = kind {
-                row(f, name, kind)?;
-            }
-        }
-        row(f, "all", &self.all)?;
+        let head = [&[(self.name, Side::Left)][..], &COLUMNS.map(|it| (it, Side::Right))].concat();
+        let kinds =
+            [("GET", self.get.as_ref()), ("SET", self.set.as_ref()), ("all", Some(&self.all))];
+        let rows =
+            Vec::from_iter(kinds.iter().filter_map(|(name, kind)| Some(row(name, (*kind)?))));
+        let mut text = String::new();
+        table(&head, &rows, &mut text);
+        f.write_str(&text)?;
         write!(
             f,
             "{:.2} s; CPU per request: generator {:.2} us ({:.0} % busy)",
@@ -119,16 +110,10 @@ impl fmt::Display for TraceReport {
     }
 }
 
-fn row(f: &mut fmt::Formatter<'_>, name: &str, kind: &KindReport) -> fmt::Result {
-    write!(
-        f,
-        "{name:<6} {:>11} {:>10.0} {:>8} {:>10}",
-        kind.requests, kind.requests_per_second, kind.errors, kind.misses
-    )?;
-    for us in [kind.mean_us, kind.p50_us, kind.p95_us, kind.p99_us, kind.p999_us, kind.max_us] {
-        write!(f, " {:>9}", duration(us))?;
-    }
-    writeln!(f)
+fn row(name: &str, kind: &KindReport) -> Vec<String> {
+    let counts = [kind.requests, kind.requests_per_second.round() as u64, kind.errors, kind.misses];
+    let times = [kind.mean_us, kind.p50_us, kind.p95_us, kind.p99_us, kind.p999_us, kind.max_us];
+    [&[name.to_owned()][..], &counts.map(|it| it.to_string()), &times.map(duration)].concat()
 }
 
 /// Microseconds, with three digits that mean something.

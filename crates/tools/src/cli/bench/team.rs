@@ -6,10 +6,11 @@ use super::error::BenchError;
 use super::generator::{Generator, Pace, Timeline};
 use super::pace::{Arrivals, Schedule};
 use super::poll::process_cpu_nanos;
-use super::progress::{INTERVAL_NANOS, Progress};
+use super::progress::progress;
 use super::tally::{Gauge, Tally};
 use super::wire::Protocol;
 use super::workload::{Plan, Shape, Workload};
+use crate::limits::BENCH_PROGRESS_NANOS;
 use crabcache_common::clock::monotonic_nanos;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -142,14 +143,14 @@ fn gather(
 ) -> (Tally, Option<BenchError>) {
     let mut tally = Tally::new();
     let mut failure = None;
-    let mut progress = Progress::new(name, monotonic_nanos());
+    let progress = progress(name);
     loop {
         let now = monotonic_nanos();
         if !meter.started() && now >= measure_from {
             meter.start();
         }
-        let wait = if meter.started() { INTERVAL_NANOS } else { measure_from - now };
-        match results.recv_timeout(Duration::from_nanos(wait.min(INTERVAL_NANOS))) {
+        let wait = if meter.started() { BENCH_PROGRESS_NANOS } else { measure_from - now };
+        match results.recv_timeout(Duration::from_nanos(wait.min(BENCH_PROGRESS_NANOS))) {
             Ok((counted, result)) => {
                 tally.merge(counted);
                 failure = failure.or(result.err());
@@ -157,17 +158,13 @@ fn gather(
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => break,
         }
-        let now = monotonic_nanos();
-        if progress.is_due(now) {
-            let (replies, errors) = gauges
-                .iter()
-                .map(|gauge| gauge.read())
-                .fold((0, 0), |sum, part| (sum.0 + part.0, sum.1 + part.1));
-            let remark = if errors > 0 { format!(", {errors} errors") } else { String::new() };
-            progress.show(now, replies, &remark);
+        let counts = gauges.iter().map(|gauge| gauge.read());
+        let (replies, errors) = counts.fold((0, 0), |sum, part| (sum.0 + part.0, sum.1 + part.1));
+        progress.set_position(replies);
+        if errors > 0 {
+            progress.set_message(format!(", {errors} errors"));
         }
     }
-    progress.clear();
     (tally, failure)
 }
 

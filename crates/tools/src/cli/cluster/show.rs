@@ -6,6 +6,8 @@ use super::ports::is_local;
 use super::{print, usage};
 use crate::cli::client::{CallError, Target};
 use cluster::database::{Database, name_databases};
+pub(in crate::cli) use comfy_table::CellAlignment as Side;
+use comfy_table::{Table, presets};
 use crabcache_common::config::plural;
 use crabcache_common::limits::CLOCKS_APART_MS_MAX;
 use crabcache_common::vitals::{Finding, Level};
@@ -76,13 +78,6 @@ const HEAD: [(&str, Side); 8] = [
     ("groups held", Side::Right),
     ("lag", Side::Right),
 ];
-
-/// Alignment of a column.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cli) enum Side {
-    Left,
-    Right,
-}
 
 fn row(node: &Node, status: &Status) -> Vec<String> {
     let state = match (node.up, node.phase.as_str()) {
@@ -391,24 +386,12 @@ fn swaps(plan: &Plan) -> String {
 
 /// Appends a table whose columns fit their content, two spaces apart.
 pub(in crate::cli) fn table(head: &[(&str, Side)], rows: &[Vec<String>], text: &mut String) {
-    let widest = |column: usize| {
-        let cells = rows.iter().map(|row| row[column].chars().count());
-        cells.max().unwrap_or(0).max(head[column].0.chars().count())
-    };
-    let widths: Vec<usize> = (0..head.len()).map(widest).collect();
-    let mut line = |cells: &[&str]| {
-        let mut line = String::new();
-        for ((cell, width), (_, side)) in cells.iter().zip(&widths).zip(head) {
-            let _ = match side {
-                Side::Left => write!(line, "  {cell:<width$}"),
-                Side::Right => write!(line, "  {cell:>width$}"),
-            };
-        }
-        text.push_str(line.trim_end());
-        text.push('\n');
-    };
-    line(&head.iter().map(|(name, _)| *name).collect::<Vec<_>>());
-    rows.iter().for_each(|row| line(&row.iter().map(String::as_str).collect::<Vec<_>>()));
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(head.iter().map(|(name, _)| name)).add_rows(rows);
+    for (column, (_, side)) in table.column_iter_mut().zip(head) {
+        column.set_padding((2, 0)).set_cell_alignment(*side);
+    }
+    let _ = writeln!(text, "{}", table.trim_fmt());
 }
 
 #[cfg(test)]

@@ -8,7 +8,8 @@ use crate::limits::operators::{
     ADMIN_LINE_MS, ADMIN_POLL_MS, ADMIN_PROGRESS_MS, ADMIN_SILENT_MS_MAX,
 };
 use crabcache_common::clock;
-use std::io::{IsTerminal, Write};
+use indicatif::{ProgressBar, ProgressStyle};
+use std::io::Write;
 use std::thread;
 use std::time::Duration;
 
@@ -33,16 +34,12 @@ pub(super) struct Watch<'a> {
 
 /// A progress line: rewritten in place on a terminal, otherwise printed now and then.
 pub(in crate::cli) struct Line {
-    terminal: bool,
     quiet: bool,
-    shown: String,
-    shown_ms: u64,
-    /// The explanation printed above the line.
-    reason: String,
+    /// Exists while a line is shown, and removes the line from a terminal when it is dropped.
+    bar: Option<ProgressBar>,
+    /// When the line was last printed, if standard error is not a terminal.
+    printed_ms: u64,
 }
-
-/// Fits on a line of any terminal.
-const LINE_CHARS_MAX: usize = 79;
 
 /// Milliseconds of the monotonic clock.
 fn now_ms() -> u64 {
@@ -142,40 +139,28 @@ impl<'a> Watch<'a> {
 
 impl Line {
     pub(in crate::cli) fn new(quiet: bool) -> Line {
-        let terminal = std::io::stderr().is_terminal();
-        Line { terminal, quiet, shown: String::new(), shown_ms: 0, reason: String::new() }
+        Line { quiet, bar: None, printed_ms: 0 }
     }
 
     pub(in crate::cli) fn show(&mut self, text: &str) {
-        if self.quiet || text == self.shown {
+        if self.quiet {
             return;
         }
-        let mut stderr = std::io::stderr();
-        if self.terminal {
-            // Only what fits on one line can be overwritten; the explanation after it is printed
-            // once, above.
-            let is_long = text.chars().count() > LINE_CHARS_MAX;
-            let parts = text.split_once("; ").filter(|_| is_long);
-            let (line, reason) = parts.unwrap_or((text, ""));
-            if !reason.is_empty() && reason != self.reason {
-                let _ = writeln!(stderr, "\r\x1b[K{reason}");
-                reason.clone_into(&mut self.reason);
-            }
-            let _ = write!(stderr, "\r\x1b[K{line}");
-        } else if self.shown_ms + ADMIN_LINE_MS <= now_ms() || self.shown.is_empty() {
-            let _ = writeln!(stderr, "{text}");
-            self.shown_ms = now_ms();
-        } else {
-            return;
+        let is_due = self.bar.is_none() || self.printed_ms + ADMIN_LINE_MS <= now_ms();
+        let bar = self.bar.get_or_insert_with(|| {
+            let style = ProgressStyle::with_template("{msg}").expect("the template is valid");
+            ProgressBar::no_length().with_style(style)
+        });
+        if !bar.is_hidden() {
+            bar.set_message(text.to_owned());
+        } else if is_due && bar.message() != text {
+            let _ = writeln!(std::io::stderr(), "{text}");
+            bar.set_message(text.to_owned());
+            self.printed_ms = now_ms();
         }
-        let _ = stderr.flush();
-        text.clone_into(&mut self.shown);
     }
 
     pub(in crate::cli) fn end(&mut self) {
-        if self.terminal && !self.shown.is_empty() {
-            let _ = write!(std::io::stderr(), "\r\x1b[K");
-        }
-        self.shown.clear();
+        self.bar = None;
     }
 }
