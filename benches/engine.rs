@@ -8,7 +8,8 @@ use crabcache_common::clock;
 use crabcache_engine::engine::{Engine, Key, ShardGuard};
 use crabcache_protocol::command::{KeyOp, SetCondition, SetExpiry, SetOp, Value};
 use crabcache_protocol::resp::{Encoder, Output, Version};
-use crabcache_tools::cli::bench::{Distribution, KeyChooser, KeyText, Random};
+use crabcache_tools::cli::bench::{Distribution, KeyChooser, KeyText};
+use fastrand::Rng;
 use std::sync::{Arc, Barrier};
 
 #[global_allocator]
@@ -33,7 +34,7 @@ struct Requests {
 
 impl Requests {
     fn new(keys: u64, distribution: Distribution) -> Requests {
-        let (chooser, mut random) = (KeyChooser::new(keys, distribution), Random::new(7));
+        let (chooser, mut random) = (KeyChooser::new(keys, distribution), Rng::with_seed(7));
         let mut text = KeyText::new(KEY_BYTES);
         let mut names = Vec::with_capacity(keys as usize * KEY_BYTES);
         for id in 0..keys {

@@ -11,7 +11,8 @@ use crabcache_common::clock;
 use crabcache_engine::engine::Engine;
 use crabcache_protocol::command::{Time, Value};
 use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
-use crabcache_tools::cli::bench::{KeyText, Random};
+use crabcache_tools::cli::bench::KeyText;
+use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -233,7 +234,7 @@ fn needed_refilled(keys: u64, value: usize) -> u64 {
 
 /// Half of all keys.
 fn is_chosen(id: u64) -> bool {
-    Random::new(id).draw() & 1 == 0
+    Rng::with_seed(id).u64(..) & 1 == 0
 }
 
 /// An engine with one thread that works on it, in simulated time.
@@ -338,7 +339,7 @@ struct Writer<'a> {
     engine: &'a Engine,
     index: usize,
     pace: UpkeepPace,
-    random: Random,
+    random: Rng,
     min: u64,
     max: u64,
     ttl: bool,
@@ -346,7 +347,7 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     fn new(engine: &Engine, index: usize, min: u64, max: u64, ttl: bool) -> Writer<'_> {
-        let (pace, random) = (UpkeepPace::new(engine, index, 2), Random::new(index as u64));
+        let (pace, random) = (UpkeepPace::new(engine, index, 2), Rng::with_seed(index as u64));
         Writer { engine, index, pace, random, min, max, ttl }
     }
 
@@ -398,6 +399,6 @@ impl Writer<'_> {
 
     fn log_uniform(&mut self, min: u64, max: u64) -> u64 {
         let ratio = max as f64 / min as f64;
-        (min as f64 * ratio.powf(self.random.unit())).round() as u64
+        (min as f64 * ratio.powf(self.random.f64())).round() as u64
     }
 }

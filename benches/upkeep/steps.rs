@@ -119,7 +119,7 @@ fn grow(table: &mut Table, keys: u64) -> World {
 
 fn clean(table: &mut Table, world: &mut World, keys: u64) {
     for id in 0..keys {
-        if world.random.draw() & 1 == 0 {
+        if world.random.u64(..) & 1 == 0 {
             world.remove(id);
         }
         if id.is_multiple_of(WRITES_PER_MS / POLLS_PER_MS) {
@@ -162,7 +162,7 @@ fn expire(table: &mut Table, when: &str, immortal: u64, mortal: u64, over_ms: u6
     let first_ms = total / WRITES_PER_MS + 10_000;
     for i in 0..total {
         let is_mortal = i * mortal / total != (i + 1) * mortal / total;
-        let at = first_ms + world.random.below(over_ms);
+        let at = first_ms + world.random.u64(..over_ms);
         let ttl = is_mortal.then(|| at - world.elapsed_ms());
         world.add(ttl, true);
         if i.is_multiple_of(WRITES_PER_MS) {

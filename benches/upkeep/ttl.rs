@@ -6,7 +6,7 @@ use crate::world::{ITEM_BYTES, World};
 use cluster::slot::{GROUPS, Group};
 use crabcache_engine::engine::Policy;
 use crabcache_protocol::command::Time;
-use crabcache_tools::cli::bench::Random;
+use fastrand::Rng;
 
 /// Looks at the timer of upkeep in a simulated millisecond.
 const POLLS_PER_MS: u64 = 16;
@@ -73,7 +73,7 @@ impl Model {
 }
 
 /// The TTL of the next key, in milliseconds, given chance and the time.
-type Draw = fn(&mut Random, u64) -> Option<u64>;
+type Draw = fn(&mut Rng, u64) -> Option<u64>;
 
 pub(crate) fn measure_reuse(options: &Options, report: &mut Report) {
     let title = "1 M expiries a second: percent of the memory that expired in a second and can be \
@@ -83,10 +83,10 @@ pub(crate) fn measure_reuse(options: &Options, report: &mut Report) {
     let cases: [(&str, u64, Draw); 6] = [
         ("1 s", 1_000, |_, _| Some(1_000)),
         ("10 s", 10_000, |_, _| Some(10_000)),
-        ("10 s ± 0.5 s", 9_500, |r, _| Some(9_500 + r.below(1000))),
-        ("16 s ± 0.5 s", 15_500, |r, _| Some(15_500 + r.below(1000))),
+        ("10 s ± 0.5 s", 9_500, |r, _| Some(9_500 + r.u64(..1000))),
+        ("16 s ± 0.5 s", 15_500, |r, _| Some(15_500 + r.u64(..1000))),
         ("1 h", 3_600_000, |_, _| Some(3_600_000)),
-        ("1 day ± 0.5 s", 86_400_000, |r, _| Some(86_400_000 - 500 + r.below(1000))),
+        ("1 day ± 0.5 s", 86_400_000, |r, _| Some(86_400_000 - 500 + r.u64(..1000))),
     ];
     for (name, ttl_min, draw) in cases {
         let rate = options.scaled(1_000_000) as f64;
@@ -132,19 +132,19 @@ fn reuse(name: &str, ttl_min: u64, draw: Draw, rate: f64) -> Vec<Cell> {
 /// A mix: what it is, mean TTL of the keys that have one, longest TTL, TTLs.
 type Mix = (&'static str, u64, u64, Draw);
 
-fn log_uniform(random: &mut Random, min: u64, max: u64) -> u64 {
-    (min as f64 * (max as f64 / min as f64).powf(random.unit())) as u64
+fn log_uniform(random: &mut Rng, min: u64, max: u64) -> u64 {
+    (min as f64 * (max as f64 / min as f64).powf(random.f64())) as u64
 }
 
-fn either(random: &mut Random, percent: u64, first: u64, second: u64) -> Option<u64> {
-    Some(if random.below(100) < percent { first } else { second })
+fn either(random: &mut Rng, percent: u64, first: u64, second: u64) -> Option<u64> {
+    Some(if random.u64(..100) < percent { first } else { second })
 }
 
 /// A class of TTLs reaches from 32.768 s to 65.536 s, its bins are 4.096 s wide.
 const MIXES: [Mix; 14] = [
-    ("1 s to 60 s", 30_000, 60_000, |r, _| Some(1_000 + r.below(59_000))),
+    ("1 s to 60 s", 30_000, 60_000, |r, _| Some(1_000 + r.u64(..59_000))),
     ("exponential, mean 30 s", 30_000, 300_000, |r, _| {
-        Some((-30_000.0 * (1.0 - r.unit()).ln()) as u64)
+        Some((-30_000.0 * (1.0 - r.f64()).ln()) as u64)
     }),
     ("1 s to 1 h, even in log", 440_000, 3_600_000, |r, _| Some(log_uniform(r, 1_000, 3_600_000))),
     ("1 ms to 10 s, even in log", 1_100, 10_000, |r, _| Some(log_uniform(r, 1, 10_000))),
@@ -153,12 +153,12 @@ const MIXES: [Mix; 14] = [
     ("33 s (9 %) or 65 s", 62_000, 65_000, |r, _| either(r, 9, 33_000, 65_000)),
     ("33 s (20 %) or 65 s", 59_000, 65_000, |r, _| either(r, 20, 33_000, 65_000)),
     ("33 s (90 %) or 65 s", 36_000, 65_000, |r, _| either(r, 90, 33_000, 65_000)),
-    ("33 s to 65 s", 49_000, 65_000, |r, _| Some(33_000 + r.below(32_000))),
-    ("36.9 s, 49.2 s or 61.4 s", 49_000, 61_500, |r, _| Some(36_900 + 12_280 * r.below(3))),
+    ("33 s to 65 s", 49_000, 65_000, |r, _| Some(33_000 + r.u64(..32_000))),
+    ("36.9 s, 49.2 s or 61.4 s", 49_000, 61_500, |r, _| Some(36_900 + 12_280 * r.u64(..3))),
     ("until the next full minute", 30_000, 60_000, |_, now| Some(60_000 - now % 60_000)),
-    ("2 s (half) or none", 2_000, 2_000, |r, _| (r.below(2) == 0).then_some(2_000)),
+    ("2 s (half) or none", 2_000, 2_000, |r, _| (r.u64(..2) == 0).then_some(2_000)),
     ("1 s to 60 s (90 %) or none", 30_000, 60_000, |r, _| {
-        (r.below(10) > 0).then(|| 1_000 + r.below(59_000))
+        (r.u64(..10) > 0).then(|| 1_000 + r.u64(..59_000))
     }),
 ];
 

@@ -6,7 +6,8 @@ use crate::common::{
 };
 use crabcache_engine::engine::{Engine, Policy};
 use crabcache_protocol::command::{Time, Value};
-use crabcache_tools::cli::bench::{KeyText, Random};
+use crabcache_tools::cli::bench::KeyText;
+use fastrand::Rng;
 use histogram::Histogram;
 use std::sync::Arc;
 
@@ -92,7 +93,7 @@ impl Steps {
 /// An engine, its time, and what steps on it cost.
 pub(crate) struct World {
     pub(crate) engine: Arc<Engine>,
-    pub(crate) random: Random,
+    pub(crate) random: Rng,
     /// Time of each write, when it is asked for.
     pub(crate) writes: Steps,
     /// Time of each step of upkeep.
@@ -118,7 +119,7 @@ impl World {
         World {
             engine,
             _preparer: preparer,
-            random: Random::new(1),
+            random: Rng::with_seed(1),
             writes: Steps::default(),
             upkeep: Steps::default(),
             rebalance: Steps::default(),

@@ -8,8 +8,8 @@ use cluster::record::{Epoch, Seq};
 use cluster::slot::Group;
 use crabcache_common::folder;
 use crabcache_engine::engine::Engine;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::Path;
 
 /// A group and the last record of its log.
@@ -17,7 +17,6 @@ type Entry = (Group, Epoch, Seq);
 
 /// File in the data folder, with a line for each group: number, epoch and record.
 const FILE: &str = "lacking";
-const FILE_NEW: &str = "lacking.new";
 
 /// Tells the engine which groups were incomplete at earlier starts, and saves them together with
 /// new ones.
@@ -67,17 +66,12 @@ fn read(folder: &Path) -> io::Result<Vec<Entry>> {
 /// # Errors
 /// The system's; what was written last is there still.
 fn write(folder: &Path, entries: &[Entry]) -> io::Result<()> {
-    let (path, new) = (folder.join(FILE), folder.join(FILE_NEW));
+    let path = folder.join(FILE);
     if entries.is_empty() && !path.exists() {
         return Ok(());
     }
-    let mut file = File::create(&new)?;
-    for (group, epoch, seq) in entries {
-        writeln!(file, "{} {} {}", group.number(), epoch.0, seq.0)?;
-    }
-    file.sync_all()?;
-    fs::rename(&new, &path)?;
-    folder::sync(folder)
+    let line = |(group, epoch, seq): &Entry| format!("{} {} {}\n", group.number(), epoch.0, seq.0);
+    folder::replace(&path, String::from_iter(entries.iter().map(line)).as_bytes())
 }
 
 #[cfg(test)]

@@ -13,14 +13,13 @@ use parking_lot::RwLock;
 use scripts::{Bounds, Flags, ForeignServer, Host, Library, Reply, Runtime, Sha1};
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The file in the data folder, in the format of FUNCTION DUMP.
 const FILE: &str = folder::FUNCTIONS_FILE;
-const NEW_FILE: &str = "functions.new";
 const REMEDY: &str = "correct it with FUNCTION LOAD REPLACE, or remove it with FUNCTION DELETE";
 /// The reason why a library was stopped while it loaded.
 pub(super) const TIMEOUT: &str = "FUNCTION LOAD timeout";
@@ -185,12 +184,7 @@ impl Libraries {
 }
 
 fn save(folder: &Path, libraries: &Shelf) -> io::Result<()> {
-    let new = folder.join(NEW_FILE);
-    let mut file = folder::private_file().open(&new)?;
-    file.write_all(&payload::dump(libraries))?;
-    file.sync_all()?;
-    fs::rename(&new, folder.join(FILE))?;
-    folder::sync(folder)
+    folder::replace(&folder.join(FILE), &payload::dump(libraries))
 }
 
 /// Returns a function that checks whether a node can load a library beside those that it has

@@ -5,6 +5,7 @@ mod timer;
 
 pub use timer::Timer;
 
+use chrono::{DateTime, SecondsFormat, Utc};
 use crabcache_protocol::command::Time;
 use std::cell::Cell;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -34,44 +35,17 @@ pub fn now_micros() -> u64 {
 
 /// Formats milliseconds since the Unix epoch in UTC, as in `2024-02-29T23:59:59.007Z`.
 pub fn rfc3339(at_ms: u64) -> String {
-    format_utc(at_ms / 1000, (at_ms % 1000, 3))
+    format_utc(at_ms.saturating_mul(1000), SecondsFormat::Millis)
 }
 
 /// Like [`rfc3339`], for microseconds.
 pub fn rfc3339_micros(at_micros: u64) -> String {
-    format_utc(at_micros / 1_000_000, (at_micros % 1_000_000, 6))
+    format_utc(at_micros, SecondsFormat::Micros)
 }
 
-fn format_utc(seconds: u64, (fraction, fraction_digits): (u64, usize)) -> String {
-    // Years begin in March here, so that the leap day is the last day of a year.
-    let days = seconds / 86_400 + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (year, month) = (era * 400 + year + u64::from(month >= 10), (month + 2) % 12 + 1);
-    let fields = [
-        (year, 4, b'-'),
-        (month, 2, b'-'),
-        (day, 2, b'T'),
-        (seconds / 3600 % 24, 2, b':'),
-        (seconds / 60 % 60, 2, b':'),
-        (seconds % 60, 2, b'.'),
-        (fraction, fraction_digits, b'Z'),
-    ];
-    // Padding with `format!` is several times slower, and each audited command pays for it twice.
-    let mut text = Vec::with_capacity(32);
-    for (mut number, width, end) in fields.into_iter().rev() {
-        text.push(end);
-        let padded_len = text.len() + width;
-        while number > 0 || text.len() < padded_len {
-            text.push(b'0' + (number % 10) as u8);
-            number /= 10;
-        }
-    }
-    text.reverse();
-    String::from_utf8(text).unwrap_or_default()
+fn format_utc(at_micros: u64, format: SecondsFormat) -> String {
+    let time = i64::try_from(at_micros).ok().and_then(DateTime::from_timestamp_micros);
+    time.unwrap_or(DateTime::<Utc>::MAX_UTC).to_rfc3339_opts(format, true)
 }
 
 /// Nanoseconds since about the start of the process. Never goes back, and advances while the

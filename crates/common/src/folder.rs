@@ -1,7 +1,7 @@
-//! Creates private files, and makes the entries of a directory durable.
+//! Creates private files, replaces files in one step, and makes the entries of a directory durable.
 
 use std::fs::{File, OpenOptions};
-use std::io;
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
@@ -17,6 +17,38 @@ pub fn private_file() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600);
     options
+}
+
+/// Replaces or creates a file durably and in one step, so that no reader and no crash sees a part
+/// of it. The file keeps its permissions, and only its owner can read a new one.
+///
+/// # Errors
+/// When the directory is not writable, or its disk fails.
+pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace_with(path, bytes, |_| Ok(()))
+}
+
+/// Like [`replace`], and calls `prepare` with the new file while that is still private.
+pub(crate) fn replace_with(
+    path: &Path,
+    bytes: &[u8],
+    prepare: impl FnOnce(&File) -> io::Result<()>,
+) -> io::Result<()> {
+    let (folder, name) = path.parent().zip(path.file_name()).ok_or(ErrorKind::InvalidInput)?;
+    // In a container the number repeats, so crashes leave no growing pile of these files.
+    let suffix = format!(".{}.new", std::process::id());
+    let _ = std::fs::remove_file(path.with_added_extension(&suffix[1..]));
+    let mut new =
+        tempfile::Builder::new().prefix(name).rand_bytes(0).suffix(&suffix).tempfile_in(folder)?;
+    let file = new.as_file_mut();
+    file.write_all(bytes)?;
+    prepare(file)?;
+    if let Ok(old) = path.metadata() {
+        file.set_permissions(old.permissions())?;
+    }
+    file.sync_all()?;
+    new.persist(path)?;
+    sync(folder)
 }
 
 /// Returns once the names in this folder survive a power cut: of files that were made, renamed or
@@ -39,9 +71,21 @@ fn passable(synced: io::Result<()>) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{passable, sync};
-    use std::io;
+    use super::{passable, replace, sync};
+    use std::os::unix::fs::PermissionsExt;
     use std::path::Path;
+    use std::{fs, io};
+
+    #[test]
+    fn new_file_is_private_and_failed_replacement_leaves_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, directory) = (dir.path().join("file"), dir.path().join("directory"));
+        replace(&file, b"secret").unwrap();
+        assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        fs::create_dir(&directory).unwrap();
+        assert!(replace(&directory, b"secret").is_err());
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 2);
+    }
 
     #[test]
     fn a_file_system_that_cannot_sync_folders_is_no_failure() {

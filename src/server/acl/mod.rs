@@ -20,6 +20,7 @@ use crabcache_protocol::command::parse::{self, Action, number};
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::session::AclOp;
 use crabcache_protocol::command::{Args, spec};
+use data_encoding::HEXLOWER;
 use ring::rand::{SecureRandom, SystemRandom};
 
 const NO_FILE: &str = "ERR This Redis instance is not configured to use an ACL file. Set \
@@ -121,7 +122,7 @@ fn generate_password(bits: Option<&[u8]>, out: &mut Answer<'_>) {
     let digits = (bits as usize).div_ceil(4);
     let mut bytes = vec![0; digits.div_ceil(2)];
     match SystemRandom::new().fill(&mut bytes) {
-        Ok(()) => out.bulk(&acl::hex(&bytes).as_bytes()[..digits]),
+        Ok(()) => out.bulk(&HEXLOWER.encode(&bytes).as_bytes()[..digits]),
         Err(_) => out.error("ERR the system's random number generator failed"),
     }
 }

@@ -2,7 +2,7 @@
 //! that was used, which the cookie does not contain. Pure.
 
 use cluster::control::LoginKey;
-use crabcache_common::acl::hex;
+use data_encoding::HEXLOWER;
 use ring::hmac::{self, HMAC_SHA256};
 
 /// A cookie that has not expired. Its signature has yet to be verified.
@@ -15,9 +15,9 @@ pub(super) struct Cookie<'a> {
 
 /// A cookie that is valid until `expires_s`, in seconds since the Unix epoch.
 pub(super) fn issue(key: &LoginKey, user: &str, expires_s: u64, credential: &str) -> String {
-    let claims = format!("{}.{expires_s}", hex(user.as_bytes()));
+    let claims = format!("{}.{expires_s}", HEXLOWER.encode(user.as_bytes()));
     let signature = hmac::sign(&hmac_key(key), &message(&claims, credential));
-    format!("{claims}.{}", hex(signature.as_ref()))
+    format!("{claims}.{}", HEXLOWER.encode(signature.as_ref()))
 }
 
 impl<'a> Cookie<'a> {
@@ -26,6 +26,7 @@ impl<'a> Cookie<'a> {
         let (claims, signature) = value.rsplit_once('.')?;
         let (user, expires_s) = claims.split_once('.')?;
         expires_s.parse().ok().filter(|expires_s: &u64| now_s < *expires_s)?;
+        let from_hex = |digits: &str| HEXLOWER.decode(digits.as_bytes()).ok();
         Some(Cookie { user: from_hex(user)?, claims, signature: from_hex(signature)? })
     }
 
@@ -41,12 +42,6 @@ fn hmac_key(key: &LoginKey) -> hmac::Key {
 
 fn message(claims: &str, credential: &str) -> Vec<u8> {
     format!("{claims}.{credential}").into_bytes()
-}
-
-fn from_hex(digits: &str) -> Option<Vec<u8>> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? << 4 | digit(pair.get(1)?)?).ok();
-    digits.as_bytes().chunks(2).map(byte).collect()
 }
 
 #[cfg(test)]

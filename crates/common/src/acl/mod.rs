@@ -21,7 +21,7 @@ pub use check::{Denial, Reason, Request};
 pub use connections::{ConnectionPermit, TooManyConnections};
 pub use definitions::{Definitions, Edit};
 pub use log::{Context, DenialLog, LogEntry};
-pub use password::{Password, hex};
+pub use password::Password;
 pub use registry::{Acl, Deleted, Users};
 pub use selector::Selector;
 pub use user::{DEFAULT_USER, User, UserId, UserIdCell};

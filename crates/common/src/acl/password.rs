@@ -1,7 +1,8 @@
 //! Passwords, of which only SHA-256 digests are kept.
 
+use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
-use std::fmt::{self, Write};
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use subtle::ConstantTimeEq;
@@ -24,15 +25,13 @@ impl Password {
 
     /// Parses a digest of 64 lower-case hexadecimal digits.
     pub(super) fn from_hex(digits: &[u8]) -> Option<Password> {
-        let value = |digit: u8| b"0123456789abcdef".iter().position(|known| *known == digit);
-        let byte = |pair: &[u8]| u8::try_from(value(pair[0])? * 16 + value(*pair.get(1)?)?).ok();
-        let bytes: Vec<u8> = digits.chunks(2).map(byte).collect::<Option<_>>()?;
+        let bytes = HEXLOWER.decode(digits).ok()?;
         Some(Password { digest: bytes.try_into().ok()?, used_ms: Arc::default() })
     }
 
     /// The digest as ACL LIST shows it.
     pub fn digest_hex(&self) -> String {
-        hex(&self.digest)
+        HEXLOWER.encode(&self.digest)
     }
 
     /// When a client last logged in with it on this node, in milliseconds since the Unix epoch.
@@ -56,13 +55,4 @@ impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Password")
     }
-}
-
-/// Bytes as lower-case hexadecimal digits.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-        // Writing to a String cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }

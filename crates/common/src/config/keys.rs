@@ -84,7 +84,7 @@ impl Key {
     /// The first key with the most similar name, if any is similar.
     pub(super) fn nearest(name: &str) -> Option<&'static str> {
         KEYS.iter()
-            .map(|key| (distance(name, key.name).min(misplaced(name, key)), key.name))
+            .map(|key| (strsim::levenshtein(name, key.name).min(misplaced(name, key)), key.name))
             .min_by_key(|(distance, _)| *distance)
             .filter(|(distance, _)| *distance <= EDITS_TOLERATED)
             .map(|(_, nearest)| nearest)
@@ -97,21 +97,6 @@ const EDITS_TOLERATED: usize = 3;
 /// Returns 1 if only the section is missing or wrong, otherwise the largest number.
 fn misplaced(name: &str, key: &Key) -> usize {
     if name.rsplit('.').next() == key.short_name() { 1 } else { usize::MAX }
-}
-
-/// Levenshtein distance, computed row by row.
-fn distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.bytes().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.bytes().enumerate() {
-            let replaced = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(row[j + 1] + 1);
-        }
-    }
-    row[b.len()]
 }
 
 macro_rules! key {

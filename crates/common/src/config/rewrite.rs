@@ -6,10 +6,9 @@ use super::layers::read_file;
 use super::{Config, Key, text};
 use crate::acl::Definitions;
 use crate::folder;
-use std::fs::{self, OpenOptions};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::Path;
 use toml_edit::{DocumentMut, Item, TomlError, Value};
 
 /// Writes the values of `keys` in `config` to the file, all or none. A new file replaces the old
@@ -65,7 +64,7 @@ fn change_file(
 pub fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), String> {
     // Replace the target of a link, not the link.
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    replace(&path, bytes).map_err(|error| refusal(&path, &error))
+    folder::replace(&path, bytes).map_err(|error| refusal(&path, &error))
 }
 
 /// Why nothing took the file's place. In containers it is often the way it is mounted.
@@ -119,37 +118,6 @@ fn set(text: &str, key: &str, value: &str) -> Result<String, String> {
     }
     *item = Item::Value(value);
     Ok(document.to_string())
-}
-
-/// Replaces a file by a new one with these bytes.
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let folder = path.parent().unwrap_or(Path::new("/"));
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".{}.new", std::process::id()));
-    let temporary = folder.join(name);
-    // Left by a crashed process with the same ID.
-    let _ = fs::remove_file(&temporary);
-    let done = write_whole(&temporary, path, bytes).and_then(|()| fs::rename(&temporary, path));
-    if done.is_err() {
-        // Report the first error.
-        let _ = fs::remove_file(&temporary);
-        return done;
-    }
-    // The new name of the file is on the disk once its folder is.
-    folder::sync(folder)
-}
-
-/// Writes a new file with the permissions of another, down to the disk. Nobody else may read it
-/// before: there may be tokens in it.
-fn write_whole(temporary: &PathBuf, like: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(temporary)?;
-    file.write_all(bytes)?;
-    match fs::metadata(like) {
-        Ok(old) => file.set_permissions(old.permissions())?,
-        Err(error) if error.kind() == ErrorKind::NotFound => {}
-        Err(error) => return Err(error),
-    }
-    file.sync_all()
 }
 
 #[cfg(test)]

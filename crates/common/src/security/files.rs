@@ -6,7 +6,7 @@ use crate::config::text::{self, TextError};
 use crate::folder;
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 /// Permissions of files.
@@ -48,17 +48,13 @@ pub(super) fn create(dir: &Path, files: &[(&str, &str)]) -> Result<Vec<PathBuf>,
 /// # Errors
 /// Which file it is and what the system says.
 pub fn replace(dir: &Path, name: &str, text: &str) -> Result<(), SecurityError> {
-    let (path, new) = (dir.join(name), dir.join(format!("{name}.new")));
-    let _ = std::fs::remove_file(&new);
-    let replace = || {
-        let old = path.metadata()?;
-        write(&new, text)?;
-        std::os::unix::fs::chown(&new, Some(old.uid()), Some(old.gid()))?;
-        std::fs::set_permissions(&new, old.permissions())?;
-        std::fs::rename(&new, &path)?;
-        folder::sync(dir)
-    };
-    replace().map_err(|error| failed(&path, &error))
+    let path = dir.join(name);
+    let replaced = path.metadata().and_then(|old| {
+        folder::replace_with(&path, text.as_bytes(), |new| {
+            fchown(new, Some(old.uid()), Some(old.gid()))
+        })
+    });
+    replaced.map_err(|error| failed(&path, &error))
 }
 
 /// Whether a file exists and is not empty. An empty file is left from an interrupted write.

@@ -1,12 +1,13 @@
 //! The identity of a node (certificate, private key and trusted authority), and that of a verified
 //! peer. Knows no connection.
 
-use super::name::{origin, renewed_fingerprint, to_hex};
+use super::name::{origin, renewed_fingerprint};
 use super::tls::Credentials;
 use super::token::digest;
 use super::{ClusterId, NodeName, PemFile, SecurityError, Trust, tls, x509};
 use crate::clock;
 use arc_swap::ArcSwap;
+use data_encoding::HEXLOWER;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
@@ -93,7 +94,7 @@ impl Identity {
     pub fn checksum(&self) -> String {
         let current = self.credentials.load();
         let all = current.key.cert.iter().chain(&current.authorities);
-        to_hex(&digest(&Vec::from_iter(all.map(|der| &der[..])))[..8])
+        HEXLOWER.encode(&digest(&Vec::from_iter(all.map(|der| &der[..])))[..8])
     }
 
     /// When the node's certificate expires, and when the first of the authorities does, in seconds

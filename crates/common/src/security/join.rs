@@ -4,7 +4,7 @@
 use super::token::digest;
 use super::{SecurityError, files, tls};
 use crate::config::Secret;
-use std::fmt::Write;
+use data_encoding::HEXLOWER;
 use std::path::{Path, PathBuf};
 
 /// File with a node's token, beside its certificate.
@@ -30,7 +30,7 @@ impl JoinToken {
         random.fill(&mut chance).map_err(|_| {
             SecurityError::Make("the system's random number generator failed".into())
         })?;
-        Ok(JoinToken(Secret::new(hex(&chance))))
+        Ok(JoinToken(Secret::new(HEXLOWER.encode(&chance))))
     }
 
     /// Loads a token from a file; `None` if the file does not exist, because the token was used.
@@ -73,20 +73,13 @@ impl JoinToken {
 
     /// The hash as hexadecimal digits.
     pub fn hash_text(&self) -> String {
-        hex(&self.hash())
+        HEXLOWER.encode(&self.hash())
     }
 
     /// The token itself, for its recipient.
     pub fn expose(&self) -> &str {
         self.0.expose()
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use super::token::digest;
 use super::{SecurityError, x509};
 use cluster::node::ClusterId;
 use cluster::topology::NodeId;
+use data_encoding::HEXLOWER;
 use rustls::pki_types::CertificateDer;
 use std::fmt;
 use webpki::EndEntityCert;
@@ -64,15 +65,10 @@ pub(super) fn origin(authority: &CertificateDer<'_>) -> [u8; 32] {
     named_digest(SUCCEEDS, authority).unwrap_or_else(|| digest(&[authority]))
 }
 
-/// Bytes as hexadecimal digits in lower case.
-pub(super) fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn digest_name(prefix: &str, digest: [u8; 32], cluster: ClusterId) -> String {
     // A label has at most 63 characters.
     let (high, low) = digest.split_at(16);
-    format!("{prefix}{}.{}.{}", to_hex(high), to_hex(low), domain(cluster))
+    format!("{prefix}{}.{}.{}", HEXLOWER.encode(high), HEXLOWER.encode(low), domain(cluster))
 }
 
 fn named_digest(prefix: &str, der: &CertificateDer<'_>) -> Option<[u8; 32]> {

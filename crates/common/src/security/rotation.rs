@@ -4,7 +4,7 @@
 
 use super::ca::NEXT_CERT;
 use super::identity::certificates;
-use super::name::{of_authority, origin, to_hex};
+use super::name::{of_authority, origin};
 use super::pem::invalid;
 use super::token::digest;
 use super::{
@@ -12,6 +12,7 @@ use super::{
     files,
 };
 use cluster::topology::NodeId;
+use data_encoding::HEXLOWER;
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -145,7 +146,7 @@ impl Rotation {
     pub fn finish(self) -> Result<Option<PathBuf>, SecurityError> {
         let dir = &self.dir;
         let next = PemFile::read(&dir.join(NEXT_CERT))?.certificates_pem()?;
-        let name = format!("retired-{}", to_hex(&digest(&[next.as_bytes()])[..4]));
+        let name = format!("retired-{}", HEXLOWER.encode(&digest(&[next.as_bytes()])[..4]));
         let (old_cert, old_key) = (format!("{name}.crt"), format!("{name}.key"));
         if !dir.join(&old_cert).exists() {
             let pem = PemFile::read(&dir.join(CA_CERT))?.certificates_pem()?;

@@ -4,9 +4,9 @@
 use super::control::Target;
 use super::error::BenchError;
 use super::pace::{Arrivals, Schedule};
-use super::random::Random;
 use crate::limits::operators::BENCH_CONNECT_THREADS;
 use crabcache_common::clock::monotonic_nanos;
+use fastrand::Rng;
 use serde::Serialize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -82,7 +82,7 @@ fn run(
     measure_from: u64,
     stop: &AtomicBool,
 ) -> NewConnections {
-    let (mut counts, mut random) = (NewConnections::default(), Random::new(0));
+    let (mut counts, mut random) = (NewConnections::default(), Rng::with_seed(0));
     while !stop.load(Ordering::Relaxed) {
         let now = monotonic_nanos();
         if now < schedule.due_nanos() {

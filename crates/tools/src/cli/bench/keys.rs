@@ -1,7 +1,7 @@
 //! Which key comes next, and how a key is written. Knows no sockets and no protocol.
 
-use super::random::Random;
 use super::zipf::Zipf;
+use fastrand::Rng;
 
 /// How often each key is asked for.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -63,9 +63,9 @@ impl KeyChooser {
     }
 
     /// The number of the key of the next request.
-    pub fn next(&self, random: &mut Random) -> u64 {
+    pub fn next(&self, random: &mut Rng) -> u64 {
         match &self.zipf {
-            None => random.below(self.keys),
+            None => random.u64(..self.keys),
             Some(zipf) => self.scatter(zipf.sample(random) - 1),
         }
     }
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn chosen_keys_are_in_range() {
-        let mut random = Random::new(1);
+        let mut random = Rng::with_seed(1);
         for distribution in [Distribution::Uniform, Distribution::Zipf(0.99)] {
             let chooser = KeyChooser::new(50, distribution);
             let mut seen = [false; 50];

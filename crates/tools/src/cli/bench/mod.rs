@@ -18,7 +18,6 @@ mod poll;
 mod wire;
 
 mod keys;
-mod random;
 mod zipf;
 
 mod latency;
@@ -32,7 +31,6 @@ mod watchdog;
 
 pub use keys::{Distribution, KeyChooser, KeyText};
 pub use options::BenchOptions;
-pub use random::Random;
 pub use trace::{Access, Format, Trace, TraceError};
 
 use error::BenchError;

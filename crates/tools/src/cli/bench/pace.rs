@@ -1,7 +1,7 @@
 //! When requests are due in an open loop. The schedule does not know how the server is doing:
 //! that is what makes it open. Time is an argument.
 
-use super::random::Random;
+use fastrand::Rng;
 
 /// How the requests of an open loop are spread over time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
@@ -45,11 +45,11 @@ impl Schedule {
     }
 
     /// Goes on to the request after that.
-    pub(super) fn step(&mut self, random: &mut Random) {
+    pub(super) fn step(&mut self, random: &mut Rng) {
         self.due_nanos += match self.arrivals {
             Arrivals::Constant => self.gap_nanos,
             // 1 - unit() is in (0, 1], so the logarithm is finite.
-            Arrivals::Poisson => -(1.0 - random.unit()).ln() * self.gap_nanos,
+            Arrivals::Poisson => -(1.0 - random.f64()).ln() * self.gap_nanos,
         };
     }
 }
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     fn dues(arrivals: Arrivals, rate: f64, count: usize) -> Vec<u64> {
-        let mut random = Random::new(9);
+        let mut random = Rng::with_seed(9);
         let mut schedule = Schedule::new(rate, arrivals, 1_000, 0.5);
         (0..count)
             .map(|_| {

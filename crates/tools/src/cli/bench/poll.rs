@@ -199,8 +199,8 @@ mod tests {
     #[test]
     fn cpu_time_moves_forward() {
         let before = process_cpu_nanos();
-        let mut random = super::super::random::Random::new(1);
-        let sum = (0..3_000_000).fold(0u64, |sum, _| sum.wrapping_add(random.draw()));
+        let mut random = fastrand::Rng::with_seed(1);
+        let sum = (0..3_000_000).fold(0u64, |sum, _| sum.wrapping_add(random.u64(..)));
         assert!(process_cpu_nanos() > before, "{sum}");
     }
 }

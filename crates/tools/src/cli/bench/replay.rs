@@ -7,7 +7,6 @@ use super::error::BenchError;
 use super::keys::KeyText;
 use super::poll::Poller;
 use super::progress::progress;
-use super::random::Random;
 use super::tally::Tally;
 use super::team::{CpuMeter, Measured};
 use super::trace::{Access, Format, Trace, TraceError};
@@ -17,6 +16,7 @@ use super::workload::Span;
 use crate::limits::{BENCH_PROGRESS_NANOS, BENCH_READ_BYTES};
 use crabcache_common::clock::monotonic_nanos;
 use crabcache_protocol::limits::VALUE_BYTES_MAX;
+use fastrand::Rng;
 use indicatif::ProgressBar;
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -65,7 +65,7 @@ impl ReplayPlan {
         let mut meter = CpuMeter::new(self.target.control().ok());
         meter.start();
         let start = monotonic_nanos();
-        let mut random = Random::new(self.seed);
+        let mut random = Rng::with_seed(self.seed);
         let mut replay = Replay {
             plan: self,
             poller,
@@ -151,7 +151,7 @@ struct Replay<'a> {
     shown_nanos: u64,
     encoder: Encoder,
     key: KeyText,
-    random: Random,
+    random: Rng,
     buffer: Vec<u8>,
     window: Window,
     hits: Hits,

@@ -2,8 +2,8 @@
 //! and SET out, simple replies in. Bodies of values are counted and skipped, never copied.
 
 use super::keys::KeyText;
-use super::random::Random;
 use crate::limits::BENCH_REPLY_LINE_BYTES_MAX;
+use fastrand::Rng;
 
 /// What a request does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Encoder {
         protocol: Protocol,
         key_size: usize,
         value_size_usual: usize,
-        random: &mut Random,
+        random: &mut Rng,
     ) -> Encoder {
         let head = |args: usize, name: &str| match protocol {
             Protocol::Redis => format!("*{args}\r\n$3\r\n{name}\r\n${key_size}\r\n").into_bytes(),
@@ -73,7 +73,7 @@ impl Encoder {
         key: &KeyText,
         size: usize,
         ttl_seconds: Option<u64>,
-        random: &mut Random,
+        random: &mut Rng,
     ) {
         let head = if ttl_seconds.is_some() { &self.set_ttl_head } else { &self.set_head };
         out.extend_from_slice(head);
@@ -91,7 +91,7 @@ impl Encoder {
         if self.noise.len() < size {
             self.make_noise(size, random);
         }
-        let start = random.below((self.noise.len() - size) as u64 + 1) as usize;
+        let start = random.usize(..=self.noise.len() - size);
         out.extend_from_slice(&self.noise[start..start + size]);
         out.extend_from_slice(b"\r\n");
         if let (Protocol::Redis, Some(seconds)) = (self.protocol, ttl_seconds) {
@@ -105,10 +105,10 @@ impl Encoder {
     }
 
     /// Makes values of up to `size` bytes possible.
-    fn make_noise(&mut self, size: usize, random: &mut Random) {
+    fn make_noise(&mut self, size: usize, random: &mut Rng) {
         self.noise.resize(size + NOISE_EXTRA_BYTES, 0);
         for chunk in self.noise.chunks_mut(8) {
-            chunk.copy_from_slice(&random.draw().to_le_bytes()[..chunk.len()]);
+            chunk.copy_from_slice(&random.u64(..).to_le_bytes()[..chunk.len()]);
         }
     }
 }
@@ -259,7 +259,7 @@ mod tests {
 
     #[test]
     fn requests_read_as_redis_expects() {
-        let mut random = Random::new(1);
+        let mut random = Rng::with_seed(1);
         let mut encoder = Encoder::new(Protocol::Redis, 4, 3, &mut random);
         let mut key = KeyText::new(4);
         assert!(key.write(7));

@@ -2,8 +2,8 @@
 //! nor time.
 
 use super::keys::{Distribution, KeyChooser, KeyText};
-use super::random::Random;
 use super::wire::{Encoder, Kind, Protocol};
+use fastrand::Rng;
 use std::ops::Range;
 
 /// A size or a duration, fixed or drawn evenly from a range.
@@ -30,12 +30,8 @@ impl Span {
     }
 
     /// A number of the span.
-    pub(super) fn draw(self, random: &mut Random) -> u64 {
-        if self.min == self.max {
-            self.min
-        } else {
-            self.min + random.below(self.max - self.min + 1)
-        }
+    pub(super) fn draw(self, random: &mut Rng) -> u64 {
+        random.u64(self.min..=self.max)
     }
 }
 
@@ -73,7 +69,7 @@ pub(super) struct Workload {
     shape: Shape,
     encoder: Encoder,
     key: KeyText,
-    random: Random,
+    random: Rng,
 }
 
 enum Source {
@@ -90,7 +86,7 @@ impl Workload {
         thread: usize,
         threads: usize,
     ) -> Workload {
-        let mut random = Random::new(seed.wrapping_add(thread as u64));
+        let mut random = Rng::with_seed(seed.wrapping_add(thread as u64));
         let encoder = Encoder::new(
             shape.protocol,
             shape.key_size,
@@ -121,7 +117,7 @@ impl Workload {
             Source::Fill(ids) => ids.next().map(|id| (Kind::Set, id)),
             Source::Mix { chooser, read_threshold, left } => {
                 *left = left.checked_sub(1)?;
-                let read = (self.random.draw() >> 32) < *read_threshold;
+                let read = (self.random.u64(..) >> 32) < *read_threshold;
                 let kind = if read { Kind::Get } else { Kind::Set };
                 Some((kind, chooser.next(&mut self.random)))
             }
@@ -144,7 +140,7 @@ impl Workload {
     }
 
     /// The thread's chance, for what else it needs some for.
-    pub(super) fn random(&mut self) -> &mut Random {
+    pub(super) fn random(&mut self) -> &mut Rng {
         &mut self.random
     }
 }

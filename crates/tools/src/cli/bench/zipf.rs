@@ -2,7 +2,7 @@
 //! "Rejection-inversion to generate variates from monotone discrete distributions", ACM TOMACS
 //! 6(3), 1996. Knows ranks only, not keys.
 
-use super::random::Random;
+use fastrand::Rng;
 
 /// The distribution on ranks 1..=n with probability proportional to `1 / rank^theta`.
 ///
@@ -36,9 +36,9 @@ impl Zipf {
     }
 
     /// A rank, 1 the most frequent.
-    pub(super) fn sample(&self, random: &mut Random) -> u64 {
+    pub(super) fn sample(&self, random: &mut Rng) -> u64 {
         loop {
-            let area = self.area_last + random.unit() * (self.area_first - self.area_last);
+            let area = self.area_last + random.f64() * (self.area_first - self.area_last);
             let point = hat_integral_inverse(area, self.theta);
             let rank = (point + 0.5).floor().clamp(1.0, self.ranks);
             if rank - point <= self.squeeze
@@ -86,7 +86,7 @@ mod tests {
     fn check(ranks: u64, theta: f64) {
         const SAMPLES: u64 = 400_000;
         let zipf = Zipf::new(ranks, theta);
-        let mut random = Random::new(ranks ^ theta.to_bits());
+        let mut random = Rng::with_seed(ranks ^ theta.to_bits());
         let mut counts = vec![0u64; ranks as usize];
         for _ in 0..SAMPLES {
             counts[zipf.sample(&mut random) as usize - 1] += 1;
@@ -122,7 +122,7 @@ mod tests {
         const RANKS: u64 = 100_000_000;
         for theta in [0.5, 0.99, 1.0, 1.3] {
             let zipf = Zipf::new(RANKS, theta);
-            let mut random = Random::new(3);
+            let mut random = Rng::with_seed(3);
             let samples: Vec<u64> = (0..50_000).map(|_| zipf.sample(&mut random)).collect();
             assert!(samples.iter().all(|rank| (1..=RANKS).contains(rank)));
             assert!(samples.contains(&1) || theta < 0.9);

@@ -10,6 +10,7 @@ use crate::cli::client::{CallError, Target};
 use clap::{Args, ValueEnum};
 use crabcache_common::clock;
 use crabcache_common::security::JoinToken;
+use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
 use std::path::{Path, PathBuf};
 
@@ -69,8 +70,7 @@ pub(super) fn generate() -> Result<String, CallError> {
 }
 
 fn hash(password: &str) -> String {
-    let bytes = digest(&SHA256, password.as_bytes());
-    Vec::from_iter(bytes.as_ref().iter().map(|byte| format!("{byte:02x}"))).concat()
+    HEXLOWER.encode(digest(&SHA256, password.as_bytes()).as_ref())
 }
 
 /// Options of `rotate-password`.
