@@ -71,8 +71,13 @@ impl Expansions {
 impl Expansion {
     #[inline]
     pub(super) fn contains(&self, term: u32) -> bool {
-        let term = term as usize;
-        self.bits.get(term / PAGE_LEN).is_some_and(|bits| bits >> (term % PAGE_LEN) & 1 == 1)
+        self.page(term as usize / PAGE_LEN) >> (term as usize % PAGE_LEN) & 1 == 1
+    }
+
+    /// The bits of the matching terms in a page.
+    #[inline]
+    pub(super) fn page(&self, page: usize) -> u64 {
+        self.bits.get(page).copied().unwrap_or(0)
     }
 
     pub(super) fn terms<'a>(&'a self, terms: &'a Terms) -> impl Iterator<Item = u32> {

@@ -32,10 +32,18 @@ pub(super) const CATCH_UP_STEPS: usize = 8;
 pub(super) const TERM_WORK_MAX: usize = 1 << 20;
 /// Searching a term's postings for one document costs as much as reading this many of them.
 pub(super) const POSTINGS_PER_SEARCH: usize = 32;
+/// Few candidates are tested by their records if a field has at most this many terms on average.
+pub(super) const SHORT_FIELD_TERMS_MAX: usize = 64;
 /// From this many words on, a query counts all of them in one pass over a document.
 pub(super) const TABLE_WORDS_MIN: usize = 8;
 /// The size of the bitmap with which that pass skips other terms.
 pub(super) const WORD_FILTER_BITS: usize = 8192;
+/// A document's field with so many bytes of term numbers is turned into bitmaps …
+pub(super) const LONG_FIELD_BYTES_MIN: usize = 4096;
+/// … after this many passes over such fields, …
+pub(super) const LONG_FIELD_PASSES_MAX: usize = 6;
+/// … which takes this much work for each byte.
+pub(super) const SORT_WORK: usize = 16;
 /// An aggregation remembers this many texts, so that it need not read their documents, …
 pub(super) const KNOWN_TEXTS_MAX: usize = 1024;
 /// … if they are at most this long.

@@ -1,6 +1,7 @@
 //! Evaluates a plan for a single document, from its record.
 
-use super::limits::VISIT_WORK;
+use super::limits::{LONG_FIELD_BYTES_MIN, LONG_FIELD_PASSES_MAX, SORT_WORK, VISIT_WORK};
+use super::long_field::LongField;
 use super::plan::{Plan, TermSet, Word};
 use super::view::{Candidate, View};
 use crate::index::record::{GAP, TextBody, floats, integers};
@@ -15,7 +16,7 @@ pub(super) fn matches(view: &View<'_>, plan: &Plan<'_>, candidate: &Candidate<'_
         Plan::Or(any) => any.iter().any(|it| matches(view, it, candidate)),
         Plan::Not(inner) => !matches(view, inner, candidate),
         Plan::Weight(_, inner) => matches(view, inner, candidate),
-        Plan::Tag(set) => occurrences(view, set, record.body(set.field)) > 0,
+        Plan::Tag(set) => occurrences(view, set, candidate, record.body(set.field)) > 0,
         Plan::Word(word) => frequency(view, word, candidate).is_some(),
         Plan::Phrase(_, sequences) => sequences.iter().any(|(field, sequence)| {
             let terms = TextBody::of(record.body(*field)).terms;
@@ -59,16 +60,36 @@ pub(super) fn frequency(
         return candidate.counts.get_or_init(|| table.count(view, candidate.record))[word.position];
     }
     let weighted = word.sets.iter().filter_map(|(weight, set)| {
-        let count = occurrences(view, set, TextBody::of(candidate.record.body(set.field)).terms);
+        let terms = TextBody::of(candidate.record.body(set.field)).terms;
+        let count = occurrences(view, set, candidate, terms);
         (count > 0).then_some(weight * count as f64)
     });
     weighted.reduce(|a, b| a + b)
 }
 
-fn occurrences(view: &View<'_>, set: &TermSet<'_>, terms: &[u8]) -> usize {
+fn occurrences(
+    view: &View<'_>,
+    set: &TermSet<'_>,
+    candidate: &Candidate<'_>,
+    terms: &[u8],
+) -> usize {
     if let ([only], []) = (&set.listed[..], &set.unlisted[..]) {
         view.spend(VISIT_WORK + terms.len());
         return integers(terms).filter(|it| it == only).count();
+    }
+    let is_long = terms.len() >= LONG_FIELD_BYTES_MIN;
+    if is_long {
+        candidate.long_passes.update(|passes| passes + set.unlisted.len().max(1));
+    }
+    if is_long && candidate.long_passes.get() > LONG_FIELD_PASSES_MAX {
+        let mut known = candidate.long_fields.borrow_mut();
+        let at = known.iter().position(|(field, _)| *field == set.field).unwrap_or_else(|| {
+            view.spend(terms.len() * SORT_WORK);
+            known.push((set.field, LongField::of(terms)));
+            known.len() - 1
+        });
+        view.spend(VISIT_WORK + 16 * known[at].1.visits(set));
+        return known[at].1.occurrences(set);
     }
     view.spend(VISIT_WORK + terms.len() * (4 + set.unlisted.len()));
     let contains = |term: &u32| {

@@ -12,6 +12,7 @@ mod expansion;
 mod geo;
 mod highlight;
 mod limits;
+mod long_field;
 mod matching;
 mod plan;
 mod scoring;

@@ -52,7 +52,7 @@ pub(super) struct TermSet<'a> {
     /// Patterns with too many terms to list, so that each document has to be tested.
     pub unlisted: Vec<&'a Expansion>,
     /// The number of postings of all these terms.
-    postings: usize,
+    pub postings: usize,
 }
 
 impl<'a> TermSet<'a> {

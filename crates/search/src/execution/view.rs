@@ -5,10 +5,12 @@ use std::cell::{Cell, OnceCell, RefCell};
 use smallvec::SmallVec;
 
 use super::limits::{PARSE_WORK, READ_WORK, STEP_WORK, VISIT_WORK};
+use super::long_field::LongField;
 use super::words::WordTable;
 use crate::Request;
 use crate::index::record::Record;
 use crate::index::{Content, Document, FieldIndex, Index};
+use crate::schema::FieldId;
 use crate::vector::{self, Bounds, Estimator, Vectors};
 
 /// The locked shard whose index a step reads.
@@ -29,12 +31,15 @@ pub(super) struct Candidate<'a> {
     distances: RefCell<SmallVec<(usize, f64), 1>>,
     /// The result of [`WordTable::count`].
     pub counts: OnceCell<Vec<Option<f64>>>,
+    /// How often its long fields were read, and those that are bitmaps since.
+    pub long_passes: Cell<usize>,
+    pub long_fields: RefCell<Vec<(FieldId, LongField)>>,
 }
 
 impl<'a> Candidate<'a> {
     pub(super) fn new(number: u32, document: &'a Document) -> Self {
-        let (distances, counts) = Default::default();
-        Candidate { number, record: &document.record, distances, counts }
+        let (distances, counts, long_passes, long_fields) = Default::default();
+        Candidate { number, record: &document.record, distances, counts, long_passes, long_fields }
     }
 }
 

@@ -1,6 +1,8 @@
 //! Evaluates a plan for thousands of consecutive documents at once, from postings and columns.
 
-use super::limits::{POSTINGS_PER_SEARCH, SPARSE_CANDIDATES_MAX, VISIT_WORK, WINDOW_PAGES};
+use super::limits::{
+    POSTINGS_PER_SEARCH, SHORT_FIELD_TERMS_MAX, SPARSE_CANDIDATES_MAX, VISIT_WORK, WINDOW_PAGES,
+};
 use super::plan::{Plan, TermSet, Word};
 use super::view::View;
 use crate::index::{Numbers, PAGE_LEN, Page, numbers};
@@ -138,13 +140,16 @@ impl Window {
         let mut union = self.blank();
         let candidates = self.bits.iter().map(|bits| bits.count_ones() as usize).sum::<usize>();
         let windows = view.index.documents().page_count().div_ceil(WINDOW_PAGES);
+        let are_few = |postings: usize| candidates * POSTINGS_PER_SEARCH * windows < postings;
         for set in sets {
-            if !set.unlisted.is_empty() {
+            // A short record takes fewer cache misses than a search, and scoring reads it anyway.
+            let is_short = set.terms.posting_count() <= SHORT_FIELD_TERMS_MAX * view.index.len();
+            if !set.unlisted.is_empty() || is_short && are_few(set.postings) {
                 self.is_exact = false;
                 return;
             }
             for postings in set.listed.iter().map(|term| set.terms.postings(*term)) {
-                if candidates * POSTINGS_PER_SEARCH * windows < postings.len() {
+                if are_few(postings.len()) {
                     view.spend(candidates * POSTINGS_PER_SEARCH * size_of::<u32>());
                     let has_term = |number: &u32| postings.tail(*number).next() == Some(*number);
                     union.add(view, self.candidates().filter(has_term));

@@ -79,7 +79,7 @@ impl Terms {
         self.by_hash.len()
     }
 
-    pub(super) fn posting_count(&self) -> usize {
+    pub(crate) fn posting_count(&self) -> usize {
         self.posting_count
     }
 

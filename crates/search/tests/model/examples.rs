@@ -50,6 +50,19 @@ fn scores_follow_their_formulas_with_the_statistics_of_all_shards() {
 }
 
 #[test]
+fn patterns_count_every_occurrence_in_a_long_document() {
+    let words = String::from_iter((0..3000).chain([7; 5]).map(|n| format!("w{n}x ")));
+    let mut node = node("$.t AS t TEXT", [format!(r#"{{"t":"{words}"}}"#)]);
+    // TFIDF divides by the highest frequency, which is 6. The last query needs bitmaps.
+    let many = "*x w'w*' w'*x' w'w*x' w'?*x' w'w?*' w7*";
+    for (query, count) in [("*x", 3005.0), ("*99x|w7*", 146.0), (many, 6.0 * 3005.0 + 116.0)] {
+        let reply = keys(&mut node, query, "WITHSCORES SCORER TFIDF");
+        let score: f64 = reply.split_once(' ').unwrap().1.parse().unwrap();
+        assert!((score - count / 6.0).abs() < 1e-9, "{query}: {reply}");
+    }
+}
+
+#[test]
 fn weights_and_optional_words_change_the_order() {
     for (query, expected) in [
         ("crab", "2 1 0"),
