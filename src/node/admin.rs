@@ -1,4 +1,5 @@
-//! Passes operators' requests to the control plane. Knows none of their commands.
+//! Passes operators' requests to the control plane, and asks other nodes for their versions of the
+//! replicated documents.
 
 use crate::limits::replicated::{CONFIRM_CALL_MS_MAX, UNKNOWN_ATTEMPTS_MAX};
 use crate::replicated::Comparison;

@@ -249,10 +249,10 @@ impl Glue {
         let serves = self.served.get() && leased && stays;
         let is_leaving = self.copies.leaving.load(Ordering::Acquire);
         let serves = serves && self.returned.get().admits && !is_leaving;
-        let serves =
-            serves && self.control.reachability().admits_clients(&self.control.published());
+        let published = self.control.published();
+        let serves = serves && self.control.reachability().admits_clients(&published);
         // Until then, a node that has just started would report existing indexes as unknown.
-        let serves = serves && self.indexes.replicated.is_adopted(&self.control.published().state);
+        let serves = serves && self.indexes.replicated.is_adopted(&published.state);
         self.ready.store(serves, Ordering::Release);
         if lease.until_ms > 0 && lease.applied_index > self.told_index.get() {
             return;

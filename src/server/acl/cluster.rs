@@ -47,7 +47,7 @@ impl ClusterUsers {
 
     /// The version of the users that are in force on this node.
     pub(in crate::server) fn version(&self) -> u64 {
-        self.applied.lock().as_ref().map_or(0, |users| users.version)
+        self.replicated.in_force().borrow().unwrap_or(0)
     }
 
     /// The users that are in force while Raft has these.
