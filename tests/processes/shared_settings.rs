@@ -291,7 +291,13 @@ fn config_set_changes_all_nodes_or_none() {
 
     (2..=3).for_each(|number| nodes.kill(number));
     let reply = ask(client, "CONFIG SET timeout 700");
-    assert!(reply.starts_with('-') && !reply.contains("is stored"), "{reply}");
+    // Which error it is depends on whether the node led, and has noticed the loss.
+    let errors = [
+        "-ERR CONFIG SET failed - the cluster cannot change without a majority",
+        "-TRYAGAIN settings cannot be changed now",
+        "-UNCERTAIN the change of the settings may or may not be stored",
+    ];
+    assert!(errors.iter().any(|error| reply.starts_with(error)), "{reply}");
     assert_eq!(value(client, "timeout"), "900");
 }
 
