@@ -15,6 +15,7 @@ pub mod guard;
 pub mod http;
 pub mod limits;
 pub mod messages;
+mod messenger;
 mod replicated;
 pub mod replication;
 pub mod script;

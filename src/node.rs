@@ -10,7 +10,6 @@ mod copies;
 mod data_dir;
 mod elastic;
 mod error;
-mod feed;
 mod files;
 mod final_snapshot;
 pub mod forward;
@@ -26,20 +25,15 @@ mod last_save;
 mod listen;
 mod maintenance;
 mod memory;
-mod messages;
 mod modes;
 mod neighbours;
-mod relay;
 mod removal;
 mod resident;
 mod returned;
-mod shard_filters;
 mod shared;
 mod shares;
 mod signals;
 mod storage;
-mod streams;
-mod subscriber_counts;
 mod unix_socket;
 mod vote;
 
@@ -47,6 +41,7 @@ pub(crate) use crate::script::{check_for_redis, check_for_valkey, library_check}
 
 use crate::http::{self, HttpAccess, HttpServer, HttpState};
 use crate::limits;
+use crate::messenger::streams;
 use crate::server::{Dashboard, Identity, Server, stored_users};
 use crate::worker::{
     self, DemandMeter, Elastic, Handshakes, ListeningSocket, Shared, WorkerOptions,

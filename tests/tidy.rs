@@ -59,6 +59,10 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "script", "engine", "resp", "command", "metrics", "clock", "spare", "limits", "guard",
         "memcached", "peer", "free_memory",
     ]),
+    ("messenger", &[
+        "worker", "forward", "dispatch", "peer", "messages", "engine", "command", "vitals", "clock",
+        "limits",
+    ]),
     ("replicated", &["worker", "dispatch", "limits"]),
     ("standby", &[
         "worker", "dispatch", "replication", "wal", "security", "config", "engine", "resp",
@@ -81,7 +85,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "standby", "insight", "trace", "acl", "api", "control", "guard", "http", "server", "worker",
         "forward", "dispatch", "replication", "peer", "wal", "security", "config", "messages",
         "engine", "script", "resp", "command", "vitals", "metrics", "clock", "folder",
-        "nonblocking", "free_memory", "limits", "catalog", "replicated",
+        "nonblocking", "free_memory", "limits", "catalog", "replicated", "messenger",
     ]),
     ("cli", &[
         "insight", "node", "engine", "command", "wal", "security", "config", "resp", "vitals",

@@ -1,13 +1,13 @@
 //! Builds the engine and the other state that all workers share.
 
 use super::listen::Ports;
-use super::streams;
 use crate::dispatch::{
     Buffers, GroupLoads, NodeContext, NodeStatus, Settings, Views, WatchTickets, WriteDelay,
 };
 use crate::guard::Guard;
 use crate::limits;
 use crate::messages::{Channels, Events, Receivers, Tracking};
+use crate::messenger::streams;
 use crate::script::Scripting;
 use crate::trace::Tracer;
 use crate::worker::{

@@ -4,7 +4,8 @@
 use super::Glue;
 use crate::dispatch::{ClusterView, Entrance, ViewParts};
 use crate::limits;
-use crate::node::{NodeError, handovers, returned, streams};
+use crate::messenger::streams;
+use crate::node::{NodeError, handovers, returned};
 use cluster::control::GroupChange;
 use cluster::node::NodeId;
 use cluster::slot::Group;

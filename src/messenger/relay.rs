@@ -8,7 +8,7 @@
 //!   wish       nothing, or: letters of the classes of events as word | prefixes as words
 //! ```
 
-use super::messages::Post;
+use super::Post;
 use crate::limits::{RELAY_CALL_MS_MAX, RELAY_KEPT_MS, RELAY_PREFIX_BYTES_MAX, RELAY_RENEW_MS};
 use crate::messages::{Events, Relayed, Target, Tracked, TrackingOptions, Who, put, take};
 use bytes::Bytes;
@@ -149,7 +149,7 @@ impl Post {
     }
 
     /// Follows the wish of another node, and answers with the one before.
-    pub(super) fn relay(&self, node: NodeId, body: Bytes) -> Answer {
+    pub(crate) fn relay(&self, node: NodeId, body: Bytes) -> Answer {
         let before = Wish::decode(body).and_then(|wish| self.follow(node, wish));
         Box::pin(async { before.map(|wish| wish.encode()) })
     }

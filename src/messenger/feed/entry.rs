@@ -6,7 +6,7 @@ use cluster::database::Database;
 
 /// What an entry reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::node) enum Kind {
+pub(in crate::messenger) enum Kind {
     /// The client has changed these keys, which the receiver has registered.
     Changed = 0,
     /// Any key may have changed.

@@ -40,7 +40,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 /// The feeds to and from all other nodes.
-pub(super) struct NodeFeeds {
+pub(crate) struct NodeFeeds {
     shared: Arc<Shared>,
     /// The random ID of this process. Other nodes know a client by its ID xor this.
     id: u64,
@@ -86,7 +86,7 @@ impl NodeFeeds {
     }
 
     /// Answers a `CallKind::Feed`.
-    pub(super) fn answer(&self, from: NodeId, segment: Bytes) -> Answer {
+    pub(crate) fn answer(&self, from: NodeId, segment: Bytes) -> Answer {
         let reply = self.receive(from, segment).then(Bytes::new);
         Box::pin(async { reply })
     }

@@ -8,7 +8,7 @@
 //!                    names did not fit. A node refuses the report of an unknown member
 //! ```
 
-use super::messages::Post;
+use super::Post;
 use crate::dispatch::ClusterView;
 use crate::limits::{
     COUNTS_FULL_RETRY_MS, COUNTS_REPORT_MS, COUNTS_WAIT_MS_MAX, MESSAGES_CALL_BYTES_MAX,

@@ -30,13 +30,13 @@ struct StreamLinks {
 }
 
 /// The state of a node without streams.
-pub(super) fn new() -> Arc<Streams> {
+pub(crate) fn new() -> Arc<Streams> {
     let now = || clock::monotonic_nanos() / 1_000_000;
     Arc::new(Streams::new(System { now, random: clock::random_u64 }))
 }
 
 /// Starts the tasks of streams. A node without an API port needs them too, as a primary.
-pub(super) fn start(runtime: &Runtime, shared: &Arc<Shared>, is_clustered: bool) {
+pub(crate) fn start(runtime: &Runtime, shared: &Arc<Shared>, is_clustered: bool) {
     let streams = shared.streams.clone();
     runtime.spawn(streams.clone().follow());
     runtime.spawn(async move {
@@ -71,7 +71,7 @@ async fn check_losses(shared: Arc<Shared>) {
 }
 
 /// Answers a `CallKind::Streams`.
-pub(super) fn answer(shared: Arc<Shared>, from: NodeId, body: Bytes) -> Answer {
+pub(crate) fn answer(shared: Arc<Shared>, from: NodeId, body: Bytes) -> Answer {
     Box::pin(async move {
         let request = Request::decode(body)?;
         Some(shared.streams.answer(from.number(), request, &shared.acl).await.encode())
@@ -79,7 +79,7 @@ pub(super) fn answer(shared: Arc<Shared>, from: NodeId, body: Bytes) -> Answer {
 }
 
 /// Notes which nodes receive published messages. Call it after each new view.
-pub(super) fn follow_view(shared: &Shared) {
+pub(crate) fn follow_view(shared: &Shared) {
     let Some(view) = shared.views.get() else { return };
     let receivers = other_members(&view).filter(|node| view.is_up(*node));
     shared.streams.set_receivers(&receivers.map(NodeId::number).collect::<Vec<_>>());

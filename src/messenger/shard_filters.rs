@@ -9,7 +9,7 @@
 //! filter        1 u8 | groups, u16 each
 //! ```
 
-use super::messages::Post;
+use super::Post;
 use crate::limits::RELAY_CALL_MS_MAX;
 use crate::limits::scale::SHARD_FILTER_MS;
 use crate::messages::Kind;

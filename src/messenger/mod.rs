@@ -14,11 +14,12 @@
 //!                    those of a pinned database follow 0xFFFFFFFF u32 | database u8
 //! ```
 
-use super::feed::{self, Feed, NodeFeeds};
-use super::relay::{self, Relays};
-use super::shard_filters::{GivenFilters, ReceivedFilter};
-use super::streams;
-use super::subscriber_counts::{self, SubscriberCounts};
+mod feed;
+mod relay;
+mod shard_filters;
+pub(crate) mod streams;
+mod subscriber_counts;
+
 use crate::dispatch::NodeContext;
 use crate::limits::{
     MESSAGES_CALL_BYTES_MAX, MESSAGES_CALL_MS_MAX, MESSAGES_QUEUE_BYTES_MAX, MESSAGES_RETRY_MS,
@@ -40,14 +41,18 @@ use crabcache_control::peer::{Answer, Endpoint, PeerError};
 use crabcache_engine::engine::Engine;
 use crabcache_protocol::command::Value;
 use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
+use feed::{Feed, NodeFeeds};
 use futures_util::future::{FutureExt, OptionFuture, join_all};
 use parking_lot::Mutex;
+use relay::Relays;
+use shard_filters::{GivenFilters, ReceivedFilter};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use subscriber_counts::SubscriberCounts;
 use tokio::runtime::Handle;
 
 /// The message that any key may have changed.
@@ -60,24 +65,24 @@ const IN_DATABASE: u8 = 21;
 const TRACK_IN_DATABASE: &[u8] = &[0xFF; 4];
 
 /// Exchanges messages with other nodes.
-pub(super) struct Post {
-    pub(super) shared: Arc<Shared>,
+pub(crate) struct Post {
+    shared: Arc<Shared>,
     /// Set when the data plane is there.
     line: OnceLock<(Endpoint, Handle)>,
     queues: Mutex<BTreeMap<NodeId, Arc<Queue>>>,
     /// Nodes that have registered keys here.
     tracked: Mutex<BTreeMap<NodeId, Tracked>>,
-    pub(super) relays: Relays,
-    pub(super) given_filters: GivenFilters,
-    pub(super) feeds: Arc<NodeFeeds>,
-    pub(super) counts: SubscriberCounts,
+    relays: Relays,
+    given_filters: GivenFilters,
+    pub(crate) feeds: Arc<NodeFeeds>,
+    counts: SubscriberCounts,
 }
 
 /// The post as the workers know it.
 struct Outgoing(Arc<Post>);
 
 /// The queue of a node as tracked keys and events know it.
-pub(super) struct Line {
+struct Line {
     queue: Arc<Queue>,
     feed: Arc<Feed>,
     /// Whether changes are for clients in BCAST mode.
@@ -111,7 +116,7 @@ struct Waiting {
 }
 
 impl Post {
-    pub(super) fn new(shared: &Arc<Shared>) -> Arc<Post> {
+    pub(crate) fn new(shared: &Arc<Shared>) -> Arc<Post> {
         let (queues, tracked, relays, given_filters) = Default::default();
         let (line, feeds) = (OnceLock::new(), NodeFeeds::new(shared));
         Arc::new(Post {
@@ -127,7 +132,7 @@ impl Post {
     }
 
     /// Lets the workers publish over `endpoint`. Call it within the endpoint's runtime.
-    pub(super) fn open(self: &Arc<Post>, endpoint: Endpoint) {
+    pub(crate) fn open(self: &Arc<Post>, endpoint: Endpoint) {
         let _ = self.line.set((endpoint.clone(), Handle::current()));
         let _ = self.shared.others.messenger.set(Box::new(Outgoing(self.clone())));
         streams::connect(&self.shared, self.endpoint().cloned());
@@ -136,19 +141,19 @@ impl Post {
     }
 
     /// The endpoint, once the data plane is there.
-    pub(super) fn endpoint(&self) -> Option<&Endpoint> {
+    fn endpoint(&self) -> Option<&Endpoint> {
         self.line.get().map(|(endpoint, _)| endpoint)
     }
 
     /// What takes changes of keys to a node. It is told when some of them were lost.
-    pub(super) fn line(&self, node: NodeId, is_broadcast: bool) -> Option<Arc<Line>> {
+    fn line(&self, node: NodeId, is_broadcast: bool) -> Option<Arc<Line>> {
         let queue = self.queue(node)?;
         queue.waiting.lock().tracks = true;
         Some(Arc::new(Line { queue, feed: self.feed(node)?, is_broadcast }))
     }
 
     /// Delivers messages of another node.
-    pub(super) fn receive(&self, from: NodeId, mut body: Bytes) -> Answer {
+    pub(crate) fn receive(&self, from: NodeId, mut body: Bytes) -> Answer {
         let (are_wanted, offered) = Mail::pace(|| {
             let mut are_wanted = true;
             while !body.is_empty() {
@@ -162,7 +167,7 @@ impl Post {
     }
 
     /// Notes that another node has shard subscribers in more groups.
-    pub(super) fn add_shards(&self, from: NodeId, groups: Bytes) -> Answer {
+    pub(crate) fn add_shards(&self, from: NodeId, groups: Bytes) -> Answer {
         let done = self.queue(from).map(|queue| queue.waiting.lock().shards.extend(groups));
         Box::pin(async move { done.map(|()| Bytes::new()) })
     }
@@ -195,7 +200,7 @@ impl Post {
     }
 
     /// Answers a `CallKind::Track`.
-    pub(super) fn track(&self, node: NodeId, mut keys: Bytes) -> Answer {
+    pub(crate) fn track(&self, node: NodeId, mut keys: Bytes) -> Answer {
         let done = take_database(&mut keys).and_then(|database| {
             self.register(node, database, std::iter::from_fn(|| take(&mut keys)))
         });
@@ -223,7 +228,7 @@ impl Post {
     }
 
     /// Stores the subscriber counts of another node, or answers its question about subscriptions.
-    pub(super) fn answer(&self, from: NodeId, body: Bytes) -> Answer {
+    pub(crate) fn answer(&self, from: NodeId, body: Bytes) -> Answer {
         let found = match Report::is_report(&body) {
             true => self.counts.receive(from, body),
             false => Survey::decode(body).map(|survey| self.shared.channels.find(&survey).encode()),
@@ -232,7 +237,7 @@ impl Post {
     }
 
     /// The other nodes that are up.
-    pub(super) fn others(&self) -> Vec<NodeId> {
+    fn others(&self) -> Vec<NodeId> {
         let Some(view) = self.shared.views.get() else { return Vec::new() };
         let nodes = view.state().nodes.iter();
         let takes =
