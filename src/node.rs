@@ -42,7 +42,7 @@ pub(crate) use crate::script::{check_for_redis, check_for_valkey, library_check}
 use crate::http::{self, HttpAccess, HttpServer, HttpState};
 use crate::limits;
 use crate::messenger::streams;
-use crate::server::{Dashboard, Identity, Server, stored_users};
+use crate::server::{Dashboard, Identity, Operator, Server, stored_users};
 use crate::worker::{
     self, DemandMeter, Elastic, Handshakes, ListeningSocket, Shared, WorkerOptions,
 };
@@ -163,15 +163,16 @@ pub fn run_with(
     let identity = Identity::new(address, file);
     let server = Server::new(shared.clone(), config.clone(), identity, end).with_files(budget);
     let snapshots = storage.as_ref().map(|it| it.snapshots(&config, &shared)).transpose()?;
-    let server = with_snapshots(server, snapshots.clone()).into_shared();
+    let operator = Operator::new(with_snapshots(server, snapshots.clone()));
+    let server = operator.server();
     check_memory(&config, &shared.engine)?;
     let _preparer = Preparer::start(&shared.engine)?;
-    let http = start_http(&config, &shared, &server, &ready, budget.http_connections())?;
-    spawn_tasks(&runtime, &server, &shared, membership.is_some(), copy);
-    let maintenance = Maintenance::start(shared.clone(), server.clone(), membership.is_some())?;
+    let http = start_http(&config, &shared, &operator, &ready, budget.http_connections())?;
+    spawn_tasks(&runtime, &operator, &shared, membership.is_some(), copy);
+    let maintenance = Maintenance::start(shared.clone(), operator.clone(), membership.is_some())?;
     let (thread, numbers) = mpsc::channel();
-    let threads = start_workers(by_worker, &shared, &server, &ending, thread)?;
-    let meter = meter(&config, &server, numbers.iter().take(threads.len()).collect());
+    let threads = start_workers(by_worker, &shared, server, &ending, thread)?;
+    let meter = meter(&config, server, numbers.iter().take(threads.len()).collect());
     announce(&config, address, http.as_ref(), workers, shared.status.flags().is_loading());
     warn_if_open(&config, &shared.acl, address);
     listen::announce(&shared.entrances, &addresses);
@@ -180,8 +181,8 @@ pub fn run_with(
         Some((storage, snapshots)) => {
             let loading =
                 storage::Loading { config: config.clone(), storage, shared: &shared, snapshots };
-            let loaded = loading.start(&server)?;
-            run_nonblocking(&runtime, load(&mut signals, &mut ending, loaded, &server))?
+            let loaded = loading.start(server)?;
+            run_nonblocking(&runtime, load(&mut signals, &mut ending, loaded, server))?
         }
         None => Restored::default(),
     };
@@ -196,7 +197,7 @@ pub fn run_with(
         serve_alone(&ready, storage.is_some());
     }
 
-    let watch = watch_over(&mut signals, &shared, &server, &mut ending, &threads, meter);
+    let watch = watch_over(&mut signals, &shared, server, &mut ending, &threads, meter);
     run_nonblocking(&runtime, watch);
     ready.store(false, Ordering::Release);
     server.end();
@@ -216,7 +217,7 @@ fn with_snapshots(server: Server, snapshots: Option<Arc<Snapshotter>>) -> Server
 /// Starts the server's periodic work on the main thread.
 fn spawn_tasks(
     runtime: &runtime::Runtime,
-    server: &Arc<Server>,
+    operator: &Arc<Operator>,
     shared: &Arc<Shared>,
     is_clustered: bool,
     settings: StoredCopy,
@@ -226,7 +227,8 @@ fn spawn_tasks(
         runtime.spawn(removal::shed_when_empty(shared.clone()));
         runtime.spawn(worker::follow_roles(shared.clone()));
     }
-    runtime.spawn(note_numbers(server.clone()));
+    let server = operator.server();
+    runtime.spawn(note_numbers(operator.clone()));
     runtime.spawn(server.clone().announce_masters());
     runtime.spawn(server.clone().maintain_users());
     runtime.spawn(server.clone().maintain_shared_settings(settings));
@@ -377,13 +379,13 @@ fn users(config: &Config, clustered: bool) -> Result<Acl, NodeError> {
 fn start_http(
     config: &Config,
     shared: &Arc<Shared>,
-    server: &Arc<Server>,
+    operator: &Arc<Operator>,
     ready: &Arc<AtomicBool>,
     connections: usize,
 ) -> Result<Option<HttpServer>, NodeError> {
     let Some(listener) = listen::http(config)? else { return Ok(None) };
-    let board = Arc::new(Dashboard(server.clone()));
-    let (server, configured) = (server.clone(), server.clone());
+    let board = Arc::new(Dashboard(operator.clone()));
+    let (server, configured) = (operator.server().clone(), operator.server().clone());
     let state = HttpState {
         stats: StatsReader::new(shared.engine.clone()),
         metrics: shared.metrics.clone(),
@@ -399,22 +401,22 @@ fn start_http(
 }
 
 /// Lets the node note its numbers for the dashboard, also while it loads.
-async fn note_numbers(server: Arc<Server>) {
-    tokio::spawn(poll_other_nodes(server.clone()));
-    tokio::spawn(server.clone().balance());
-    tokio::spawn(announce_refusals(server.clone()));
+async fn note_numbers(operator: Arc<Operator>) {
+    tokio::spawn(poll_other_nodes(operator.clone()));
+    tokio::spawn(operator.clone().balance());
+    tokio::spawn(announce_refusals(operator.server().clone()));
     let pulse_ms = clock::timeout_ms("PULSE_MS", PULSE_MS);
     let mut ticks = tokio::time::interval(Duration::from_millis(pulse_ms));
     loop {
         ticks.tick().await;
-        server.pulse();
+        operator.pulse();
     }
 }
 
-async fn poll_other_nodes(server: Arc<Server>) {
+async fn poll_other_nodes(operator: Arc<Operator>) {
     loop {
         tokio::time::sleep(Duration::from_millis(limits::board::POLICIES_COMPARE_MS)).await;
-        server.poll_other_nodes().await;
+        operator.poll_other_nodes().await;
     }
 }
 

@@ -123,6 +123,7 @@ const IMPURE: &[&str] = &[
 /// Not counting the tests at the end of a file.
 const FILE_LINES_MAX: usize = 600;
 const LINE_CHARS_MAX: usize = 100;
+const SERVER_IMPL_FILES_MAX: usize = 40;
 const ARCHITECTURE_LINES_MAX: usize = 250;
 
 /// A source file. `code` is `text` with comments and literals replaced by spaces.
@@ -417,6 +418,16 @@ fn files_and_lines_are_short() {
     report(
         findings,
         "files have at most 600 lines before their tests, lines at most 100 characters",
+    );
+}
+
+#[test]
+fn server_methods_are_in_few_files() {
+    let has_impl = |s: &&Source| s.path.starts_with("src/") && mentions(&s.code, "impl Server");
+    let files = sources().iter().filter(has_impl).count();
+    assert!(
+        files <= SERVER_IMPL_FILES_MAX,
+        "{files} files have `impl Server`: use free functions or another type"
     );
 }
 

@@ -9,7 +9,7 @@ use crate::limits::{
     REBALANCE_MS,
 };
 use crate::messages::Sweep;
-use crate::server::Server;
+use crate::server::Operator;
 use crate::worker::Shared;
 use crabcache_common::clock;
 use crabcache_common::free_memory;
@@ -32,7 +32,7 @@ pub(super) struct Maintenance {
 impl Maintenance {
     pub(super) fn start(
         shared: Arc<Shared>,
-        server: Arc<Server>,
+        operator: Arc<Operator>,
         is_clustered: bool,
     ) -> io::Result<Maintenance> {
         let (stop, stopped) = mpsc::channel();
@@ -43,24 +43,29 @@ impl Maintenance {
         shared.insight.start_sampling(&shared.engine);
         let thread = thread::Builder::new()
             .name("maintenance".into())
-            .spawn(move || run(&shared, &server, meter, &stopped))?;
+            .spawn(move || run(&shared, &operator, meter, &stopped))?;
         Ok(Maintenance { stop, thread: Some(thread), _compaction })
     }
 }
 
-fn run(shared: &Shared, server: &Server, mut meter: OverheadMeter, stopped: &mpsc::Receiver<()>) {
+fn run(
+    shared: &Shared,
+    operator: &Operator,
+    mut meter: OverheadMeter,
+    stopped: &mpsc::Receiver<()>,
+) {
     let mut collector = Collector::new(&shared.insight, &shared.engine, clock::boot_millis());
     let (mut rebalance_due_ms, mut measure_due_ms) = (0, 0);
     let (mut tracking_sweep, mut settled_at_ms) = (Sweep::default(), None);
     loop {
         let now_ms = clock::boot_millis();
         if now_ms >= rebalance_due_ms {
-            server.apply_data_limit();
+            operator.apply_data_limit();
             if !shared.status.flags().is_loading() {
                 shared.engine.rebalance();
                 collector.tick(clock::boot_millis());
             }
-            server.sweep();
+            operator.server().sweep();
             super::huge_pages::opt_out();
             shared.tracking.sweep(&mut tracking_sweep);
             shared.waiters.rest(&shared.engine);

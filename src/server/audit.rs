@@ -2,7 +2,7 @@
 //! dashboard's actions.
 
 use super::Server;
-use crate::audit::{Entry, Event, Kind, OK, Via, command_text};
+use crate::audit::{Event, Kind, OK, Via, command_text};
 use crate::dispatch::{Answer, WOULD_WAIT, audited_name, outcome_of};
 use crate::worker::{Audited, Call, Denied, Pause, Session, delays_exec};
 use crabcache_common::acl::Context;
@@ -86,11 +86,6 @@ impl Server {
             object: None,
             outcome,
         });
-    }
-
-    /// The latest entries of the audit log, oldest first.
-    pub fn audit_entries(&self) -> Vec<Entry> {
-        self.shared.audit.recent()
     }
 
     /// Executes a command and records it.

@@ -1,7 +1,7 @@
 //! Runs the balancer on the Raft leader: collects the nodes' loads, proposes its swaps and keeps
 //! its advice for operators. Decides nothing itself.
 
-use super::Server;
+use super::Operator;
 use super::admin_cluster::status::numbers;
 use super::board::{brief, masked};
 use super::peers::PeerQuery;
@@ -41,9 +41,9 @@ pub(super) struct BalanceState {
     pub(super) swaps: Vec<SwapReport>,
 }
 
-impl Server {
+impl Operator {
     /// Balances the cluster whenever this node leads it. Never returns.
-    pub async fn balance(self: Arc<Server>) {
+    pub async fn balance(self: Arc<Operator>) {
         let (mut balancer, mut sampled_ms) = (Balancer::default(), clock::boot_millis());
         loop {
             clock::ticks::next(BALANCE_POLL_MS).await;
@@ -73,11 +73,8 @@ impl Server {
     }
 
     /// Queries this node and the others that are up, and waits as long as a call may last.
-    async fn ask_every_node<T: DeserializeOwned>(
-        self: &Arc<Server>,
-        query: PeerQuery,
-    ) -> BTreeMap<NodeId, T> {
-        let (peers, server) = (self.peers(), self.clone());
+    async fn ask_every_node<T: DeserializeOwned>(&self, query: PeerQuery) -> BTreeMap<NodeId, T> {
+        let (peers, server) = (self.server.peers(), self.server.clone());
         let mut nodes: Vec<_> = peers.up().into_iter().filter_map(NodeId::new).collect();
         let mut replies = join_all(nodes.iter().map(|id| peers.ask_while_up(*id, &query))).await;
         replies.push(spawn_blocking(move || server.answer_peer(&query)).await.unwrap_or_default());
@@ -87,7 +84,7 @@ impl Server {
     }
 
     async fn check_balance(
-        self: &Arc<Server>,
+        &self,
         admin: &dyn ClusterAdmin,
         mut balancer: Balancer,
     ) -> Option<Balancer> {
@@ -155,7 +152,8 @@ impl Server {
         };
         let bytes = |group| Some((group, engine.try_group_bytes(group, clock::now())?));
         let percent = engine.max_memory().unwrap_or(u64::MAX) / 100;
-        let spare = (percent * LOAD_FULL_PERCENT).saturating_sub(self.shard_stats.used_bytes());
+        let spare =
+            (percent * LOAD_FULL_PERCENT).saturating_sub(self.server.shard_stats.used_bytes());
         let load = NodeLoad {
             cpu: self.shared.loads.take().map(|(group, nanos)| (group, nanos / ms)).collect(),
             bytes: view.primary_of().iter().filter_map(bytes).collect(),

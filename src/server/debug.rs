@@ -1,10 +1,9 @@
 //! DEBUG: a few harmless subcommands. SLEEP delays only its own connection; WORKERS controls how
 //! many workers serve.
 
-use super::Server;
 use crate::dispatch::{Answer, encoded};
 use crate::limits;
-use crate::worker::{Pause, Session, SlowEntry, Source};
+use crate::worker::{Pause, Session, Shared, SlowEntry, Source};
 use crabcache_common::clock;
 use crabcache_protocol::command::Args;
 use crabcache_protocol::command::parse::{self, number};
@@ -27,71 +26,69 @@ const HELP: [&str; 12] = [
     "HELP",
 ];
 
-impl Server {
-    /// Executes DEBUG; the arguments include its name.
-    pub(super) fn debug(
-        &self,
-        words: Args<'_>,
-        session: &mut Session,
-        out: &mut Answer<'_>,
-    ) -> Option<Pause> {
-        let args = words.from(1);
-        match (args.get(0).to_ascii_lowercase().as_slice(), args.len()) {
-            (b"sleep", 2) => {
-                // As in Redis, an invalid number of seconds counts as zero.
-                let seconds = number::float(args.get(1)).unwrap_or(0.0);
-                let seconds = seconds.clamp(0.0, limits::DEBUG_SLEEP_SECONDS_MAX);
-                self.sleep(Duration::from_secs_f64(seconds), session);
-                return Some(Pause::Reply);
-            }
-            (b"error", 2) => out.error(&String::from_utf8_lossy(args.get(1))),
-            (b"protocol", 2) => protocol(args.get(1), out),
-            (b"workers", 1) => {
-                out.integer(i64::try_from(self.shared.load.active()).unwrap_or(i64::MAX));
-            }
-            (b"workers", 2) => self.debug_workers(args.get(1), out),
-            (b"help", 1) => {
-                out.array(HELP.len());
-                HELP.iter().for_each(|line| out.simple(line));
-            }
-            _ => out.error(&parse::wrong_subcommand(words)),
+/// Executes DEBUG; the arguments include its name.
+pub(super) fn execute(
+    shared: &Arc<Shared>,
+    words: Args<'_>,
+    session: &mut Session,
+    out: &mut Answer<'_>,
+) -> Option<Pause> {
+    let args = words.from(1);
+    match (args.get(0).to_ascii_lowercase().as_slice(), args.len()) {
+        (b"sleep", 2) => {
+            // As in Redis, an invalid number of seconds counts as zero.
+            let seconds = number::float(args.get(1)).unwrap_or(0.0);
+            let seconds = seconds.clamp(0.0, limits::DEBUG_SLEEP_SECONDS_MAX);
+            sleep(shared.clone(), Duration::from_secs_f64(seconds), session);
+            return Some(Pause::Reply);
         }
-        None
+        (b"error", 2) => out.error(&String::from_utf8_lossy(args.get(1))),
+        (b"protocol", 2) => protocol(args.get(1), out),
+        (b"workers", 1) => {
+            out.integer(i64::try_from(shared.load.active()).unwrap_or(i64::MAX));
+        }
+        (b"workers", 2) => set_workers(shared, args.get(1), out),
+        (b"help", 1) => {
+            out.array(HELP.len());
+            HELP.iter().for_each(|line| out.simple(line));
+        }
+        _ => out.error(&parse::wrong_subcommand(words)),
     }
+    None
+}
 
-    /// Replies OK after this time, which counts as the command's duration.
-    fn sleep(&self, time: Duration, session: &mut Session) {
-        let (shared, version) = (self.shared.clone(), session.version);
-        // The client owns this future, so a strong reference would be a cycle.
-        let client = Arc::downgrade(&session.client);
-        session.answer_while_there(async move {
-            tokio::time::sleep(time).await;
-            let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-            shared.latency.note(Source::Command, clock::now().0, nanos);
-            if nanos > shared.status.settings().slow_nanos {
-                let seconds = time.as_secs_f64().to_string().into_bytes();
-                let args = vec![b"DEBUG".to_vec(), b"SLEEP".to_vec(), seconds];
-                let client = client.upgrade();
-                shared.slowlog.push(SlowEntry::new(client.as_deref(), clock::now(), nanos, args));
-            }
-            encoded(version, |out| out.simple("OK"))
-        });
+/// Replies OK after this time, which counts as the command's duration.
+fn sleep(shared: Arc<Shared>, time: Duration, session: &mut Session) {
+    let version = session.version;
+    // The client owns this future, so a strong reference would be a cycle.
+    let client = Arc::downgrade(&session.client);
+    session.answer_while_there(async move {
+        tokio::time::sleep(time).await;
+        let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        shared.latency.note(Source::Command, clock::now().0, nanos);
+        if nanos > shared.status.settings().slow_nanos {
+            let seconds = time.as_secs_f64().to_string().into_bytes();
+            let args = vec![b"DEBUG".to_vec(), b"SLEEP".to_vec(), seconds];
+            let client = client.upgrade();
+            shared.slowlog.push(SlowEntry::new(client.as_deref(), clock::now(), nanos, args));
+        }
+        encoded(version, |out| out.simple("OK"))
+    });
+}
+
+/// Sets the number of serving workers, or lets the load decide.
+fn set_workers(shared: &Shared, word: &[u8], out: &mut Answer<'_>) {
+    if word.eq_ignore_ascii_case(b"auto") {
+        shared.release_workers();
+        return out.simple("OK");
     }
-
-    /// Sets the number of serving workers, or lets the load decide.
-    fn debug_workers(&self, word: &[u8], out: &mut Answer<'_>) {
-        if word.eq_ignore_ascii_case(b"auto") {
-            self.shared.release_workers();
-            return out.simple("OK");
+    let workers = shared.load.workers();
+    match number::integer(word).and_then(|n| usize::try_from(n).ok()) {
+        Some(n) if (1..=workers).contains(&n) => {
+            shared.hold_workers(n);
+            out.simple("OK");
         }
-        let workers = self.shared.load.workers();
-        match number::integer(word).and_then(|n| usize::try_from(n).ok()) {
-            Some(n) if (1..=workers).contains(&n) => {
-                self.shared.hold_workers(n);
-                out.simple("OK");
-            }
-            _ => out.error(&format!("ERR workers must be a number from 1 to {workers}, or AUTO")),
-        }
+        _ => out.error(&format!("ERR workers must be a number from 1 to {workers}, or AUTO")),
     }
 }
 

@@ -149,7 +149,7 @@ impl Server {
         let identity = &self.identity;
         let monotonic_nanos = clock::monotonic_nanos();
         let since_ms = monotonic_nanos.saturating_sub(identity.started_nanos) / 1_000_000;
-        let (seen, findings) = self.seen_last();
+        let (seen, findings) = self.operator.upgrade().map(|it| it.seen_last()).unwrap_or_default();
         let (saves, standby) = (self.save_facts(), self.standby.get().and_then(|it| it.facts()));
         let config = self.config.lock();
         let latest = self.shared.slowlog.latest(1).pop();

@@ -1,7 +1,7 @@
 //! Key counts of the whole cluster, for INFO on a connection that sees it as one server, and for
 //! CRABCACHE STATUS.
 
-use super::Server;
+use super::Operator;
 use super::peers::{PeerQuery, Peers};
 use cluster::database::{DATABASES, Database};
 use cluster::published::Published;
@@ -49,10 +49,10 @@ pub(super) struct SpreadSize {
     bytes: Option<u64>,
 }
 
-impl Server {
+impl Operator {
     /// The keys and bytes of database 0 in the groups that this node leads.
     pub(super) fn database_0_size(&self) -> (u64, u64) {
-        let own = NodeKeys::of(&self.shard_stats).spread;
+        let own = NodeKeys::of(&self.server.shard_stats).spread;
         (own.primary_keys, own.primary_bytes().unwrap_or(0))
     }
 
@@ -66,8 +66,8 @@ impl Server {
             .groups()
             .map(|(_, config)| Some(config.primary?.node.number()))
             .collect();
-        let own = published.me.map(|me| (me.node.number(), NodeKeys::of(&self.shard_stats)));
-        let peers = self.peers();
+        let own = published.me.map(|me| (me.node.number(), NodeKeys::of(&self.server.shard_stats)));
+        let peers = self.server.peers();
         async move {
             let others = peers.ask_all::<NodeKeys>(&PeerQuery::Keyspace).await;
             let replies: BTreeMap<u64, NodeKeys> = others.into_iter().chain(own).collect();

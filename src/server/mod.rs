@@ -25,6 +25,7 @@ mod keyspace;
 mod migrate;
 mod noisy;
 mod open_files;
+mod operator;
 mod own_requests;
 mod peers;
 mod primary;
@@ -46,12 +47,12 @@ pub use acl::{previous_users, stored_users};
 pub use board::Dashboard;
 pub use facts::Identity;
 pub use open_files::{FileBudget, FileUse, raise_open_files};
+pub use operator::Operator;
 pub(crate) use queries::QueryQueue;
 
 use crate::audit::Kind;
 use crate::dispatch::Answer;
 use crate::limits::clients::CLIENT_LISTS_MAX;
-use crate::limits::commands::INSIGHT_REQUESTS_MAX;
 use crate::limits::migrate::MIGRATE_CONNECTIONS_MAX;
 use crate::standby::Standby;
 use crate::worker::{Call, Denied, LaterRefusal, Pause, Session, Sessions, Shared};
@@ -59,7 +60,6 @@ use backup::Backups;
 use crabcache_common::config::Config;
 use crabcache_common::metrics::RecoveryFacts;
 use crabcache_common::security::Tokens;
-use crabcache_common::vitals::NoisyClients;
 use crabcache_engine::engine::{StatsReader, glob_match};
 use crabcache_protocol::command::introspect;
 use crabcache_protocol::command::reply::ReplyWriter;
@@ -104,18 +104,15 @@ pub struct Server {
     slot_stats_turn: Arc<tokio::sync::Mutex<()>>,
     /// Limits the connections of MIGRATE.
     migrate_connections: Arc<Semaphore>,
-    /// Limits the queries of CRABCACHE INSIGHT, which share a queue with the dashboard's.
-    insight_requests: Arc<Semaphore>,
     /// Limits the CLIENT LIST commands that collect the clients of other nodes.
     client_lists: Arc<Semaphore>,
     remote_receivers: Arc<Mutex<redirects::RemoteReceivers>>,
     recovery: Mutex<Option<RecoveryFacts>>,
-    board: board::Notes,
     /// The lock also serialises the subcommands of HOTKEYS.
     hotkeys_run: Arc<Mutex<Option<hotkeys::Run>>>,
     queries: queries::QueryChannel,
-    balance: Mutex<balance::BalanceState>,
-    noisy_clients: Mutex<NoisyClients>,
+    /// Weak, because the operator holds the server.
+    operator: Weak<Operator>,
     /// For commands that continue after other nodes have replied.
     itself: Weak<Server>,
     refusal_notice: primary::RefusalNotice,
@@ -172,15 +169,12 @@ impl Server {
             snapshots: None,
             slot_stats_turn: Arc::default(),
             migrate_connections: Arc::new(Semaphore::new(MIGRATE_CONNECTIONS_MAX)),
-            insight_requests: Arc::new(Semaphore::new(INSIGHT_REQUESTS_MAX)),
             client_lists: Arc::new(Semaphore::new(CLIENT_LISTS_MAX)),
             remote_receivers: Arc::default(),
             recovery: Mutex::new(None),
-            board: board::Notes::default(),
             hotkeys_run: Arc::default(),
             queries: queries::QueryChannel::default(),
-            balance: Mutex::default(),
-            noisy_clients: Mutex::default(),
+            operator: Weak::new(),
             itself: Weak::new(),
             refusal_notice: primary::RefusalNotice::default(),
             first_worker: OnceLock::new(),
@@ -202,14 +196,19 @@ impl Server {
         self
     }
 
-    /// Completes the server, which the node's threads then share.
-    pub fn into_shared(self) -> Arc<Server> {
-        Arc::new_cyclic(|itself| Server { itself: itself.clone(), ..self })
+    /// Sets this node's part in a pair of clusters.
+    pub fn set_standby(&self, standby: Arc<Standby>) {
+        let _ = self.standby.set(standby);
     }
 
     /// Lets the node end: no command is taken any more, workers send what is left and stop.
     pub fn end(&self) {
         self.ending.end();
+    }
+
+    /// Returns the operator for one of its commands, or replies with an error if it is gone.
+    fn operator(&self, out: &mut Answer<'_>) -> Option<Arc<Operator>> {
+        self.operator.upgrade().ok_or_else(|| out.error("ERR this node is stopping")).ok()
     }
 
     /// Executes a command; see [`Sessions::run`].
@@ -238,21 +237,27 @@ impl Server {
             SessionOp::Command(op) => introspect::execute(op, args, glob_match, out),
             SessionOp::Cluster(op) => return self.clustered(op, call, session, out),
             SessionOp::Wait if call.spec.name == "waitaof" => {
-                return self.wait_aof(call, session, out);
+                return cluster::wait_aof::execute(self.peers(), call, session, out);
             }
-            SessionOp::Wait => return self.wait(call, session, out),
+            SessionOp::Wait => return cluster::wait::execute(&self.shared, call, session, out),
             SessionOp::Migrate => return self.migrate(call, session, out),
             SessionOp::Sentinel => return self.sentinel(args, session, out),
-            SessionOp::Crabcache(op) => return self.admin_cluster(op, args, session, out),
-            SessionOp::Insight => return self.insight_command(args.from(2), session, out),
+            SessionOp::Crabcache(op) => {
+                return self.operator(out)?.admin_cluster(op, args, session, out);
+            }
+            SessionOp::Insight => {
+                return self.operator(out)?.insight_command(args.from(2), session, out);
+            }
             SessionOp::HotKeys(op) => self.hotkeys(op, args.from(2), session, out),
             SessionOp::Node(op) => return self.node(op, call, session, out),
             SessionOp::Save(op) => return self.saving(op, args.from(1), session, out),
             SessionOp::Shutdown => return self.shutdown(args.from(1), session, out),
-            SessionOp::Debug => return self.debug(args, session, out),
+            SessionOp::Debug => return debug::execute(&self.shared, args, session, out),
             SessionOp::Config(op) => return self.config_command(op, call, session, out),
             SessionOp::Backup(op) => self.backup(op, args.from(2), out),
-            SessionOp::Standby(op) => return self.standby_command(op, args.from(2), session, out),
+            SessionOp::Standby(op) => {
+                return self.operator(out)?.standby_command(op, args.from(2), session, out);
+            }
             SessionOp::Slowlog(op) => self.slowlog(op, args, session, out),
             SessionOp::Latency(op) => self.latency(op, args.from(2), out),
             SessionOp::Memory(op) => self.memory(op, out),

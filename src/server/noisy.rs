@@ -1,12 +1,12 @@
 //! Supplies the clients for the findings `noisy_client` and `queue_in_cache`.
 
-use super::Server;
+use super::Operator;
 use crate::worker::Client;
 use crabcache_common::acl::DEFAULT_USER;
 use crabcache_common::vitals::{Finding, History, Sender};
 use std::sync::Arc;
 
-impl Server {
+impl Operator {
     /// The finding, if it applies. A client is all connections of one user from one address.
     pub(super) fn noisy_client(&self, node: Option<u64>, history: &History) -> Option<Finding> {
         let sender = |client: &Arc<Client>| {

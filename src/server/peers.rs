@@ -94,17 +94,18 @@ impl Server {
 
     /// Replies to another node. Never waits for a shard that a script holds.
     pub(super) fn answer_peer(&self, query: &PeerQuery) -> Option<Bytes> {
+        let operator = || self.operator.upgrade();
         let reply = match query {
             PeerQuery::Ping => serde_json::to_vec(&()),
             PeerQuery::Keyspace => serde_json::to_vec(&keyspace::NodeKeys::of(&self.shard_stats)),
-            PeerQuery::EvictionPolicy => serde_json::to_vec(&self.eviction_policy()),
+            PeerQuery::EvictionPolicy => serde_json::to_vec(&operator()?.eviction_policy()),
             PeerQuery::Evictions => serde_json::to_vec(&self.evicted_keys()),
-            PeerQuery::Quotas => serde_json::to_vec(&self.quotas()),
+            PeerQuery::Quotas => serde_json::to_vec(&operator()?.quotas()),
             PeerQuery::Memory => serde_json::to_vec(&NodeMemory::of(self)),
             PeerQuery::DatabaseSizes => serde_json::to_vec(&DatabaseSizes::of(self)),
             PeerQuery::Commits => serde_json::to_vec(&NodeCommits::of(&self.shared)),
-            PeerQuery::Load => serde_json::to_vec(&self.load_report()?),
-            PeerQuery::EmptyGroups => serde_json::to_vec(&self.empty_groups()?),
+            PeerQuery::Load => serde_json::to_vec(&operator()?.load_report()?),
+            PeerQuery::EmptyGroups => serde_json::to_vec(&operator()?.empty_groups()?),
             PeerQuery::Lags => {
                 serde_json::to_vec(&Vec::from_iter(self.shared.others.copies.get()?.all_behind()))
             }

@@ -73,7 +73,7 @@ impl Server {
     pub fn answer_neighbour(&self, query: &[u8]) -> Option<Bytes> {
         match serde_json::from_slice(query) {
             Ok(query) => self.answer_peer(&query),
-            Err(_) => self.answer_other_dashboard(query),
+            Err(_) => self.operator.upgrade()?.answer_other_dashboard(query),
         }
     }
 }

@@ -30,12 +30,14 @@ impl Server {
         let (args, version) = (call.args.from(2), session.version);
         let caller = self.deployment(session);
         match (op, self.itself.upgrade().filter(|_| self.is_cluster_enabled && caller.forwards)) {
-            (ConfigOp::Set, Some(server)) => {
+            (ConfigOp::Set, Some(_)) => {
                 let assignments = self.shareable(args).map_err(|text| out.error(&text)).ok()?;
                 if !assignments.is_empty() {
+                    let operator = self.operator(out)?;
                     let (client, database) = (session.client.clone(), caller.database);
                     session.answer_later(async move {
-                        let done = server.config_set_shared(&assignments, database, &client).await;
+                        let done =
+                            operator.config_set_shared(&assignments, database, &client).await;
                         encoded(version, |out| match done {
                             Ok(()) => out.simple("OK"),
                             Err(text) => out.error(&text),

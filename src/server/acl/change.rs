@@ -1,5 +1,6 @@
 //! Changes users: at once on a single node, through Raft in a cluster.
 
+use super::revoke::{has_lost_access, install_users};
 use crate::dispatch::{Answer, encoded};
 use crate::server::Server;
 use crate::worker::{Pause, Session};
@@ -31,7 +32,7 @@ impl Server {
             client.set_changes_users(true);
             reply(self.change_own_users(&edit), out);
             client.set_changes_users(false);
-            return self.has_lost_access(&client).then_some(Pause::Close);
+            return has_lost_access(&self.shared, &client).then_some(Pause::Close);
         }
         let Some(server) = self.itself.upgrade() else {
             out.error(super::cluster::NO_MEMBER);
@@ -46,7 +47,7 @@ impl Server {
         session.answer_then(answer, move || {
             let (server, client) = after;
             client.set_changes_users(false);
-            if server.has_lost_access(&client) {
+            if has_lost_access(&server.shared, &client) {
                 client.abort();
             }
         });
@@ -59,7 +60,7 @@ impl Server {
         let users = self.shared.acl.users();
         let (next, deleted) = self.plan_users(users.definitions(), edit)?;
         if next != *users.definitions() {
-            self.install_users(next);
+            install_users(&self.shared, next);
             self.has_changed_users.store(true, Ordering::Relaxed);
         }
         Ok(deleted)

@@ -4,6 +4,7 @@
 //! configured users imports them. A node keeps a copy in its data directory, because it accepts
 //! connections before it has caught up with Raft.
 
+use super::revoke::install_users;
 use crate::replicated::{Plan, Replicated};
 use crate::server::Server;
 use crate::worker::{Document, Shared};
@@ -131,9 +132,9 @@ impl Server {
         if !recreated.is_empty()
             && let Ok(without) = definitions.edited(&Edit::Delete(recreated))
         {
-            self.install_users(without);
+            install_users(&self.shared, without);
         }
-        self.install_users(definitions);
+        install_users(&self.shared, definitions);
         if is_first {
             // They may have got in only because this node did not know the users yet.
             let is_doubtful = |user: Arc<User>| {

@@ -6,7 +6,7 @@ use super::sharing::{Reports, name_nodes};
 use crate::dispatch::UNCERTAIN_CHANGE;
 use crate::limits::replicated::CONFLICT_MS_MAX;
 use crate::replicated::Plan;
-use crate::server::Server;
+use crate::server::Operator;
 use crate::server::settings::POLICY;
 use crate::server::shared_settings::{NodeSettings, NodeValue};
 use crate::worker::Client;
@@ -28,7 +28,7 @@ pub(in crate::server) struct Assignment {
     pub(in crate::server) value: String,
 }
 
-impl Server {
+impl Operator {
     /// Changes settings on all present and future nodes. The error is the text of the reply.
     pub(in crate::server) async fn config_set_shared(
         &self,
@@ -39,7 +39,7 @@ impl Server {
         let failed =
             |text: String| format!("ERR CONFIG SET failed - {}", text.trim_start_matches("ERR "));
         let plan = |state| self.plan_assignments(state, assignments, database, client);
-        let replicated = &self.shared_settings.replicated;
+        let replicated = &self.server.shared_settings.replicated;
         let state = replicated.state()?;
         if state.shared.version == 0 && awaits_import(&state, &self.settings_of_nodes().await) {
             replicated.unconfirmed(1, CONFLICT_MS_MAX).await;
@@ -106,7 +106,7 @@ impl Server {
         }
         let mut reports = self.settings_of_nodes().await;
         // A later change may have replaced the values already.
-        let stored = self.shared_settings.replicated.state()?.shared.values();
+        let stored = self.server.shared_settings.replicated.state()?.shared.values();
         reports.retain(|_, report| report.version == version);
         check_own_values(values, &reports)?;
         let nodes = nodes_where(&reports, |report| {

@@ -1,8 +1,8 @@
 //! Pinned databases in CRABCACHE STATUS: their sizes, which their nodes report, and where they are.
 
 use super::status::numbers;
-use crate::server::Server;
 use crate::server::peers::PeerQuery;
+use crate::server::{Operator, Server};
 use cluster::control::{ControlState, GroupConfig};
 use cluster::database::Database;
 use cluster::node::NodeId;
@@ -37,15 +37,15 @@ impl DatabaseSizes {
     }
 }
 
-impl Server {
+impl Operator {
     /// The sizes on this node and on the others that reply in time.
     pub(super) fn database_sizes(
         &self,
         published: &Published,
     ) -> impl Future<Output = Reports> + Send + use<> {
         let me = published.me.filter(|_| published.state.has_databases());
-        let own = me.map(|me| (me.node.number(), DatabaseSizes::of(self)));
-        let peers = self.peers();
+        let own = me.map(|me| (me.node.number(), DatabaseSizes::of(&self.server)));
+        let peers = self.server.peers();
         async move {
             let Some(own) = own else { return Reports::new() };
             peers.ask_all(&PeerQuery::DatabaseSizes).await.into_iter().chain([own]).collect()

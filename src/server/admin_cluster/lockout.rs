@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 /// The client that changes the settings.
-pub(super) struct Operator {
+pub(super) struct Requester {
     pub(super) address: IpAddr,
     pub(super) is_proxied: bool,
     /// The other connections of its node.
@@ -17,7 +17,7 @@ pub(super) struct Operator {
     pub(super) others_at_address: usize,
 }
 
-impl Operator {
+impl Requester {
     /// Why the change of one setting from `now` to `next` would lock the operator out, if it would.
     pub(super) fn lockout(&self, name: &str, now: &Config, next: &Config) -> Option<String> {
         let is_short = |time: Duration| {
@@ -55,14 +55,14 @@ impl Operator {
 
 #[cfg(test)]
 mod tests {
-    use super::{Config, Operator};
+    use super::{Config, Requester};
 
     fn locks_out(address: &str, is_proxied: bool, set: &str) -> bool {
         let load = |sets: &[String]| Config::load(None, std::iter::empty(), sets).unwrap();
         let address = address.parse().unwrap();
-        let operator = Operator { address, is_proxied, others: 10, others_at_address: 2 };
+        let requester = Requester { address, is_proxied, others: 10, others_at_address: 2 };
         let now = load(&["guard.trusted_proxies=10.1.0.0/16".into()]);
-        operator.lockout(set.split('=').next().unwrap(), &now, &load(&[set.into()])).is_some()
+        requester.lockout(set.split('=').next().unwrap(), &now, &load(&[set.into()])).is_some()
     }
 
     #[test]

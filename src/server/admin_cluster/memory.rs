@@ -5,8 +5,8 @@
 use super::asked::{Asked, Verb};
 use super::growth::{self, Usage};
 use super::settings;
-use crate::server::Server;
 use crate::server::peers::PeerQuery;
+use crate::server::{Operator, Server};
 use cluster::control::{ControlState, Settings};
 use cluster::database::Database;
 use cluster::node::{NodeId, Phase};
@@ -74,14 +74,14 @@ pub(super) fn emptied_node(asked: &Asked, state: &ControlState) -> Option<NodeId
     state.nodes.get(node).filter(|known| known.phase == Phase::Active).map(|_| *node)
 }
 
-impl Server {
+impl Operator {
     /// The memory of this node and of the others that reply in time, by node number.
     pub(super) fn cluster_memory(
         &self,
         me: Option<NodeId>,
     ) -> impl Future<Output = BTreeMap<u64, NodeMemory>> + Send + use<> {
-        let own = me.map(|me| (me.number(), NodeMemory::of(self)));
-        let peers = self.peers();
+        let own = me.map(|me| (me.number(), NodeMemory::of(&self.server)));
+        let peers = self.server.peers();
         async move { peers.ask_all(&PeerQuery::Memory).await.into_iter().chain(own).collect() }
     }
 }

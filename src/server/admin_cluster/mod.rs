@@ -19,7 +19,7 @@ mod sharing;
 pub(super) mod status;
 pub(super) mod synchronous;
 
-use super::Server;
+use super::Operator;
 use crate::dispatch::{Answer, encoded};
 use crate::limits::operators::{ADMIN_DECISIONS_MAX, ADMIN_NEWS_LOOK_MS, ADMIN_NEWS_MS_MAX};
 use crate::worker::{Client, ClusterAdmin, Ordered, Pause, Session, Shared};
@@ -44,17 +44,21 @@ use tokio::time::sleep;
 pub(super) const NO_CLUSTER: &str =
     "ERR this node does not belong to a cluster: cluster.enabled is false";
 
-impl Server {
+impl Operator {
     /// Executes a subcommand of CRABCACHE; the arguments include both names.
     pub(super) fn admin_cluster(
-        &self,
+        self: &Arc<Operator>,
         op: CrabcacheOp,
         words: Args<'_>,
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
         let Some(admin) = self.shared.others.admin.get() else {
-            out.error(if self.is_cluster_enabled { super::cluster::STARTING } else { NO_CLUSTER });
+            out.error(if self.server.is_cluster_enabled {
+                super::cluster::STARTING
+            } else {
+                NO_CLUSTER
+            });
             return None;
         };
         let args: Vec<&[u8]> = words.from(2).iter().collect();
@@ -95,13 +99,13 @@ impl Server {
     }
 
     fn do_asked(
-        &self,
+        self: &Arc<Operator>,
         admin: &dyn ClusterAdmin,
         asked: &Asked,
         client: &Client,
     ) -> Result<Completed, String> {
         if let Asked::Form { without, accepts_loss } = asked {
-            let seeds = self.config.lock().cluster.seeds.clone();
+            let seeds = self.server.config.lock().cluster.seeds.clone();
             let told = form::form(admin, &seeds, without, *accepts_loss)
                 .map_err(|error| format!("ERR {error}"))?;
             return Ok(Completed::Now(message(true, &told, 0)));
@@ -127,8 +131,8 @@ impl Server {
                 return Ok(Completed::Now(settings::json(&published.state).to_string()));
             }
             Asked::SettingsOfNodes => {
-                let (server, state) = (self.owned()?, published.state.clone());
-                let reply = async move { Ok(server.settings_with_nodes(&state).await) };
+                let (operator, state) = (self.clone(), published.state.clone());
+                let reply = async move { Ok(operator.settings_with_nodes(&state).await) };
                 return Ok(Completed::Later(Box::pin(reply)));
             }
             Asked::Settings { .. }
@@ -156,19 +160,14 @@ impl Server {
         {
             return Err(format!("ERR this would lock you out: {why}; use FORCE to do it anyway"));
         }
-        let change = self.owned()?.change_with_nodes(asked.clone(), shared, seen);
+        let change = self.clone().change_with_nodes(asked.clone(), shared, seen);
         Ok(Completed::Later(Box::pin(change)))
-    }
-
-    /// This server, for a command that continues after other nodes have replied.
-    fn owned(&self) -> Result<Arc<Server>, String> {
-        self.itself.upgrade().ok_or_else(|| super::cluster::STARTING.into())
     }
 
     /// Makes a change unless nodes lack the memory for it or cannot obey it, and waits for a new
     /// mode or new shared settings to take effect.
     async fn change_with_nodes(
-        self: Arc<Server>,
+        self: Arc<Operator>,
         asked: Asked,
         shared: SharedChange,
         Seen { published, up, .. }: Seen,
@@ -189,7 +188,7 @@ impl Server {
             reply = with_note(&reply, &self.until_shared(state, &shared).await);
         }
         if synchronous::names_mode(&asked) {
-            synchronous::until_in_force(&self.peers()).await?;
+            synchronous::until_in_force(&self.server.peers()).await?;
         }
         Ok(reply)
     }
@@ -201,9 +200,9 @@ impl Server {
     ) -> impl Future<Output = Result<String, String>> + Send + use<> {
         let findings = self.findings(Some(&seen));
         let sizes = self.database_sizes(&seen.published);
-        let sync = synchronous::of_cluster(self.peers(), seen.sync());
+        let sync = synchronous::of_cluster(self.server.peers(), seen.sync());
         let (own, reports) = (self.vitals(), self.reports(Some(&seen)));
-        let (spread, peers) = (self.spread_size(&seen.published), self.peers());
+        let (spread, peers) = (self.spread_size(&seen.published), self.server.peers());
         async move {
             let (findings, mut reports, spread, sizes, sync, ()) =
                 tokio::join!(findings, reports, spread, sizes, sync, peers.add_lags(&mut seen));

@@ -7,7 +7,7 @@ use super::memory::{self, NodeMemory};
 use super::plan::placed;
 use super::status::Seen;
 use super::{Completed, NO_CLUSTER, Order, forecast, outcome_of};
-use crate::server::Server;
+use crate::server::Operator;
 use cluster::control::{ControlCommand, ControlState, GroupConfig};
 use cluster::node::NodeId;
 use crabcache_protocol::command::session::CrabcacheOp;
@@ -36,7 +36,7 @@ struct Checked {
     sizes: BTreeMap<u64, NodeMemory>,
 }
 
-impl Server {
+impl Operator {
     /// Applies the checks of CRABCACHE to a request.
     async fn check_request(
         &self,

@@ -1,11 +1,11 @@
 //! The part of CRABCACHE SETTINGS that involves all nodes: asks whether they can obey a change of
 //! shared settings, waits until they do, and reports the nodes that have values of their own.
 
-use super::lockout::Operator;
+use super::lockout::Requester;
 use super::settings;
 use crate::guard::address_group;
 use crate::limits::operators::SHARED_SETTINGS_MS_MAX;
-use crate::server::Server;
+use crate::server::Operator;
 use crate::server::peers::PeerQuery;
 use crate::server::shared_settings::NodeSettings;
 use crate::worker::Client;
@@ -19,7 +19,7 @@ use std::fmt::Write;
 /// The replies of nodes, by their numbers.
 pub(super) type Reports = BTreeMap<u64, NodeSettings>;
 
-impl Server {
+impl Operator {
     /// Why `client` could not connect again after a change, if it could not.
     pub(super) fn lockout(
         &self,
@@ -31,16 +31,16 @@ impl Server {
         let others = || clients.iter().filter(|other| other.id != client.id);
         let neighbours =
             others().filter(|it| address_group(it.peer.ip()) == address_group(address));
-        let operator = Operator {
+        let requester = Requester {
             address,
             is_proxied: client.is_proxied(),
             others: others().count(),
             others_at_address: neighbours.count(),
         };
         // This node's own values may protect it, but not the other nodes.
-        let (now, mut next) = (self.config.lock().clone(), Config::default());
+        let (now, mut next) = (self.server.config.lock().clone(), Config::default());
         shared::apply(&mut next, &values_after(state, change)?, |_| false);
-        Ok(change.keys().find_map(|name| operator.lockout(name, &now, &next)))
+        Ok(change.keys().find_map(|name| requester.lockout(name, &now, &next)))
     }
 
     /// Refuses a change that this node or another one that is up could not obey.
@@ -51,9 +51,9 @@ impl Server {
     ) -> Result<(), String> {
         let (values, names) =
             (values_after(state, change)?, Vec::from_iter(change.keys().cloned()));
-        let own = (self.own_number(), self.refusal_of_shared(&values, &names));
+        let own = (self.own_number(), self.server.refusal_of_shared(&values, &names));
         let query = PeerQuery::CheckSettings { values, names };
-        let others = self.peers().ask_all::<Option<String>>(&query).await;
+        let others = self.server.peers().ask_all::<Option<String>>(&query).await;
         match [own].into_iter().chain(others).find_map(|(node, why)| Some((node, why?))) {
             Some((node, why)) => Err(format!("ERR node {node} cannot apply this change: {why}")),
             None => Ok(()),
@@ -64,7 +64,7 @@ impl Server {
     /// Returns the text to add to the reply, about nodes that do not.
     pub(super) async fn until_shared(&self, state: &ControlState, change: &SharedChange) -> String {
         let version = state.shared.version + 1;
-        self.shared_settings.replicated.unconfirmed(version, SHARED_SETTINGS_MS_MAX).await;
+        self.server.shared_settings.replicated.unconfirmed(version, SHARED_SETTINGS_MS_MAX).await;
         let mut reports = self.settings_of_nodes().await;
         reports.retain(|_, report| report.version >= version);
         exceptions(change, &reports, &missing(state, &reports))
@@ -88,8 +88,8 @@ impl Server {
     }
 
     pub(super) async fn settings_of_nodes(&self) -> Reports {
-        let others = self.peers().ask_all(&PeerQuery::Settings).await;
-        others.into_iter().chain([(self.own_number(), self.node_settings())]).collect()
+        let others = self.server.peers().ask_all(&PeerQuery::Settings).await;
+        others.into_iter().chain([(self.own_number(), self.server.node_settings())]).collect()
     }
 
     fn own_number(&self) -> u64 {

@@ -1,7 +1,7 @@
 //! The entry point for the dashboard's requests: checks the user's current permissions and passes
 //! each request on.
 
-use super::super::Server;
+use super::super::Operator;
 use super::actions::ACTIONS;
 use super::browse::Browse;
 use super::login::{Viewer, login_required};
@@ -35,12 +35,14 @@ static OBSERVE: LazyLock<Vec<&'static Spec>> = LazyLock::new(|| {
 
 /// The dashboard of a node.
 #[derive(Clone)]
-pub struct Dashboard(pub Arc<Server>);
+pub struct Dashboard(pub Arc<Operator>);
 
 impl Board for Dashboard {
     fn serve(&self, visitor: Visitor, request: Request) -> Later<Reply> {
-        let server = self.0.clone();
-        Box::pin(async move { serve(server, visitor, request).await.unwrap_or_else(|reply| reply) })
+        let operator = self.0.clone();
+        Box::pin(
+            async move { serve(operator, visitor, request).await.unwrap_or_else(|reply| reply) },
+        )
     }
 
     fn is_open(&self) -> bool {
@@ -48,59 +50,65 @@ impl Board for Dashboard {
     }
 }
 
-async fn serve(server: Arc<Server>, visitor: Visitor, request: Request) -> Result<Reply, Reply> {
+async fn serve(
+    operator: Arc<Operator>,
+    visitor: Visitor,
+    request: Request,
+) -> Result<Reply, Reply> {
     let viewer = || {
-        let viewer = server.identify(&visitor)?;
+        let viewer = operator.identify(&visitor)?;
         // A visitor who has not tried to log in is asked to, and is not recorded.
         let is_anonymous = !viewer.has_cookie && viewer.user.is_open();
         if is_anonymous && viewer.user.id() == UserId::DEFAULT && lacking(&viewer.user).is_some() {
             return Err(login_required());
         }
-        server.check_observes(&viewer).map(|()| viewer)
+        operator.check_observes(&viewer).map(|()| viewer)
     };
     match request {
-        Request::Login(body) => server.log_in(&visitor, &body).await,
+        Request::Login(body) => operator.log_in(&visitor, &body).await,
         Request::Session => Ok(session(&viewer()?)),
         Request::Ask(question) => {
             let viewer = viewer()?;
             match &question {
-                Question::Key(name) => server.check_reads(&viewer, 0, name)?,
-                Question::KeyIn(database, name) => server.check_reads(&viewer, *database, name)?,
+                Question::Key(name) => operator.check_reads(&viewer, 0, name)?,
+                Question::KeyIn(database, name) => {
+                    operator.check_reads(&viewer, *database, name)?
+                }
                 _ => {}
             }
-            Ok(server.answer(question, &viewer.user).await)
+            Ok(operator.answer(question, &viewer.user).await)
         }
         Request::EscapedKey { database, name } => {
             let (viewer, name) = (viewer()?, key_name(&name, true).map_err(invalid)?);
-            server.check_reads(&viewer, database, &name)?;
-            Ok(server.find_key(database, &name, &viewer.user).await)
+            operator.check_reads(&viewer, database, &name)?;
+            Ok(operator.find_key(database, &name, &viewer.user).await)
         }
         Request::Browse { database, pattern, cursor, count } => {
-            server.browse(&viewer()?, Browse { database, pattern, cursor, count }).await
+            operator.browse(&viewer()?, Browse { database, pattern, cursor, count }).await
         }
-        Request::Indexes => Ok(server.index_rows(&viewer()?.user).await),
+        Request::Indexes => Ok(operator.index_rows(&viewer()?.user).await),
         Request::Cluster => {
             viewer()?;
-            Ok(server.cluster_status().await.map_or_else(Reply::Nothing, Reply::Json))
+            Ok(operator.cluster_status().await.map_or_else(Reply::Nothing, Reply::Json))
         }
         Request::Insight { database, refresh } => {
-            server.serve_insight(&viewer()?, insight::Request { database, refresh }).await
+            operator.serve_insight(&viewer()?, insight::Request { database, refresh }).await
         }
         Request::Users => {
-            server.check_command(&viewer()?, Database::SPREAD, &["ACL", "GETUSER", "*"])?;
-            Ok(server.user_rows().await)
+            operator.check_command(&viewer()?, Database::SPREAD, &["ACL", "GETUSER", "*"])?;
+            Ok(operator.user_rows().await)
         }
         Request::Audit => {
             let viewer = viewer()?;
-            server.check_command(&viewer, Database::SPREAD, &["ACL", "LOG"])?;
-            Ok(server.audit_rows(&viewer.user).await)
+            operator.check_command(&viewer, Database::SPREAD, &["ACL", "LOG"])?;
+            Ok(operator.audit_rows(&viewer.user).await)
         }
-        Request::Value(body) => server.reveal(&viewer()?, parse(&body)?).await,
-        Request::Plan(body) => server.plan_action(&viewer()?, &parse(&body)?).await,
+        Request::Value(body) => operator.reveal(&viewer()?, parse(&body)?).await,
+        Request::Plan(body) => operator.plan_action(&viewer()?, &parse(&body)?).await,
         Request::Act(body) => {
             let (viewer, action) = (viewer()?, parse(&body)?);
             // A task of its own completes and records the action even if the browser disconnects.
-            let task = tokio::spawn(async move { server.perform_action(viewer, &action).await });
+            let task = tokio::spawn(async move { operator.perform_action(viewer, &action).await });
             task.await
                 .map_err(|_| Reply::Refused(Refusal::Conflict, "the node is stopping".into()))?
         }
@@ -153,7 +161,7 @@ fn session(viewer: &Viewer) -> Reply {
     Reply::Json(json!({ "user": user, "logged_in": has_cookie, "allowed": allowed }).to_string())
 }
 
-impl Server {
+impl Operator {
     async fn serve_insight(
         &self,
         viewer: &Viewer,

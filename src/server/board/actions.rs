@@ -1,7 +1,7 @@
 //! The dashboard's actions. Each stands for a command, needs that command's permission, and can be
 //! planned without being performed.
 
-use super::super::Server;
+use super::super::Operator;
 use super::brief;
 use super::login::Viewer;
 use super::remote::Query;
@@ -117,7 +117,7 @@ impl Action {
     }
 }
 
-impl Server {
+impl Operator {
     /// Checks the user's permission for an action. Returns its command and how to perform it.
     fn route(&self, viewer: &Viewer, action: &Action) -> Result<(Vec<String>, Route), Reply> {
         let (words, task) = action.command()?;
@@ -150,7 +150,7 @@ impl Server {
 
     /// Performs an action and records it.
     pub(super) async fn perform_action(
-        self: Arc<Server>,
+        self: Arc<Operator>,
         viewer: Viewer,
         action: &Action,
     ) -> Result<Reply, Reply> {
@@ -186,7 +186,7 @@ impl Server {
         if node == self.number().unwrap_or(0) {
             return self.run_task(task, is_plan);
         }
-        let reply = self.queries.ask_patiently(node, &Query::Task { task, is_plan }).await;
+        let reply = self.server.queries.ask_patiently(node, &Query::Task { task, is_plan }).await;
         let reply = reply.and_then(|reply| serde_json::from_slice(&reply).ok());
         reply.unwrap_or_else(|| Err(format!("node {node} is not responding")))
     }
@@ -208,8 +208,9 @@ impl Server {
                 Ok(format!("{node} closes the connection of {address}{name}, which may reconnect"))
             }
             NodeTask::Snapshot if is_plan => {
-                self.idle_snapshotter()?;
-                let keys = self.shard_stats.all_shards().iter().map(|shard| shard.items).sum();
+                self.server.idle_snapshotter()?;
+                let keys =
+                    self.server.shard_stats.all_shards().iter().map(|shard| shard.items).sum();
                 let keys = plural(keys, "key", "keys");
                 Ok(format!(
                     "{node} writes a snapshot of {keys} while it continues to serve clients"
@@ -218,7 +219,7 @@ impl Server {
             NodeTask::Snapshot => {
                 let no_args = Args::new(&[], &[]);
                 let reply = Answer::encode(Version::Resp2, |out| {
-                    self.save_at_once(SaveOp::BgSave, no_args, out)
+                    self.server.save_at_once(SaveOp::BgSave, no_args, out)
                 });
                 match String::from_utf8_lossy(&reply).trim_end().strip_prefix('-') {
                     Some(error) => Err(error.into()),

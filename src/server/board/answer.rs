@@ -1,6 +1,6 @@
 //! Answers questions, for the dashboard and for other nodes.
 
-use super::super::Server;
+use super::super::Operator;
 use super::super::admin_cluster::status::Seen;
 use super::members::Member;
 use super::remote::Query;
@@ -56,7 +56,7 @@ struct OverviewReply {
     members: Vec<Member>,
 }
 
-impl Server {
+impl Operator {
     /// Replies to a query about this node from another node's dashboard.
     pub(in crate::server) fn answer_other_dashboard(&self, question: &[u8]) -> Option<Bytes> {
         if let Ok(query) = serde_json::from_slice(question) {
@@ -118,7 +118,7 @@ impl Server {
         nodes: Vec<u64>,
         question: Question,
     ) -> impl Future<Output = Vec<T>> + Send + use<T> {
-        let (others, channel) = (self.board.others.clone(), self.queries.clone());
+        let (others, channel) = (self.board.others.clone(), self.server.queries.clone());
         async move {
             let answers = others.ask_all(&channel, nodes, question).await;
             answers.iter().filter_map(|(_, answer)| serde_json::from_slice(answer).ok()).collect()
@@ -126,7 +126,7 @@ impl Server {
     }
 
     fn overview(&self) -> impl Future<Output = OverviewReply> + Send + use<> {
-        let (mut seen, own, peers) = (self.seen(), self.vitals(), self.peers());
+        let (mut seen, own, peers) = (self.seen(), self.vitals(), self.server.peers());
         let findings = seen.as_ref().map(|seen| self.cluster_findings(seen)).unwrap_or_default();
         let state = seen.as_ref().map(|seen| &seen.published.state);
         let mut start = Overview {
@@ -141,7 +141,7 @@ impl Server {
         };
         let members = seen.as_ref().map(|seen| self.describe_members(seen)).unwrap_or_default();
         let reports = self.reports(seen.as_ref());
-        let sync = synchronous::of_cluster(self.peers(), seen.as_ref().and_then(Seen::sync));
+        let sync = synchronous::of_cluster(self.server.peers(), seen.as_ref().and_then(Seen::sync));
         let disks = self.disk_failures(seen.as_ref());
         let outages = self.board.outages.clone();
         async move {
@@ -161,7 +161,7 @@ impl Server {
     /// Everything about this node.
     fn detail(&self) -> serde_json::Value {
         let vitals = self.vitals();
-        let facts = self.facts();
+        let facts = self.server.facts();
         let inner = self.board.inner.lock();
         json!({
             "vitals": vitals,
@@ -184,7 +184,7 @@ pub(super) fn reply(value: &impl Serialize) -> Reply {
     Reply::Json(serde_json::to_string(value).unwrap_or_default())
 }
 
-impl Server {
+impl Operator {
     /// Answers a question of the dashboard for a user who may ask it.
     pub(super) async fn answer(&self, question: Question, user: &User) -> Reply {
         match question {
@@ -207,7 +207,7 @@ impl Server {
             }
             Question::Node(node) if self.number().unwrap_or(0) == node => reply(&self.detail()),
             Question::Node(node) => {
-                let answer = self.queries.ask_one(node, &Question::Node(node)).await;
+                let answer = self.server.queries.ask_one(node, &Question::Node(node)).await;
                 let text = answer.and_then(|answer| String::from_utf8(answer.into()).ok());
                 match text {
                     Some(text) => Reply::Json(text),

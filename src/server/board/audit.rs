@@ -1,6 +1,6 @@
 //! Records the dashboard's actions in the audit log, and lists the latest entries of all nodes.
 
-use super::super::Server;
+use super::super::Operator;
 use super::login::Viewer;
 use super::remote::Query;
 use crate::audit::{Entry, Kind};
@@ -88,15 +88,15 @@ fn newest(mut rows: Vec<Row>) -> Vec<Row> {
     rows
 }
 
-impl Server {
+impl Operator {
     /// Records an event that does not wait for the audit file.
     pub(super) fn record(&self, kind: Kind, viewer: &Viewer, command: &str, outcome: &str) {
-        self.audit_dashboard(kind, (viewer.user.name(), viewer.peer), command, outcome);
+        self.server.audit_dashboard(kind, (viewer.user.name(), viewer.peer), command, outcome);
     }
 
     /// Records a change. That waits for the file, which must not delay health checks.
     pub(super) async fn record_change(
-        self: Arc<Server>,
+        self: Arc<Operator>,
         viewer: Viewer,
         command: String,
         outcome: String,
@@ -108,7 +108,7 @@ impl Server {
 
     /// This node's latest entries, newest first.
     pub(super) fn own_audit_rows(&self) -> Vec<Row> {
-        newest(self.audit_entries().into_iter().rev().map(Row::new).collect())
+        newest(self.shared.audit.recent().into_iter().rev().map(Row::new).collect())
     }
 
     /// The latest entries of all nodes, as a user may see them.

@@ -3,7 +3,7 @@
 //! The cursor is the set of groups that are left, and a position in one of them. It names no node,
 //! so it stays valid when groups move or fail over, and any node can continue it.
 
-use super::super::Server;
+use super::super::Operator;
 use super::access::{invalid, permits};
 use super::answer::reply;
 use super::listing::{KeysQuery, ListedKey, Listing, Stop};
@@ -95,10 +95,10 @@ struct Skipped {
     databases: BTreeSet<u8>,
 }
 
-impl Server {
+impl Operator {
     /// Returns the next keys that match. There may be none although the search continues.
     pub(super) async fn browse(
-        self: &Arc<Server>,
+        self: &Arc<Operator>,
         viewer: &Viewer,
         request: Browse,
     ) -> Result<Reply, Reply> {

@@ -1,6 +1,6 @@
 //! The busiest clients.
 
-use super::super::Server;
+use super::super::Operator;
 use super::brief;
 use crate::limits::board::ROWS_MAX;
 use crate::worker::Client;
@@ -43,7 +43,7 @@ pub(super) struct Row {
     idle_s: u64,
 }
 
-impl Server {
+impl Operator {
     /// This node's busiest clients.
     pub(super) fn busiest_clients(&self) -> Vec<Row> {
         let (node, now) = (self.number().unwrap_or(0), clock::monotonic_nanos());

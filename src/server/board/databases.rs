@@ -1,6 +1,6 @@
 //! Lists the databases with their size, policy, nodes and failed commands.
 
-use super::super::Server;
+use super::super::Operator;
 use cluster::database::Database;
 use crabcache_common::config::Config;
 use crabcache_common::vitals::Question;
@@ -66,11 +66,12 @@ pub(super) struct OverviewRow {
     partial: bool,
 }
 
-impl Server {
+impl Operator {
     /// The pinned databases that have keys on this node. Never blocks on a shard.
     pub(super) fn stored_databases(&self) -> Vec<Stored> {
-        let (shards, node) = (self.shard_stats.all_shards(), Some(self.number().unwrap_or(0)));
-        let config = self.config.lock();
+        let (shards, node) =
+            (self.server.shard_stats.all_shards(), Some(self.number().unwrap_or(0)));
+        let config = self.server.config.lock();
         let stored = |database: Database| {
             let stats = &shards[self.shared.engine.shards_of(database).start];
             (stats.items > 0).then(|| Stored {
@@ -130,7 +131,7 @@ impl Server {
                 (holders.primary.map(|node| node.number()), replicas)
             }
         };
-        Row { stored: Stored::empty(database, &self.config.lock()), primary, replicas }
+        Row { stored: Stored::empty(database, &self.server.config.lock()), primary, replicas }
     }
 
     /// The numbers of database 0 and of the pinned databases that have keys.

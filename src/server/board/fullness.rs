@@ -1,12 +1,12 @@
 //! Measures the data that this node cannot evict.
 
-use super::super::Server;
+use super::super::Operator;
 use cluster::database::Database;
 use crabcache_common::metrics::NodeFacts;
 use crabcache_common::vitals::{Finding, Unevictable, memory_nearly_full};
 use crabcache_engine::engine::StoreStats;
 
-impl Server {
+impl Operator {
     /// The finding of this node if that data is near a limit. Never blocks on a shard.
     pub(super) fn fullness(&self, facts: &NodeFacts, shards: &[StoreStats]) -> Option<Finding> {
         let (engine, node) = (&self.shared.engine, self.number());

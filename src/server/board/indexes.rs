@@ -3,7 +3,7 @@
 //! Every node runs its part of FT.INFO. Unlike the command, this does not wait for a build or for a
 //! node that is down, and it includes the memory on nodes that hold only replicas.
 
-use super::super::Server;
+use super::super::Operator;
 use super::answer::reply;
 use super::json_writer::JsonWriter;
 use super::remote::{Absence, Query};
@@ -40,9 +40,9 @@ struct LastFailure {
     reason: String,
 }
 
-impl Server {
+impl Operator {
     /// The indexes of all databases whose keys the user may read.
-    pub(super) async fn index_rows(self: &Arc<Server>, user: &User) -> Reply {
+    pub(super) async fn index_rows(self: &Arc<Operator>, user: &User) -> Reply {
         let mut indexes = Vec::new();
         for database in Database::all() {
             let visible = self.shared.catalog.list(database).into_iter().filter(|index| {

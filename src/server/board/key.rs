@@ -1,6 +1,6 @@
 //! Finds a key by its exact name, and reports its type, size, TTL and node.
 
-use super::super::Server;
+use super::super::Operator;
 use super::answer::reply;
 use crate::dispatch::encoded;
 use crate::limits::board::NEIGHBOURS_MS_MAX;
@@ -51,7 +51,7 @@ struct Missing {
     exists_in: Vec<u8>,
 }
 
-impl Server {
+impl Operator {
     /// Calls `read` with a key's shard; `None` while a long command holds that, or if the node does
     /// not serve the key.
     pub(super) fn with_key<T>(

@@ -3,7 +3,7 @@
 //! As in SCAN, a lock is held only to copy some names. The user's rules are applied before the
 //! pattern, so that neither the cursor nor an error depends on whether a hidden key matches.
 
-use super::super::Server;
+use super::super::Operator;
 use super::key::Found;
 use super::text::head;
 use crate::limits::board::{
@@ -70,7 +70,7 @@ struct Step {
     next: Option<u32>,
 }
 
-impl Server {
+impl Operator {
     /// Runs a query. It may wait for shards, so it needs a thread of its own.
     pub(super) fn matching_keys(&self, query: &KeysQuery, user: &User) -> Listing {
         let mut listing = Listing { position: query.position, ..Listing::default() };

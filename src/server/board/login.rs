@@ -1,6 +1,6 @@
 //! Authenticates the dashboard's visitors, and issues their cookies.
 
-use super::super::Server;
+use super::super::Operator;
 use super::cookie::{self, Cookie};
 use crate::audit::{Kind, OK};
 use crate::limits::board::{LOGIN_KEY_MS_MAX, LOGIN_SECONDS};
@@ -51,7 +51,7 @@ fn random_key() -> Option<LoginKey> {
     SystemRandom::new().fill(&mut key).ok().map(|()| LoginKey(key))
 }
 
-impl Server {
+impl Operator {
     /// Finds the visitor's user: by `Authorization`, by its cookie, or `default` if that is open.
     pub(super) fn identify(&self, visitor: &Visitor) -> Result<Viewer, Reply> {
         let (user, has_cookie) = match &visitor.credentials {
@@ -85,7 +85,7 @@ impl Server {
         let is_remote = visitor.is_proxied || !visitor.peer.ip().to_canonical().is_loopback();
         // Prometheus needs `http.bind` even where the client ports are on loopback and open. The
         // dashboard shows the names of keys, and that of a session is its credential.
-        if user.is_open() && is_remote && self.config.lock().server.protected {
+        if user.is_open() && is_remote && self.server.config.lock().server.protected {
             return Err(Reply::Refused(Refusal::Forbidden, LOCAL_ONLY.into()));
         }
         Ok(Viewer { user, peer: visitor.peer, has_cookie })
@@ -94,12 +94,12 @@ impl Server {
     /// The password of `default`, and any token, is valid with every user name. Without a password,
     /// `default` must not hide wrong guesses of another user's.
     fn authorization_user(&self, name: &[u8], password: &[u8]) -> Option<Arc<User>> {
-        let default = self.authenticate(DEFAULT_USER.as_bytes(), password);
+        let default = self.server.authenticate(DEFAULT_USER.as_bytes(), password);
         let is_known = self.shared.acl.users().by_name(name).is_some();
         let default = default.filter(|default| !(default.is_open() && is_known));
-        match self.tokens.check(password) {
-            true => default.or_else(|| self.authenticate(name, password)),
-            false => self.authenticate(name, password).or(default),
+        match self.server.tokens.check(password) {
+            true => default.or_else(|| self.server.authenticate(name, password)),
+            false => self.server.authenticate(name, password).or(default),
         }
     }
 
@@ -107,7 +107,7 @@ impl Server {
     fn wrong_password(&self, name: &[u8], peer: SocketAddr) -> Reply {
         let name = if name.is_empty() { DEFAULT_USER.into() } else { quoted(name) };
         let now = clock::now().0;
-        self.audit_dashboard(Kind::Denial, (&name, peer), "LOGIN", "WRONGPASS");
+        self.server.audit_dashboard(Kind::Denial, (&name, peer), "LOGIN", "WRONGPASS");
         self.shared.acl.log.add(LogEntry {
             id: 0,
             count: 1,
@@ -119,7 +119,7 @@ impl Server {
             created_ms: now,
             updated_ms: now,
         });
-        if self.attempts.wrong(peer.ip(), clock::monotonic_nanos() / 1_000_000_000) {
+        if self.server.attempts.wrong(peer.ip(), clock::monotonic_nanos() / 1_000_000_000) {
             let reason = "wrong user name or password, or the user is disabled";
             return Reply::Refused(Refusal::WrongPassword, reason.into());
         }
@@ -133,7 +133,7 @@ impl Server {
             Reply::Refused(Refusal::Invalid, "expected JSON with `user` and `password`".into())
         })?;
         let name = if form.user.is_empty() { DEFAULT_USER } else { &form.user };
-        let user = self.authenticate(name.as_bytes(), form.password.as_bytes());
+        let user = self.server.authenticate(name.as_bytes(), form.password.as_bytes());
         let user = user.ok_or_else(|| self.wrong_password(name.as_bytes(), visitor.peer))?;
         let viewer = self.viewer(user, visitor, true)?;
         self.check_observes(&viewer)?;
@@ -153,14 +153,14 @@ impl Server {
     /// one, and that is when operators need the dashboard: then it is this process's key.
     async fn signing_key(&self) -> Option<LoginKey> {
         let is_leased = self.shared.views.get().is_some_and(|view| view.is_leased());
-        if is_leased && self.cluster_login_key().is_none() {
-            let stored = self.change_cluster_users(&Edit::Keep, Some(random_key()?));
+        if is_leased && self.server.cluster_login_key().is_none() {
+            let stored = self.server.change_cluster_users(&Edit::Keep, Some(random_key()?));
             if let Ok(Err(reason)) = timeout(Duration::from_millis(LOGIN_KEY_MS_MAX), stored).await
             {
                 tracing::info!(reason, "this dashboard login is valid only on this node");
             }
         }
-        self.cluster_login_key().or_else(|| *self.board.login_key.get_or_init(random_key))
+        self.server.cluster_login_key().or_else(|| *self.board.login_key.get_or_init(random_key))
     }
 
     /// The user of a cookie, while it is on and has the password with which it logged in.
@@ -170,11 +170,11 @@ impl Server {
         let mut credentials: Vec<_> = user.passwords().iter().map(Password::digest_hex).collect();
         credentials.extend(user.is_open().then(|| NO_PASSWORD.into()));
         if user.id() == UserId::DEFAULT {
-            let config = self.config.lock();
+            let config = self.server.config.lock();
             let tokens = config.server.tokens.iter().map(|it| Password::of(it.expose().as_bytes()));
             credentials.extend(tokens.map(|token| token.digest_hex()));
         }
-        let keys = [self.cluster_login_key(), self.board.login_key.get().copied().flatten()];
+        let keys = [self.server.cluster_login_key(), self.board.login_key.get().copied().flatten()];
         let signs = |key: &LoginKey| credentials.iter().any(|it| cookie.is_signed(key, it));
         keys.iter().flatten().any(signs).then_some(user)
     }

@@ -1,6 +1,6 @@
 //! Describes where each member of the cluster runs, and its outage if it is down.
 
-use super::super::Server;
+use super::super::Operator;
 use super::super::admin_cluster::status::Seen;
 use super::outages::{LastReport, Onset};
 use super::remote::Query;
@@ -39,7 +39,7 @@ struct Outage {
     last_report: Option<LastReport>,
 }
 
-impl Server {
+impl Operator {
     /// Notes which members are down.
     pub(super) fn note_outages(&self, seen: &Seen) {
         let members = members(seen).map(|(id, _)| (id.number(), seen.up.contains(id)));
@@ -51,9 +51,10 @@ impl Server {
         if !self.board.outages.lock().is_unsure(clock::now().0) {
             return;
         }
-        let witnesses = self.peers().up().into_iter().take(OUTAGE_WITNESSES_MAX);
+        let witnesses = self.server.peers().up().into_iter().take(OUTAGE_WITNESSES_MAX);
         let query = Query::Outages;
-        let replies = join_all(witnesses.map(|node| self.queries.ask_patiently(node, &query)));
+        let replies =
+            join_all(witnesses.map(|node| self.server.queries.ask_patiently(node, &query)));
         for reply in replies.await.into_iter().flatten() {
             self.board.outages.lock().adopt(serde_json::from_slice(&reply).unwrap_or_default());
         }

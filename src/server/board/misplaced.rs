@@ -1,6 +1,6 @@
 //! Supplies the placement and the nodes' reports for the finding `misplaced_primary`.
 
-use super::super::Server;
+use super::super::Operator;
 use super::super::admin_cluster::status::Seen;
 use cluster::database::{Database, DatabaseSet};
 use crabcache_common::clock;
@@ -22,7 +22,7 @@ pub(super) fn timing() -> MisplacedTiming {
     MisplacedTiming { report_ms: clock::timeout_ms("MISPLACED_MS", MISPLACED_MS) }
 }
 
-impl Server {
+impl Operator {
     /// Compares where the clients of this node's pinned databases are connected.
     pub(super) async fn compare_client_rates(&self) {
         let (Some(me), Some(seen)) = (self.number(), self.seen()) else { return };

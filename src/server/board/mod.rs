@@ -31,7 +31,7 @@ mod value;
 
 pub use access::Dashboard;
 
-use super::Server;
+use super::Operator;
 use super::admin_cluster::status::Seen;
 use super::peers::PeerQuery;
 use crate::limits::board::NAME_CHARS_MAX;
@@ -95,7 +95,7 @@ struct Inner {
     events: VecDeque<answer::Event>,
 }
 
-impl Server {
+impl Operator {
     /// This node's number; `None` without a cluster.
     fn number(&self) -> Option<u64> {
         self.shared.views.get().map(|view| view.me().number())
@@ -155,10 +155,10 @@ impl Server {
     /// Requests the reports of the other nodes ahead of time. On a congested link they take longer
     /// than a status request waits, and their findings would be missing when they matter most.
     async fn prefetch_reports(&self) {
-        let is_wanted = self.queries.is_open() && !self.is_large();
+        let is_wanted = self.server.queries.is_open() && !self.is_large();
         let seen = self.seen().filter(|seen| is_wanted && seen.leased);
         let (polled, reports) = match seen {
-            Some(seen) => (self.peers().up(), self.reports(Some(&seen)).await),
+            Some(seen) => (self.server.peers().up(), self.reports(Some(&seen)).await),
             None => Default::default(),
         };
         self.board.inner.lock().silence.update(polled.into_iter(), &reports);
@@ -184,9 +184,9 @@ impl Server {
             self.board.inner.lock().policies = None;
             return;
         }
-        let mut policies = self.peers().ask_all(&PeerQuery::EvictionPolicy).await;
+        let mut policies = self.server.peers().ask_all(&PeerQuery::EvictionPolicy).await;
         policies.push((me, self.eviction_policy()));
-        let mut quotas = self.peers().ask_all(&PeerQuery::Quotas).await;
+        let mut quotas = self.server.peers().ask_all(&PeerQuery::Quotas).await;
         quotas.push((me, self.quotas()));
         self.board.inner.lock().policies =
             policies_differ(&policies.into_iter().collect(), &quotas.into_iter().collect());
@@ -200,7 +200,7 @@ impl Server {
 
     /// The name of the node's policy, followed by the entries of `databases.policy`.
     pub(super) fn eviction_policy(&self) -> String {
-        let config = self.config.lock();
+        let config = self.server.config.lock();
         let name = config.memory.policy_in_force().name().to_owned();
         let entries = config.databases.policy.iter();
         entries
@@ -209,13 +209,13 @@ impl Server {
 
     /// The entries of `databases.max_memory`.
     pub(super) fn quotas(&self) -> String {
-        self.config.lock().databases.describe_quotas()
+        self.server.config.lock().databases.describe_quotas()
     }
 
     /// What this node reports about itself.
     pub(super) fn vitals(&self) -> Vitals {
-        let facts = self.facts();
-        let page = page(&self.config.lock());
+        let facts = self.server.facts();
+        let page = page(&self.server.config.lock());
         let view = self.shared.views.get();
         let reached = view.as_ref().and_then(|view| view.reached(view.me(), 0));
         let inner = self.board.inner.lock();
@@ -229,7 +229,7 @@ impl Server {
             id: view.as_ref().map_or(0, |view| view.me().number()),
             address: match reached {
                 Some(at) => crabcache_common::config::host_and_port(&at.host, at.port),
-                None => self.address().to_string(),
+                None => self.server.address().to_string(),
             },
             page,
             version: facts.version.to_owned(),

@@ -1,6 +1,6 @@
 //! Notes this node's numbers and findings at regular intervals.
 
-use super::super::Server;
+use super::super::Operator;
 use super::super::admin_cluster::status::Seen;
 use super::answer::Event;
 use super::members::resolve_hosts;
@@ -101,14 +101,14 @@ fn full_in(before: u64, now: u64, nanos: u64) -> Option<u64> {
     Some((now as f64 / lost as f64 * nanos as f64 / 1e9) as u64)
 }
 
-impl Server {
+impl Operator {
     /// Notes the numbers and findings of now. Call it every `limits::board::PULSE_MS`.
     pub fn pulse(&self) {
-        let facts = self.facts();
+        let facts = self.server.facts();
         let counted = self.shared.metrics.pulse();
-        let shards = self.shard_stats.all_shards();
+        let shards = self.server.shard_stats.all_shards();
         let seen = self.seen().inspect(|seen| self.note_outages(seen));
-        let place = DataFolder::of(&self.config.lock());
+        let place = DataFolder::of(&self.server.config.lock());
         let cgroup = cgroup();
         let sum = |number: fn(&crabcache_engine::engine::StoreStats) -> u64| -> u64 {
             shards.iter().map(number).sum()
@@ -200,7 +200,7 @@ impl Server {
     }
 
     /// Decides on a lower memory limit for the data while the control group is nearly full, and
-    /// returns it. [`Server::apply_data_limit`] puts it into effect.
+    /// returns it. [`Operator::apply_data_limit`] puts it into effect.
     fn limit_data(&self, cgroup: Option<CgroupMemory>, used_bytes: u64) -> Option<u64> {
         let max_bytes = self.configured_memory_limit()?;
         let mut limit = self.board.data_limit.lock();
@@ -216,22 +216,22 @@ impl Server {
         lowered_bytes
     }
 
-    /// Gives the engine the memory limit that [`Server::pulse`] has decided on. Call this
+    /// Gives the engine the memory limit that [`Operator::pulse`] has decided on. Call this
     /// regularly, on a thread that may wait for shards.
     pub fn apply_data_limit(&self) {
         if !self.board.is_data_limit_due.swap(false, Ordering::Relaxed) {
             return;
         }
-        let _no_config_set = self.changing_config.lock();
+        let _no_config_set = self.server.changing_config.lock();
         let Some(max_bytes) = self.configured_memory_limit() else { return };
         let lowered_bytes = self.board.data_limit.lock().lowered_bytes();
         let bytes = lowered_bytes.map_or(max_bytes, |bytes| bytes.min(max_bytes));
-        let (engine, items) = (&self.shared.engine, self.config.lock().memory.items_bound());
+        let (engine, items) = (&self.shared.engine, self.server.config.lock().memory.items_bound());
         engine.set_lowered_limits(bytes.max(engine.max_memory_min()), max_bytes, items);
     }
 
     fn configured_memory_limit(&self) -> Option<u64> {
-        self.config.lock().memory.max_bytes().filter(|bytes| *bytes >= MAX_MEMORY_BYTES_MIN)
+        self.server.config.lock().memory.max_bytes().filter(|bytes| *bytes >= MAX_MEMORY_BYTES_MIN)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Queries to other nodes on behalf of one dashboard user. The asking node has checked the user's
 //! permissions. Replies are not cached.
 
-use super::super::Server;
+use super::super::Operator;
 use super::actions::NodeTask;
 use super::listing::KeysQuery;
 use super::value::ValueQuery;
@@ -50,7 +50,7 @@ pub(super) enum Absence {
     NoPrimary,
 }
 
-impl Server {
+impl Operator {
     pub(super) fn answer_query(&self, query: Query) -> Option<Bytes> {
         let reply = match query {
             Query::TrafficFor(user) => {
@@ -90,17 +90,17 @@ impl Server {
 
     /// Runs a long query on any node. On this one it gets a thread, as another node's query does.
     pub(super) async fn query_node<T: DeserializeOwned>(
-        self: &Arc<Server>,
+        self: &Arc<Operator>,
         node: u64,
         query: Query,
     ) -> Result<T, Absence> {
         if node != self.number().unwrap_or(0) {
             return self.query_other(node, &query).await;
         }
-        let (server, turn) = (self.clone(), self.board.query_turn.clone().lock_owned().await);
+        let (operator, turn) = (self.clone(), self.board.query_turn.clone().lock_owned().await);
         let reply = tokio::task::spawn_blocking(move || {
             let _turn = turn;
-            server.answer_query(query)
+            operator.answer_query(query)
         });
         parse_reply(reply.await.ok().flatten())
     }
@@ -115,14 +115,14 @@ impl Server {
         tokio::select! {
             biased;
             () = self.shared.views.until_down(id) => Err(Absence::Down),
-            reply = self.queries.ask_patiently(node, query) => parse_reply(reply),
+            reply = self.server.queries.ask_patiently(node, query) => parse_reply(reply),
         }
     }
 
     /// The replies of the other nodes that arrive in time.
     pub(super) async fn query_others<T: DeserializeOwned>(&self, query: &Query) -> Vec<T> {
-        let nodes = self.peers().up();
-        let replies = join_all(nodes.iter().map(|node| self.queries.ask_one(*node, query)));
+        let nodes = self.server.peers().up();
+        let replies = join_all(nodes.iter().map(|node| self.server.queries.ask_one(*node, query)));
         let replies = replies.await.into_iter().flatten();
         replies.filter_map(|reply| serde_json::from_slice(&reply).ok()).collect()
     }

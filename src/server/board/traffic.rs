@@ -1,6 +1,6 @@
 //! What clients ask of the nodes: commands, errors, slow commands, most wanted keys and groups.
 
-use super::super::Server;
+use super::super::Operator;
 use super::super::insight::may_see_key;
 use super::super::reports::hide_arguments;
 use super::slow_text::shown;
@@ -96,7 +96,7 @@ impl Rates {
     }
 }
 
-impl Server {
+impl Operator {
     /// This node's traffic, without the names that a restricted user may not see. From now on some
     /// commands are counted by key, for a while.
     pub(super) fn traffic(&self, restricted: Option<&User>) -> Traffic {

@@ -1,6 +1,6 @@
 //! Lists the users, and when each of their passwords was last used on any node.
 
-use super::super::Server;
+use super::super::Operator;
 use super::remote::Query;
 use crate::limits::board::DIGEST_CHARS_SHOWN;
 use crabcache_common::acl::{Password, User};
@@ -20,7 +20,7 @@ fn use_key(user: &User, password: &Password) -> String {
     format!("{} {}", user.name(), short_digest(password))
 }
 
-impl Server {
+impl Operator {
     /// The passwords that were used on this node since it started.
     pub(super) fn password_uses(&self) -> Uses {
         let mut uses = Uses::new();

@@ -1,7 +1,7 @@
 //! Serves `/v1/value`: checks which types the user may read, and fetches a part of a value from the
 //! key's primary.
 
-use super::super::Server;
+use super::super::Operator;
 use super::access::{invalid, permits};
 use super::answer::reply;
 use super::excerpt::{Excerpt, Place};
@@ -64,7 +64,7 @@ impl ValueQuery {
     }
 }
 
-impl Server {
+impl Operator {
     /// Reads a part of a value on this node.
     pub(super) fn value(&self, query: &ValueQuery) -> Option<Excerpt> {
         let name = match &query.name {

@@ -6,7 +6,7 @@ mod partner;
 mod refused;
 mod slot_stats;
 mod slots;
-mod wait;
+pub(super) mod wait;
 pub(super) mod wait_aof;
 
 use super::Server;

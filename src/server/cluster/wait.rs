@@ -1,7 +1,6 @@
 //! WAIT: waits until enough replicas have what a connection wrote, on this node and on others.
 //! Knows no replica itself.
 
-use super::super::Server;
 use super::super::deployment::groups_in_scope;
 use crate::dispatch::{Answer, ClusterView, encoded};
 use crate::limits;
@@ -43,47 +42,46 @@ pub(super) fn parse_timeout(word: &[u8]) -> Result<u64, &'static str> {
     }
 }
 
-impl Server {
-    pub(in crate::server) fn wait(
-        &self,
-        call: &Call<'_>,
-        session: &mut Session,
-        out: &mut Answer<'_>,
-    ) -> Option<Pause> {
-        let args = call.args;
-        let Some(wanted) = number::integer(args.get(1)) else {
-            out.error(errors::NOT_AN_INTEGER);
-            return None;
-        };
-        let nanos = parse_timeout(args.get(2)).map_err(|text| out.error(text)).ok()? * 1_000_000;
-        if !call.may_wait {
-            out.integer(i64::from(replicas_now(&self.shared, session).unwrap_or(0)));
-            return None;
-        }
-        let until_nanos = clock::monotonic_nanos().saturating_add(nanos);
-        let wanted = u32::try_from(wanted.max(0)).unwrap_or(u32::MAX);
-        let wait = Wait::new(&self.shared, session, wanted, until_nanos);
-        if wait.is_taken() {
-            // The error is returned once, for the writes up to now.
-            session.forget_writes();
-            out.error(TAKEN);
-            return None;
-        }
-        match wait.look().filter(|(_, gone)| wait.elsewhere.is_empty() && gone.is_empty()) {
-            Some((copies, _)) => {
-                if copies >= wanted {
-                    session.forget_writes();
-                }
-                out.integer(i64::from(copies));
-            }
-            None => {
-                let answer = wait.answer(session.version, session.forget_writes_later());
-                session.answer_while_there(answer);
-                return Some(Pause::Reply);
-            }
-        }
-        None
+/// Executes WAIT.
+pub(in crate::server) fn execute(
+    shared: &Arc<Shared>,
+    call: &Call<'_>,
+    session: &mut Session,
+    out: &mut Answer<'_>,
+) -> Option<Pause> {
+    let args = call.args;
+    let Some(wanted) = number::integer(args.get(1)) else {
+        out.error(errors::NOT_AN_INTEGER);
+        return None;
+    };
+    let nanos = parse_timeout(args.get(2)).map_err(|text| out.error(text)).ok()? * 1_000_000;
+    if !call.may_wait {
+        out.integer(i64::from(replicas_now(shared, session).unwrap_or(0)));
+        return None;
     }
+    let until_nanos = clock::monotonic_nanos().saturating_add(nanos);
+    let wanted = u32::try_from(wanted.max(0)).unwrap_or(u32::MAX);
+    let wait = Wait::new(shared, session, wanted, until_nanos);
+    if wait.is_taken() {
+        // The error is returned once, for the writes up to now.
+        session.forget_writes();
+        out.error(TAKEN);
+        return None;
+    }
+    match wait.look().filter(|(_, gone)| wait.elsewhere.is_empty() && gone.is_empty()) {
+        Some((copies, _)) => {
+            if copies >= wanted {
+                session.forget_writes();
+            }
+            out.integer(i64::from(copies));
+        }
+        None => {
+            let answer = wait.answer(session.version, session.forget_writes_later());
+            session.answer_while_there(answer);
+            return Some(Pause::Reply);
+        }
+    }
+    None
 }
 
 /// The number of replicas that have the connection's writes, for WAIT in a script or transaction.

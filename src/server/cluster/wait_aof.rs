@@ -4,7 +4,6 @@
 //! connection has written to. The node first collects the last record of each group from its
 //! primary, then polls all nodes until enough of them have these records on disk.
 
-use super::super::Server;
 use super::super::deployment::groups_in_scope;
 use super::super::peers::{PeerQuery, Peers};
 use super::wait::{TAKEN, parse_timeout};
@@ -44,41 +43,38 @@ impl Synced {
     }
 }
 
-impl Server {
-    pub(in crate::server) fn wait_aof(
-        &self,
-        call: &Call<'_>,
-        session: &mut Session,
-        out: &mut Answer<'_>,
-    ) -> Option<Pause> {
-        let (wanted, longest) = parse(call.args).map_err(|text| out.error(text)).ok()?;
-        if wanted.primaries > 0 && self.shared.log.is_none() {
-            out.error(
-                "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
-            );
-            return None;
-        }
-        let groups = covered_groups(&self.shared, session);
-        if !call.may_wait {
-            synced_now(&self.shared, &groups).write(out);
-            return None;
-        }
-        let (peers, version) = (self.peers(), session.version);
-        let wrote = session.wrote().map(|groups| (groups, session.wrote_nanos()));
-        let forget_writes = session.forget_writes_later();
-        session.answer_while_there(async move {
-            let mut synced = Synced::default();
-            // After a timeout the reply has the numbers of the last round.
-            let _ = timeout(longest, wait(&peers, &groups, wanted, &mut synced)).await;
-            let copies = peers.shared.others.copies.get();
-            if copies.zip(wrote).is_some_and(|(copies, (groups, at))| copies.took(&groups, at)) {
-                forget_writes();
-                return encoded(version, |out| out.error(TAKEN));
-            }
-            encoded(version, |out| synced.write(out))
-        });
-        Some(Pause::Reply)
+/// Executes WAITAOF.
+pub(in crate::server) fn execute(
+    peers: Peers,
+    call: &Call<'_>,
+    session: &mut Session,
+    out: &mut Answer<'_>,
+) -> Option<Pause> {
+    let (wanted, longest) = parse(call.args).map_err(|text| out.error(text)).ok()?;
+    if wanted.primaries > 0 && peers.shared.log.is_none() {
+        out.error("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.");
+        return None;
     }
+    let groups = covered_groups(&peers.shared, session);
+    if !call.may_wait {
+        synced_now(&peers.shared, &groups).write(out);
+        return None;
+    }
+    let version = session.version;
+    let wrote = session.wrote().map(|groups| (groups, session.wrote_nanos()));
+    let forget_writes = session.forget_writes_later();
+    session.answer_while_there(async move {
+        let mut synced = Synced::default();
+        // After a timeout the reply has the numbers of the last round.
+        let _ = timeout(longest, wait(&peers, &groups, wanted, &mut synced)).await;
+        let copies = peers.shared.others.copies.get();
+        if copies.zip(wrote).is_some_and(|(copies, (groups, at))| copies.took(&groups, at)) {
+            forget_writes();
+            return encoded(version, |out| out.error(TAKEN));
+        }
+        encoded(version, |out| synced.write(out))
+    });
+    Some(Pause::Reply)
 }
 
 fn parse(args: Args<'_>) -> Result<(Synced, Duration), &'static str> {

@@ -4,7 +4,7 @@ mod present;
 
 pub(super) use present::{escaped, may_see_key};
 
-use super::Server;
+use super::Operator;
 use super::peers::{PeerQuery, Peers};
 use crate::dispatch::{Answer, encoded};
 use crate::limits::commands::INSIGHT_REPLY_MS_MAX;
@@ -66,7 +66,7 @@ impl Request {
     }
 }
 
-impl Server {
+impl Operator {
     /// Executes CRABCACHE INSIGHT, given the arguments after both names.
     pub(super) fn insight_command(
         &self,
@@ -97,7 +97,7 @@ impl Server {
             let members = view.state().nodes.iter().filter(|(_, node)| node.is_member());
             (view.me().number(), members.map(|(id, _)| *id).filter(|id| *id != view.me()).collect())
         });
-        let (permits, peers) = (self.insight_requests.clone(), self.peers());
+        let (permits, peers) = (self.insight_requests.clone(), self.server.peers());
         async move {
             let _permit = permits.acquire().await;
             let own = request.report(&peers.shared);

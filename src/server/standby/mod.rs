@@ -4,11 +4,11 @@ mod operations;
 mod status;
 mod switchover;
 
-use super::Server;
+use super::Operator;
 use super::admin_cluster::NO_CLUSTER;
 use crate::dispatch::{Answer, ClusterView, encoded};
 use crate::limits::standby::ROLE_WAIT_MS_MAX;
-use crate::standby::{PeerRequest, Reader, Standby, explain};
+use crate::standby::{PeerRequest, Reader, explain};
 use crate::worker::{Pause, Session};
 use cluster::database::DatabaseSet;
 use cluster::standby::wire::Request;
@@ -22,19 +22,13 @@ use crabcache_protocol::command::session::StandbyOp;
 use crabcache_tools::limits::operators::{SWITCHOVER_MS, SWITCHOVER_MS_MAX, SWITCHOVER_MS_MIN};
 use operations::Pair;
 use serde_json::json;
-use std::sync::Arc;
 
 const INVALID: &str = "invalid request from the other cluster";
 
 /// A reply, or an error without its code.
 type Reply = Later<Result<Vec<u8>, String>>;
 
-impl Server {
-    /// Sets this node's part in a pair of clusters.
-    pub fn set_standby(&self, standby: Arc<Standby>) {
-        let _ = self.standby.set(standby);
-    }
-
+impl Operator {
     /// Executes a subcommand of STANDBY; `args` exclude both names.
     pub(super) fn standby_command(
         &self,
@@ -43,11 +37,15 @@ impl Server {
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
-        let Some(standby) = self.standby.get() else {
-            out.error(if self.is_cluster_enabled { super::cluster::STARTING } else { NO_CLUSTER });
+        let Some(standby) = self.server.standby.get() else {
+            out.error(if self.server.is_cluster_enabled {
+                super::cluster::STARTING
+            } else {
+                NO_CLUSTER
+            });
             return None;
         };
-        let pair = Pair { standby: standby.clone(), peers: self.peers() };
+        let pair = Pair { standby: standby.clone(), peers: self.server.peers() };
         let reply = match op {
             StandbyOp::State | StandbyOp::Change | StandbyOp::Read => {
                 of_peer(pair, op, args, session)
