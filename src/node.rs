@@ -246,6 +246,26 @@ fn run_nonblocking<T>(runtime: &runtime::Runtime, task: impl Future<Output = T>)
     runtime.block_on(task)
 }
 
+/// Runs `task` on a new thread until `stopped` is true, and returns the thread's runtime. The
+/// thread is never joined, since it may be compiling or waiting for the shards of a script.
+fn spawn_detached(
+    name: &str,
+    mut stopped: watch::Receiver<bool>,
+    task: impl Future<Output = ()> + Send + 'static,
+) -> io::Result<runtime::Handle> {
+    let runtime = runtime::Builder::new_current_thread().enable_time().build()?;
+    let handle = runtime.handle().clone();
+    let run = async move {
+        tokio::select! {
+            biased;
+            () = task => {}
+            _ = stopped.wait_for(|stopped| *stopped) => {}
+        }
+    };
+    thread::Builder::new().name(name.into()).spawn(move || runtime.block_on(run))?;
+    Ok(handle)
+}
+
 /// Loads the function libraries and search indexes of the data directory.
 fn load_definitions(config: &Config, shared: &Shared, storage: &Storage) -> Result<(), NodeError> {
     let kept = shared.scripting.keep_in(&config.data.dir);

@@ -14,8 +14,7 @@ use std::future::ready;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread;
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Semaphore, watch};
 
 /// In the folder of the control plane: the libraries of this node are those of the cluster.
@@ -52,26 +51,16 @@ impl Functions {
         Arc::new(Functions { replicated, shared: shared.clone(), folder, is_joined })
     }
 
-    /// Follows the cluster on a thread of its own, since libraries take time to compile. Nobody
-    /// waits for its end.
-    pub(super) fn start(
-        self: &Arc<Functions>,
-        mut stopped: watch::Receiver<bool>,
-    ) -> io::Result<()> {
-        let runtime = Builder::new_current_thread().enable_all().build()?;
+    /// Follows the cluster on a thread of its own, since libraries take time to compile.
+    pub(super) fn start(self: &Arc<Functions>, stopped: watch::Receiver<bool>) -> io::Result<()> {
         let (this, waiting) = (self.clone(), Semaphore::new(FUNCTION_EDITS_MAX));
-        let desk = Desk { functions: self.clone(), runtime: runtime.handle().clone(), waiting };
-        let _ = self.shared.others.librarian.set(Arc::new(desk));
-        let follow = move || {
+        let runtime = super::spawn_detached("functions", stopped, async move {
             clock::give_way();
-            runtime.block_on(async {
-                tokio::select! {
-                    _ = stopped.wait_for(|stopped| *stopped) => {}
-                    () = this.replicated.follow(|_| this.adopt()) => {}
-                }
-            });
-        };
-        thread::Builder::new().name("functions".into()).spawn(follow).map(drop)
+            this.replicated.follow(|_| this.adopt()).await;
+        })?;
+        let desk = Desk { functions: self.clone(), runtime, waiting };
+        let _ = self.shared.others.librarian.set(Arc::new(desk));
+        Ok(())
     }
 
     /// Adds the libraries that this node has from before to those of the cluster, once. The error

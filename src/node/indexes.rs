@@ -5,8 +5,8 @@ mod replicated;
 
 pub(super) use replicated::ReplicatedIndexes;
 
-use super::NodeError;
 use super::history::DataHistory;
+use super::{NodeError, spawn_detached};
 use crate::catalog::{Edit, PendingEdit};
 use crate::worker::Shared;
 use cluster::control::Indexes;
@@ -15,8 +15,6 @@ use crabcache_wal::wal::indexes::{self as file, FILE};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::thread;
-use tokio::runtime::Builder;
 use tokio::sync::watch;
 
 /// Puts the stored definitions in force. Call this before the keys are loaded.
@@ -47,11 +45,12 @@ pub(super) fn start_single(
     ending: &watch::Receiver<bool>,
 ) -> io::Result<()> {
     let (shared, directory) = (shared.clone(), config.data.dir.clone());
-    spawn(ending.clone(), async move {
+    let serve = async move {
         while let Some(PendingEdit { edit, reply }) = shared.catalog.next_edit().await {
             let _ = reply.send(change(&shared, &directory, &edit));
         }
-    })
+    };
+    spawn_detached("indexes", ending.clone(), serve).map(drop)
 }
 
 fn change(shared: &Shared, directory: &Path, edit: &Edit) -> Result<(), String> {
@@ -71,20 +70,4 @@ fn store(directory: &Path, name: &str, indexes: &Indexes) -> Result<(), String> 
     }
     let written = file::write(&directory.join(name), indexes);
     written.map_err(|reason| format!("cannot write the file `{name}`: {reason}"))
-}
-
-/// Starts the thread. It is never joined, since it may be waiting for the shards of a script.
-fn spawn(
-    mut stopped: watch::Receiver<bool>,
-    task: impl Future<Output = ()> + Send + 'static,
-) -> io::Result<()> {
-    let runtime = Builder::new_current_thread().enable_time().build()?;
-    let run = async move {
-        tokio::select! {
-            biased;
-            () = task => {}
-            _ = stopped.wait_for(|stopped| *stopped) => {}
-        }
-    };
-    thread::Builder::new().name("indexes".into()).spawn(move || runtime.block_on(run)).map(drop)
 }

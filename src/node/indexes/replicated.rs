@@ -2,11 +2,12 @@
 //! change, and follows the cluster's state. Its file is only a copy, which it needs before Raft
 //! has started, and from which a new cluster can be formed.
 
-use super::{spawn, store};
+use super::store;
 use crate::catalog::{Edit, PendingEdit};
 use crate::dispatch::{Caller, Origin};
 use crate::limits::replicated::{CONFIRM_CALL_MS_MAX, CONFIRM_MS_MAX};
 use crate::node::history::DataHistory;
+use crate::node::spawn_detached;
 use crate::replicated::{Plan, Refusal, Replicated};
 use crate::worker::{Document, Shared};
 use cluster::control::{ControlCommand, ControlState, Indexes};
@@ -56,10 +57,11 @@ impl ReplicatedIndexes {
             is_foreign: history.is_some_and(|it| !it.is_restart()),
         };
         let this = self.clone();
-        spawn(stopped, async move {
+        let run = async move {
             let adopt = |state: Arc<ControlState>| ready(this.adopt(&state.indexes, &mut copy));
             tokio::join!(this.replicated.follow(adopt), this.serve());
-        })
+        };
+        spawn_detached("indexes", stopped, run).map(drop)
     }
 
     /// Puts indexes in force even if the file cannot be written, since Raft has stored them.
