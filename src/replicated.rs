@@ -11,6 +11,7 @@ use crate::limits::replicated::{
 };
 use crate::worker::{ClusterAdmin, Document, Shared, Undecided};
 use bytes::{Buf, Bytes};
+use cluster::control::majority::name_nodes;
 use cluster::control::{ControlCommand, ControlState, Outcome, Rejection, Settings};
 use cluster::node::NodeId;
 use cluster::published::Published;
@@ -211,13 +212,12 @@ impl Replicated {
     ) -> Result<T, String> {
         let (result, version) = committed?;
         let late = self.unconfirmed(version, CONFIRM_MS_MAX).await;
-        let nodes = Vec::from_iter(late.iter().map(|node| format!("node {}", node.number())));
         match late.is_empty() {
             true => Ok(result),
             false => Err(format!(
                 "{UNCERTAIN_CHANGE} {} is stored, but may not be in force yet on {}",
                 self.document.name(),
-                nodes.join(", ")
+                name_nodes(&late.into_iter().collect())
             )),
         }
     }
