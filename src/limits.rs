@@ -79,6 +79,11 @@ pub const WAIT_AGAIN_MS_MAX: u64 = 50;
 pub const SLOWLOG_ARGS_MAX: usize = 32;
 /// Most bytes of such an argument that are recorded.
 pub const SLOWLOG_ARG_BYTES_MAX: usize = 128;
+/// The memory of a connection without buffers, including the kernel's objects for its socket, which
+/// count against the limit of a container.
+pub(crate) const CONNECTION_BYTES: usize = 4 * 1024;
+/// The memory of the futures with which a connection waits for a reply.
+pub(crate) const CONNECTION_WAIT_BYTES: usize = 3 * 1024;
 /// Size of a worker's read buffer, and so of one read.
 pub const READ_BYTES: usize = 64 * 1024;
 /// Most reads of a connection in one turn.

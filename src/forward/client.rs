@@ -93,6 +93,12 @@ enum Sent {
     Over(Outcome),
 }
 
+impl Sent {
+    fn is_here(&self) -> bool {
+        matches!(self, Sent::Here)
+    }
+}
+
 /// How long something is retried.
 pub(super) struct RetryDeadline {
     client: u64,
@@ -118,26 +124,27 @@ impl Exchange {
         self.waiters.register(wait)
     }
 
-    /// Fetches the next replies for [`Exchange::go_on`].
+    /// Fetches the next replies for [`Exchange::go_on`]. Thousands of clients may wait in this
+    /// future, so the large ones for rarer commands are boxed.
     pub(super) async fn step(&self, course: &mut Course) -> Option<Result<Bytes, BrokenOff>> {
         match course.long() {
             Some((Long::Values(values), commands)) => {
-                return self.more_values(values, commands).await;
+                return Box::pin(self.more_values(values, commands)).await;
             }
             Some((Long::Listing(listing), commands)) => {
-                return self.next_part(listing, commands).await.map(Ok);
+                return Box::pin(self.next_part(listing, commands)).await.map(Ok);
             }
             None => {}
         }
         let (split, commands) = (course.split.take(), course.whole()?);
         Some(Ok(match commands.commands[..] {
             [Routed { scope: Scope::Everywhere, spec, .. }] => {
-                let answer = self.on_all_keys(spec, commands).await;
+                let answer = Box::pin(self.on_all_keys(spec, commands)).await;
                 course.end();
                 answer
             }
             [Routed { scope: Scope::Keys, spec, .. }] => {
-                let answer = self.on_keys(spec, commands, split).await;
+                let answer = Box::pin(self.on_keys(spec, commands, split)).await;
                 course.end();
                 answer
             }
@@ -180,7 +187,9 @@ impl Exchange {
             return vec![Err(NotDone::again(NO_CLUSTER)); units.len()];
         };
         let mut sent: Vec<Sent> = units.iter().map(|unit| self.send(unit, &view)).collect();
-        self.execute_here(units, &mut sent).await;
+        if sent.iter().any(Sent::is_here) {
+            Box::pin(self.execute_here(units, &mut sent)).await;
+        }
         let mut outcomes = Vec::with_capacity(units.len());
         for (unit, sent) in units.iter().zip(sent) {
             outcomes.push(match sent {
@@ -238,13 +247,9 @@ impl Exchange {
 
     /// Executes the units that belong to this node.
     async fn execute_here(&self, units: &[Unit<'_>], sent: &mut [Sent]) {
-        let is_here = |sent: &Sent| matches!(sent, Sent::Here);
-        if !sent.iter().any(is_here) {
-            return;
-        }
         let mut condition = ReplyCondition::new(clock::monotonic_nanos());
         let (mut executed, mut budget) = (Vec::new(), WakeupBudget::default());
-        for (unit, sent) in units.iter().zip(sent).filter(|(_, sent)| is_here(sent)) {
+        for (unit, sent) in units.iter().zip(sent).filter(|(_, sent)| sent.is_here()) {
             match self.server.execute(unit.remote_request(), None, &mut budget).await {
                 Ok(RemoteReplies { replies, condition: its_condition, nanos, is_slow, .. }) => {
                     if is_slow {

@@ -45,10 +45,16 @@ pub fn open_lanes(
 /// The replies of a course.
 fn replies(exchange: &Arc<Exchange>, course: Course) -> Later {
     let state = (exchange.clone(), exchange.charge_for(&course), course);
-    Box::pin(stream::unfold(state, |(exchange, charge, mut course)| async move {
-        let part = exchange.go_on(&mut course).await?;
-        Some((part.unwrap_or_default(), (exchange, charge, course)))
-    }))
+    let later: Later =
+        Box::pin(stream::unfold(state, |(exchange, charge, mut course)| async move {
+            let part = exchange.go_on(&mut course).await?;
+            Some((part.unwrap_or_default(), (exchange, charge, course)))
+        }));
+    static ONCE: std::sync::Once = std::sync::Once::new();
+    ONCE.call_once(|| {
+        tracing::warn!("SIZE course {} {}", size_of_val(&*later), size_of::<Course>())
+    });
+    later
 }
 
 impl DirectForwarder for Arc<Exchange> {

@@ -35,7 +35,8 @@ from support import (
 ROUNDS = int(os.environ.get("CRABCACHE_MEMORY_ROUNDS", "0"))
 # The MiB of a container, and whether it has huge pages.
 VARIANTS = list(itertools.product((128, 256), (True, False))) * ROUNDS or [(128, True)]
-CONNECTIONS = 6000
+# Nearly the default limit of clients.
+CONNECTIONS = 9900
 # With these errors a node declines a command for which it has no memory now.
 OVERLOADED = (b"-OOM", b"-TRYAGAIN")
 # A forwarded read gets this after ten seconds, and clients repeat it.

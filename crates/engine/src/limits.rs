@@ -102,6 +102,8 @@ pub const CLIENT_TABLE_TIMES: u64 = 2;
 pub const CLIENT_TABLE_SMALL_BYTES: usize = 32 * 1024;
 /// … and this many in any case, which is about the cost of its connection.
 pub const CLIENT_TABLE_BYTES_MIN: usize = 4 * 1024;
+/// Connections may take this much memory beside the limit.
+pub(crate) const CONNECTIONS_UNCOUNTED_BYTES: u64 = 8 * 1024 * 1024;
 /// Memory that a watched key is counted with, besides its name.
 pub const WATCHED_KEY_BYTES: usize = 144;
 

@@ -41,9 +41,10 @@ use super::session::Session;
 use super::timing::{Batches, awaits_server};
 use super::{Desk, Worker};
 use crate::dispatch::{ReplyCondition, ReplyState};
-use crate::limits;
+use crate::limits::{self, CONNECTION_BYTES};
 use crabcache_common::clock;
 use crabcache_common::metrics::{OutcomeCounters, WorkerMetrics};
+use crabcache_engine::engine::MemoryClass;
 use std::io;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
@@ -537,6 +538,7 @@ fn received(read: Poll<io::Result<usize>>) -> ControlFlow<Pause, usize> {
 impl Registration {
     fn new(worker: &Rc<Worker>) -> Registration {
         worker.metrics().connections_open.add(1);
+        worker.shared.engine.charges().change(MemoryClass::Connections, 0, CONNECTION_BYTES);
         Registration { worker: worker.clone(), noted_bytes: 0, counted_bytes: 0 }
     }
 
@@ -556,6 +558,7 @@ impl Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         self.count(0);
+        self.worker.shared.engine.charges().change(MemoryClass::Connections, CONNECTION_BYTES, 0);
         let metrics = self.worker.metrics();
         metrics.buffer_bytes.sub(self.noted_bytes);
         metrics.connections_open.sub(1);

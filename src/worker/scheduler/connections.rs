@@ -5,6 +5,7 @@
 use super::handover;
 use super::timers::Timers;
 use super::waiting_tasks::WaitingTasks;
+use crate::limits::CONNECTION_WAIT_BYTES;
 use crate::worker::Worker;
 use crate::worker::clients::Client;
 use crate::worker::connection::Connection;
@@ -12,6 +13,7 @@ use crate::worker::connection::socket::Ready;
 use crate::worker::pipeline::pause::Pause;
 use crate::worker::pipeline::prefetch;
 use crabcache_common::clock;
+use crabcache_engine::engine::{Charge, MemoryClass};
 use futures_util::future::AbortHandle;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
@@ -133,6 +135,7 @@ impl Wake for MovableBell {
 struct Leave {
     worker: Rc<Worker>,
     index: usize,
+    _charge: Charge,
 }
 
 impl Drop for Leave {
@@ -405,7 +408,9 @@ impl Connections {
         let client = connection.client().clone();
         let away = Away { client, ready: Ready::default(), waker: None, wait: None };
         self.table.borrow_mut().states[index] = State::Away(away);
-        let leave = Leave { worker: worker.clone(), index };
+        let charges = worker.shared.engine.charges();
+        let _charge = charges.counted(MemoryClass::Connections, CONNECTION_WAIT_BYTES);
+        let leave = Leave { worker: worker.clone(), index, _charge };
         let wait = self.waiting_tasks.add(async move {
             if connection.between(pause).await {
                 leave.worker.connections.come_back(leave.index, connection);

@@ -2,7 +2,8 @@
 
 use super::compaction::Turnover;
 use crate::limits::{
-    CLIENT_TABLE_BYTES_MIN, CLIENT_TABLE_SMALL_BYTES, CLIENT_TABLE_TIMES, TURNOVER_STEP_BYTES,
+    CLIENT_TABLE_BYTES_MIN, CLIENT_TABLE_SMALL_BYTES, CLIENT_TABLE_TIMES,
+    CONNECTIONS_UNCOUNTED_BYTES, TURNOVER_STEP_BYTES,
 };
 use bytes::Bytes;
 use std::sync::Arc;
@@ -19,6 +20,8 @@ pub enum MemoryClass {
     Watches,
     /// The keys that blocked clients wait for.
     Blocked,
+    /// Connections and their waits. Beyond an allowance, they count as state of clients.
+    Connections,
     /// Commands and replies of this node's clients.
     Buffers,
     /// Requests of other nodes, and the replies to them.
@@ -65,7 +68,7 @@ impl Charges {
             MemoryClass::Buffers | MemoryClass::Peers | MemoryClass::Working => {
                 self.transient.fetch_add(difference, Relaxed);
             }
-            MemoryClass::Transfers | MemoryClass::Unreserved => {}
+            MemoryClass::Connections | MemoryClass::Transfers | MemoryClass::Unreserved => {}
             MemoryClass::Subscriptions
             | MemoryClass::Tracking
             | MemoryClass::Watches
@@ -86,10 +89,11 @@ impl Charges {
         self.by_class[class as usize].load(Relaxed)
     }
 
-    /// The bytes of the tables that the node keeps for its clients, which count like data.
+    /// The bytes that the node keeps for its clients, which count like data.
     #[inline]
     pub fn client_state_bytes(&self) -> u64 {
-        self.client_state.load(Relaxed)
+        let connections = self.bytes(MemoryClass::Connections);
+        self.client_state.load(Relaxed) + connections.saturating_sub(CONNECTIONS_UNCOUNTED_BYTES)
     }
 
     /// The bytes of requests in flight, which count beyond an allowance.
@@ -176,7 +180,20 @@ impl Drop for Charge {
 
 #[cfg(test)]
 mod tests {
-    use super::Charges;
+    use super::{CONNECTIONS_UNCOUNTED_BYTES, Charges, MemoryClass};
+    use std::sync::Arc;
+
+    #[test]
+    fn connections_count_beyond_their_allowance() {
+        let charges = Arc::<Charges>::default();
+        let _first =
+            charges.counted(MemoryClass::Connections, CONNECTIONS_UNCOUNTED_BYTES as usize);
+        assert_eq!(charges.client_state_bytes(), 0);
+        let further = charges.counted(MemoryClass::Connections, 4096);
+        assert_eq!((charges.client_state_bytes(), charges.transient_bytes()), (4096, 0));
+        drop(further);
+        assert_eq!(charges.client_state_bytes(), 0);
+    }
 
     #[test]
     fn many_clients_fill_a_table_and_each_can_still_have_a_few_keys() {
