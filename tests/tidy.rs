@@ -57,7 +57,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("worker", &[
         "insight", "trace", "acl", "audit", "dispatch", "wal", "security", "config", "messages",
         "script", "engine", "resp", "command", "metrics", "clock", "spare", "limits", "guard",
-        "memcached", "peer", "free_memory",
+        "memcached", "peer", "free_memory", "forward",
     ]),
     ("messenger", &[
         "worker", "forward", "dispatch", "peer", "messages", "engine", "command", "vitals", "clock",

@@ -20,7 +20,6 @@ mod check;
 mod commit;
 mod context;
 mod databases;
-mod direct;
 mod execute;
 mod held;
 mod listing;
@@ -63,7 +62,6 @@ use commit::Logged;
 pub use commit::ReplyCondition;
 pub use context::NodeContext;
 pub use databases::{DATABASE_IS_FIXED, NOT_UPGRADED};
-pub use direct::{DirectReplies, RequestTag};
 pub(crate) use execute::{Retry, is_slow};
 pub use load::GroupLoads;
 pub use node_status::{NodeFlags, NodeStatus, PausedCommands, Settings, Shedding};
@@ -71,14 +69,14 @@ pub use pressure::WriteDelay;
 pub(crate) use primary_waits::Awaited;
 pub(crate) use queue::Queue;
 pub use remote::RemoteReplies;
-pub(crate) use remote::{RemoteRequest, first_name, needs_worker};
+pub(crate) use remote::{RemoteRequest, RequestKind, first_name};
 pub(crate) use remote_waiters::RemoteWaiters;
 pub use remote_waiters::{Notice, Registration, RemoteWait};
 pub use replica_ledger::ReplicaLedger;
 pub(crate) use route::{Elsewhere, NOT_IN_CLUSTER};
 pub(crate) use search::{
     Charged, MessageBuffer, NodeResults, Pace, Queries, QueryFailure, QueryPart, decode_parts,
-    is_query_part, results_freed,
+    results_freed,
 };
 pub use slot_maps::ListenerMap;
 pub(crate) use stats::{Tally, command_index, uses_database};

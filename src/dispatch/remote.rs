@@ -35,17 +35,49 @@ use crabcache_protocol::limits::{
 use crabcache_protocol::resp::{DecodeLimits, Decoder, Mark, Output, Step, Version};
 use std::cell::Cell;
 
-/// Commands on one group each, one command on all keys of some groups, or a transaction.
+/// Commands for the primary of their groups.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RemoteRequest<'a> {
     pub(crate) caller: Caller,
     /// The commands in RESP2.
     pub(crate) commands: &'a [u8],
-    /// The groups of a command on all keys.
-    pub(crate) groups: Option<&'a GroupSet>,
-    pub(crate) is_transaction: bool,
+    pub(crate) kind: RequestKind<'a>,
     /// The size of replies at which no further command is executed, except in a transaction.
     pub(crate) reply_bytes_max: usize,
+}
+
+/// What the commands of a request are.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum RequestKind<'a> {
+    /// Commands on the keys that they name.
+    Commands,
+    /// A transaction, a WATCH or a script.
+    Transaction,
+    /// One command on all keys of these groups.
+    AllKeys(&'a GroupSet),
+    /// The part of a search query for these groups.
+    Query(&'a GroupSet),
+}
+
+impl<'a> RequestKind<'a> {
+    /// The kind of a message with these commands and fields.
+    #[inline]
+    pub(crate) fn of(commands: &[u8], groups: Option<&'a GroupSet>, is_transaction: bool) -> Self {
+        match groups {
+            Some(groups) if first_name(commands) == super::search::PART => Self::Query(groups),
+            Some(groups) => Self::AllKeys(groups),
+            None if is_transaction => Self::Transaction,
+            None => Self::Commands,
+        }
+    }
+
+    /// The groups, unless they follow from the keys.
+    pub(crate) fn groups(self) -> Option<&'a GroupSet> {
+        match self {
+            Self::AllKeys(groups) | Self::Query(groups) => Some(groups),
+            Self::Commands | Self::Transaction => None,
+        }
+    }
 }
 
 /// Memory that the requests on a thread reuse.
@@ -75,11 +107,6 @@ pub struct RemoteReplies {
     pub(crate) is_slow: bool,
 }
 
-/// Whether a request runs a script, so that a worker has to execute it.
-pub(crate) fn needs_worker(commands: &[u8], is_transaction: bool) -> bool {
-    is_transaction && !matches!(first_name(commands), b"WATCH" | b"EXEC")
-}
-
 /// The name of the first command of a request, which is its third line.
 pub(crate) fn first_name(commands: &[u8]) -> &[u8] {
     commands.split(|byte| *byte == b'\n').nth(2).unwrap_or_default().trim_ascii_end()
@@ -106,8 +133,17 @@ impl RemoteReplies {
 impl RemoteRequest<'_> {
     /// A transaction or a script.
     pub(crate) fn transaction(caller: Caller, commands: &[u8]) -> RemoteRequest<'_> {
-        let reply_bytes_max = FORWARD_REPLY_BYTES_MAX;
-        RemoteRequest { caller, commands, groups: None, is_transaction: true, reply_bytes_max }
+        let (kind, reply_bytes_max) = (RequestKind::Transaction, FORWARD_REPLY_BYTES_MAX);
+        RemoteRequest { caller, commands, kind, reply_bytes_max }
+    }
+
+    pub(crate) fn is_transaction(&self) -> bool {
+        matches!(self.kind, RequestKind::Transaction)
+    }
+
+    /// Whether it runs a script, so that a worker has to execute it.
+    pub(crate) fn needs_worker(&self) -> bool {
+        self.is_transaction() && !matches!(first_name(self.commands), b"WATCH" | b"EXEC")
     }
 
     /// Executes the request and returns its replies. At least the first command has a reply; those
@@ -164,18 +200,18 @@ impl RemoteRequest<'_> {
             return Err(Undone::Refused);
         }
         let is_elsewhere = |group| view.is_some_and(|view| !view.primary_of().contains(group));
-        if self.groups.is_some_and(|groups| groups.iter().any(is_elsewhere)) {
+        if self.kind.groups().is_some_and(|groups| groups.iter().any(is_elsewhere)) {
             return Err(Undone::Elsewhere);
         }
-        dispatch.scope = self.groups;
+        dispatch.scope = self.kind.groups();
         let words = Words::of(&node.engine, self.commands, (args, ends), dispatch.now);
         let words = words.ok_or(Undone::Refused)?;
-        if words.ends.len() > 1 && !self.is_transaction {
+        if words.ends.len() > 1 && !self.is_transaction() {
             words.prefetch(dispatch.engine);
         }
         let mut last_read = None;
         let out = &mut Answer::uncounted(output, self.caller.version);
-        let first = words.commands().next().filter(|_| self.is_transaction);
+        let first = words.commands().next().filter(|_| self.is_transaction());
         let executed = match first.map(|args| (args.get(0), args)) {
             Some((b"WATCH", args)) => dispatch.watch_remotely(args, out),
             Some((b"EXEC" | b"EXECSCRIPTS", args)) => {
@@ -217,7 +253,7 @@ impl RemoteRequest<'_> {
         if node.engine.reserve_transfer(bytes, now).is_ok() {
             return Ok(());
         }
-        let only_reads = !self.is_transaction && words.commands().all(reads);
+        let only_reads = !self.is_transaction() && words.commands().all(reads);
         if only_reads && node.peer_bytes() > FORWARD_FRAME_BYTES_MAX {
             return Err(Undone::Paused);
         }

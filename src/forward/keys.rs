@@ -5,7 +5,8 @@
 //! The first attempt has one part for each node. What it leaves undone is split by group, because
 //! the groups of a part may have moved to different nodes.
 
-use super::client::{Course, Exchange, NONSENSE, RetryDeadline, Unit, values};
+use super::client::{Exchange, NONSENSE, RetryDeadline, Unit};
+use super::course::{Course, values};
 use super::queue::Ticket;
 use super::split::{Part, PartState, Split, word};
 use super::{LEASE_LOST, NotDone, Outcome, PARTLY_DONE, Request, error};
@@ -21,7 +22,7 @@ use futures_util::future::join_all;
 use std::collections::{HashMap, VecDeque};
 
 impl Exchange {
-    /// Executes a command in parts. `begun` is the result of [`Exchange::send_split`], if any.
+    /// Executes a command in parts. `begun` has those that [`Exchange::start`] has sent, if any.
     pub(super) async fn on_keys(
         &self,
         spec: &'static Spec,
@@ -78,7 +79,12 @@ impl Exchange {
                 is_transaction: false,
                 reply_bytes_max: FORWARD_REPLY_BYTES_MAX,
             };
-            attempts.push(self.finish_part(unit, state));
+            attempts.push(async move {
+                match state {
+                    PartState::Undone => None,
+                    state => Some(self.finish_part(&unit, state).await),
+                }
+            });
         }
         let outcomes = join_all(attempts).await;
         for (part, outcome) in split.parts.iter_mut().zip(outcomes) {
@@ -93,21 +99,19 @@ impl Exchange {
         failure
     }
 
-    async fn finish_part(&self, unit: Unit<'_>, state: PartState) -> Option<Outcome> {
+    /// Waits for the outcome of a part, and sends it first if that has not happened.
+    pub(super) async fn finish_part(&self, unit: &Unit<'_>, state: PartState) -> Outcome {
         match state {
-            PartState::Undone => None,
-            PartState::Unsent(_) => self.round(&[unit]).await.pop(),
-            PartState::Sent(sent) => {
-                Some(self.receive(&unit, sent.node, Ticket::Channel(sent)).await)
-            }
+            PartState::Undone | PartState::Unsent(_) => self.round_of_one(unit).await,
+            PartState::Sent(sent) => self.receive(unit, sent.node, Ticket::Channel(sent)).await,
             PartState::Held(RemoteReplies { replies, condition, wakeup, .. }) => {
                 if let Some(wakeup) = wakeup {
                     wakeup.served_within(&mut WakeupBudget::default()).await;
                 }
                 let is_valid = condition.wait(self.server.node()).await;
-                Some(if is_valid { Ok(replies.into()) } else { Err(NotDone::unknown(LEASE_LOST)) })
+                if is_valid { Ok(replies.into()) } else { Err(NotDone::unknown(LEASE_LOST)) }
             }
-            PartState::Replied(reply) => Some(Ok(reply)),
+            PartState::Replied(reply) => Ok(reply),
         }
     }
 }
@@ -115,7 +119,7 @@ impl Exchange {
 /// The rest of a reply is missing whose beginning the client has received: no error can be
 /// said in the middle of it, so the connection has to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BrokenOff;
+pub(super) struct BrokenOff;
 
 /// An MGET on its way.
 pub(super) struct Values {

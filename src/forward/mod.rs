@@ -4,7 +4,7 @@
 
 mod channels;
 mod client;
-mod direct;
+mod course;
 mod keys;
 mod queue;
 mod receive;
@@ -13,21 +13,28 @@ mod request;
 mod server;
 mod space;
 mod split;
+mod start;
 mod waiters;
 
 pub use channels::REQUESTS as REQUEST_CHANNEL;
-pub use client::{Course, Exchange};
-pub use keys::BrokenOff;
+pub use client::Exchange;
 pub use reports::Feeds;
 pub use server::{Executed, ForwardServer};
-pub use split::Split;
+pub(crate) use start::{FirstReplies, Started};
 
 use crate::dispatch::{Caller, NodeContext, Origin, Reports};
 use bytes::Bytes;
 use cluster::node::NodeId;
 use crabcache_protocol::resp::{Forwarding, Version};
+use futures_util::Stream;
 use futures_util::future::BoxFuture;
 use std::ops::{Deref, DerefMut};
+use std::pin::Pin;
+
+/// A reply that is not available yet, encoded for the client. It comes in parts, and each part is
+/// requested when the client has received the previous ones. An empty part means that the rest is
+/// lost and the connection must end.
+pub type Later = Pin<Box<dyn Stream<Item = Bytes> + Send>>;
 
 /// The replies to commands, or why they are not done.
 type Outcome = Result<Bytes, NotDone>;

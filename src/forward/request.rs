@@ -61,8 +61,8 @@ impl<'a> Attempt<'a> {
                 shown_as_zero: caller.numbering.zero.number(),
                 user: self.user.as_ref().map_or(&[], |user| user.name().as_bytes()),
             },
-            groups: request.groups.cloned(),
-            transaction: request.is_transaction,
+            groups: request.kind.groups().cloned(),
+            transaction: request.is_transaction(),
             request: request.commands,
         };
         put(&Message::Forward(forward), out);

@@ -12,7 +12,7 @@ use super::waiters::WaitServer;
 use super::{ClusterAccess, channels};
 use crate::dispatch::{
     Caller, NoSession, NodeContext, Origin, Pace, RemoteReplies, RemoteRequest, ReplyCondition,
-    WakeupBudget, is_query_part, needs_worker, spare_buffers,
+    RequestKind, WakeupBudget, spare_buffers,
 };
 use crate::limits::{
     FEED_ATTACHED_BYTES_MAX, FEED_ATTACHED_READS_BYTES_MAX, FORWARD_FRAME_BYTES_MAX,
@@ -131,15 +131,16 @@ impl ForwardServer {
             let ((id, reports), bytes) = (take_header(&mut body)?, take(&mut body)?);
             has_reads |= reports.reads;
             let forward = decode(&bytes)?;
-            let executed = match (self.user(&forward), &forward.groups) {
+            let kind = kind(&forward);
+            let executed = match (self.user(&forward), kind) {
                 _ if out.len() >= FORWARD_REPLY_BYTES_MAX => Err(Undone::Refused),
                 // The user is gone, or so new that the sender's next attempt will find it.
                 (None, _) => Err(Undone::Refused),
-                (Some(user), Some(_)) if !is_query_part(forward.request) => {
+                (Some(user), RequestKind::AllKeys(_)) => {
                     self.execute_on_all_keys(bytes.clone(), user).await?
                 }
                 (Some(user), _) => {
-                    let mut request = request(&forward, user)?;
+                    let mut request = request(&forward, kind, user)?;
                     (request.caller.id, request.caller.reports) = (id, reports);
                     request.reply_bytes_max = reply_bytes_max;
                     loop {
@@ -153,7 +154,7 @@ impl ForwardServer {
                 }
             };
             match executed {
-                Ok(done) if forward.groups.is_some() && is_query_part(forward.request) => {
+                Ok(done) if matches!(kind, RequestKind::Query(_)) => {
                     condition.merge(done.condition);
                     Box::pin(put_results(self.node(), done.replies, &mut out)).await;
                 }
@@ -230,7 +231,7 @@ impl ForwardServer {
         let mut from = 0;
         while let Some(wakeup) = all.wakeup.take() {
             wakeup.served_within(budget).await;
-            if request.is_transaction || all.replies.len() >= request.reply_bytes_max {
+            if request.is_transaction() || all.replies.len() >= request.reply_bytes_max {
                 break;
             }
             let answered = outcomes(&all.replies[from..]).count();
@@ -250,11 +251,11 @@ impl ForwardServer {
 
     /// Executes the first commands of a request on this thread, unless it needs a worker.
     async fn execute_part(&self, request: RemoteRequest<'_>, sender: Option<NodeId>) -> Executed {
-        if request.groups.is_some() && is_query_part(request.commands) {
+        if let RequestKind::Query(groups) = request.kind {
             // Its large future would otherwise be a part of every forwarded request.
-            return Box::pin(request.execute_query(self.node())).await;
+            return Box::pin(request.execute_query(self.node(), groups)).await;
         }
-        if !needs_worker(request.commands, request.is_transaction) {
+        if !request.needs_worker() {
             return self.execute_on_this_thread(request);
         }
         let (RemoteRequest { caller, commands, .. }, order) = (request, Ordering::Relaxed);
@@ -294,8 +295,10 @@ impl ForwardServer {
     ) -> Option<Executed> {
         let _permit = self.all_keys.acquire().await.ok()?;
         let server = self.clone();
-        let execute =
-            move || Some(server.execute_on_this_thread(request(&decode(&message)?, user)?));
+        let execute = move || {
+            let forward = decode(&message)?;
+            Some(server.execute_on_this_thread(request(&forward, kind(&forward), user)?))
+        };
         tokio::task::spawn_blocking(execute).await.ok()?
     }
 
@@ -327,8 +330,16 @@ fn decode(message: &[u8]) -> Option<Forward<'_>> {
     }
 }
 
+fn kind<'a>(forward: &'a Forward<'_>) -> RequestKind<'a> {
+    RequestKind::of(forward.request, forward.groups.as_ref(), forward.transaction)
+}
+
 /// The request in a message; `None` if it names a database that does not exist.
-fn request<'a>(forward: &'a Forward<'a>, user: UserId) -> Option<RemoteRequest<'a>> {
+fn request<'a>(
+    forward: &Forward<'a>,
+    kind: RequestKind<'a>,
+    user: UserId,
+) -> Option<RemoteRequest<'a>> {
     let version = if forward.resp3 { Version::Resp3 } else { Version::Resp2 };
     let caller = Caller {
         user,
@@ -341,8 +352,7 @@ fn request<'a>(forward: &'a Forward<'a>, user: UserId) -> Option<RemoteRequest<'
     Some(RemoteRequest {
         caller,
         commands: forward.request,
-        groups: forward.groups.as_ref(),
-        is_transaction: forward.transaction,
+        kind,
         reply_bytes_max: FORWARD_REPLY_BYTES_MAX,
     })
 }

@@ -1,5 +1,5 @@
-//! Splits a command on many keys into parts, and combines their replies in the order of the keys.
-//! Keys and values are copied in their encoded form. Sends nothing.
+//! Splits a command on many keys, or a pipeline, into a part for each node, and combines their
+//! replies in the original order. Keys and values are copied in their encoded form. Sends nothing.
 
 use super::channels::SentRequest;
 use super::client::NONSENSE;
@@ -16,14 +16,17 @@ use crabcache_protocol::resp::{Forwarding, Routed, Scope, number, value_end};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// An MGET, JSON.MGET, MSET, DEL, UNLINK, EXISTS or TOUCH in parts. Dropping it discards the
-/// replies that are still to come.
-pub struct Split {
+/// A pipeline, or an MGET, JSON.MGET, MSET, DEL, UNLINK, EXISTS or TOUCH, in parts. Dropping it
+/// discards the replies that are still to come.
+pub(crate) struct Split {
+    /// The command; the first one of a pipeline.
     spec: &'static Spec,
+    is_pipeline: bool,
     keys: Vec<Key>,
     pub(super) parts: Vec<Part>,
 }
 
+/// A key of the command, or a whole command of a pipeline.
 struct Key {
     /// Its bytes in the command, with those of its value if it has one.
     span: Range<usize>,
@@ -32,7 +35,7 @@ struct Key {
     part: usize,
 }
 
-/// The command on the keys of one node or one group.
+/// The request for one node or one group.
 #[derive(Default)]
 pub(super) struct Part {
     pub(super) request: Vec<u8>,
@@ -67,7 +70,8 @@ impl Split {
     ) -> Option<Split> {
         let [Routed { spec, scope: Scope::Keys, .. }] = commands.commands[..] else { return None };
         let command = &commands.requests[..];
-        let mut split = Split { spec, keys: keys_of(spec, command, database)?, parts: Vec::new() };
+        let keys = keys_of(spec, command, database)?;
+        let mut split = Split { spec, is_pipeline: false, keys, parts: Vec::new() };
         // Each node, with the number and the size of its keys.
         let mut owners: Vec<(Option<NodeId>, usize, usize)> = Vec::new();
         for key in &mut split.keys {
@@ -93,6 +97,32 @@ impl Split {
             split.parts.push(part);
         }
         Some(split)
+    }
+
+    /// Makes one part for each node from commands on one group each. `None` if one has no primary
+    /// that is up.
+    pub(super) fn of_pipeline(pipeline: &Forwarding, view: &ClusterView) -> Option<Split> {
+        let (mut keys, mut parts) = (Vec::with_capacity(pipeline.commands.len()), Vec::new());
+        let mut from = 0;
+        for &Routed { scope, end, .. } in &pipeline.commands {
+            let Scope::Group(group) = scope else { return None };
+            let node = view.topology().owner(group)?;
+            let is_for_node = |it: &Part| matches!(it.state, PartState::Unsent(to) if to == node);
+            let part = parts.iter().position(is_for_node).unwrap_or(parts.len());
+            if part == parts.len() {
+                view.is_up(node).then_some(())?;
+                let request = Vec::with_capacity(pipeline.requests.len() - from);
+                parts.push(Part { request, state: PartState::Unsent(node) });
+            }
+            parts[part].request.extend_from_slice(&pipeline.requests[from..end]);
+            keys.push(Key { span: std::mem::replace(&mut from, end)..end, group, part });
+        }
+        Some(Split { spec: pipeline.commands.first()?.spec, is_pipeline: true, keys, parts })
+    }
+
+    /// The positions of a part's commands in their pipeline.
+    pub(super) fn places_in(&self, part: usize) -> impl Iterator<Item = usize> {
+        (0..self.keys.len()).filter(move |place| self.keys[*place].part == part)
     }
 
     /// Makes one further part for each group with keys that have no reply, and adds the commands of
@@ -149,33 +179,48 @@ impl Split {
         self.parts.iter().filter_map(Part::reply)
     }
 
+    /// Combines replies that do not begin with an error. `None` if a command of a pipeline has
+    /// failed or has no reply.
+    pub(super) fn plain_reply(&self) -> Option<Bytes> {
+        match self.is_pipeline {
+            true => self.in_order(),
+            false => Some(self.combine()),
+        }
+    }
+
     /// Combines the replies of the parts, or returns an error if there is one among them.
     pub(super) fn combine(&self) -> Bytes {
         if let Some(error) = self.replies().find(|reply| reply.starts_with(b"-")) {
             return error.clone();
         }
         let whole = match self.spec.name {
-            "mget" | "json.mget" => self.list(),
+            "mget" | "json.mget" => self.in_order(),
             "mset" => Some(Bytes::from_static(b"+OK\r\n")),
             _ => sum(self.replies()),
         };
         whole.unwrap_or_else(|| error(NONSENSE))
     }
 
-    fn list(&self) -> Option<Bytes> {
-        let elements = self.parts.iter().map(|part| {
+    /// The replies of a pipeline, or the list of the values of all keys.
+    fn in_order(&self) -> Option<Bytes> {
+        let values = self.parts.iter().map(|part| {
             let reply = part.reply()?;
-            reply.get(number(reply, 0, b'*')?.1..)
+            reply.get(if self.is_pipeline { 0 } else { number(reply, 0, b'*')?.1 }..)
         });
-        let mut unread: Vec<&[u8]> = elements.map(Option::unwrap_or_default).collect();
-        let mut list = Vec::with_capacity(self.replies().map(Bytes::len).sum());
-        write_head(b'*', self.keys.len(), &mut list);
+        let mut unread: Vec<&[u8]> = values.map(Option::unwrap_or_default).collect();
+        let mut whole = Vec::with_capacity(self.replies().map(Bytes::len).sum());
+        if !self.is_pipeline {
+            write_head(b'*', self.keys.len(), &mut whole);
+        }
         for key in &self.keys {
             let (value, rest) = unread[key.part].split_at(value_end(unread[key.part], 0)?);
-            list.extend_from_slice(value);
+            if self.is_pipeline && value.first().is_none_or(|kind| *kind == b'-') {
+                return None;
+            }
+            whole.extend_from_slice(value);
             unread[key.part] = rest;
         }
-        Some(list.into())
+        Some(whole.into())
     }
 }
 

@@ -1,17 +1,12 @@
-//! Connects the workers with forwarding; neither module depends on the other.
+//! Starts forwarding on a node, and gives it access to the workers.
 
-use crate::dispatch::{
-    Caller, DirectReplies, NodeContext, Origin, Registration, RemoteWait, RequestTag,
-};
-use crate::forward::{ClusterAccess, Course, Exchange, Executed, ForwardServer, Split};
-use crate::worker::{DirectForwarder, Forwarder, Later, Shared, SplitRequest};
+use crate::dispatch::{Caller, NodeContext, Origin};
+use crate::forward::{ClusterAccess, Exchange, Executed, ForwardServer};
+use crate::worker::Shared;
 use cluster::node::NodeId;
 use crabcache_control::peer::Endpoint;
-use crabcache_protocol::resp::Forwarding;
 use futures_util::future::BoxFuture;
-use futures_util::stream;
 use std::sync::Arc;
-use std::task::Waker;
 use tokio::runtime::Handle;
 
 /// Creates the part of this node that executes forwarded commands. It answers the calls of
@@ -22,9 +17,7 @@ pub fn server(shared: &Arc<Shared>) -> Arc<ForwardServer> {
 
 /// Lets the workers forward commands over `endpoint`. Call it within the endpoint's runtime.
 pub fn start(shared: &Shared, server: Arc<ForwardServer>, endpoint: Endpoint) {
-    let exchange = Arc::new(Exchange::new(server, endpoint));
-    let _ = shared.others.forwarder.set(Box::new(exchange.clone()));
-    let _ = shared.others.direct.set(Box::new(exchange));
+    let _ = shared.others.exchange.set(Arc::new(Exchange::new(server, endpoint)));
 }
 
 /// Lets the workers drive the lanes of `endpoint`, if it has any, and serve the requests on them.
@@ -40,80 +33,6 @@ pub fn open_lanes(
     server.listen(lanes, background);
     let _ = shared.others.lanes.set(lanes.clone());
     tokio::spawn(async move { shared.inboxes.all_have_turned().await });
-}
-
-/// The replies of a course.
-fn replies(exchange: &Arc<Exchange>, course: Course) -> Later {
-    let state = (exchange.clone(), exchange.charge_for(&course), course);
-    let later: Later =
-        Box::pin(stream::unfold(state, |(exchange, charge, mut course)| async move {
-            let part = exchange.go_on(&mut course).await?;
-            Some((part.unwrap_or_default(), (exchange, charge, course)))
-        }));
-    static ONCE: std::sync::Once = std::sync::Once::new();
-    ONCE.call_once(|| {
-        tracing::warn!("SIZE course {} {}", size_of_val(&*later), size_of::<Course>())
-    });
-    later
-}
-
-impl DirectForwarder for Arc<Exchange> {
-    fn send(&self, caller: Caller, commands: &Forwarding, waker: Waker) -> Option<RequestTag> {
-        self.send_direct(caller, commands, waker)
-    }
-
-    fn receive(&self, tag: RequestTag, count: usize) -> DirectReplies {
-        self.receive_direct(tag, count)
-    }
-
-    fn resume(&self, tag: RequestTag, caller: Caller, commands: Forwarding) -> Later {
-        let mut course = Course::new(caller, commands);
-        self.resume_direct(tag, &mut course);
-        replies(self, course)
-    }
-
-    fn cancel(&self, tag: RequestTag) {
-        self.cancel_direct(tag);
-    }
-
-    fn split(
-        &self,
-        caller: Caller,
-        command: &Forwarding,
-        waker: &Waker,
-    ) -> Option<Box<dyn SplitRequest>> {
-        Some(Box::new(SentParts {
-            split: self.send_split(caller, command, waker)?,
-            exchange: self.clone(),
-        }))
-    }
-}
-
-struct SentParts {
-    split: Split,
-    exchange: Arc<Exchange>,
-}
-
-impl SplitRequest for SentParts {
-    fn receive(&mut self) -> DirectReplies {
-        self.split.receive()
-    }
-
-    fn resume(self: Box<Self>, caller: Caller, command: Forwarding) -> Later {
-        let mut course = Course::new(caller, command);
-        self.split.resume(&mut course);
-        replies(&self.exchange, course)
-    }
-}
-
-impl Forwarder for Arc<Exchange> {
-    fn forward(&self, caller: Caller, forwarding: Forwarding) -> Later {
-        replies(self, Course::new(caller, forwarding))
-    }
-
-    fn register(&self, wait: &RemoteWait) -> Option<Box<dyn Registration>> {
-        self.register_waiter(wait)
-    }
 }
 
 impl ClusterAccess for Shared {

@@ -3,7 +3,7 @@
 
 use crate::dispatch::{Caller, NoSession, Origin, RemoteRequest};
 use crate::limits::commands::{OWN_REQUEST_RETRY_MS, OWN_REQUEST_WAIT_MS_MAX};
-use crate::worker::{Later, Shared};
+use crate::worker::Shared;
 use bytes::Bytes;
 use crabcache_common::clock;
 use crabcache_protocol::command::spec::{self, CommandId};
@@ -11,8 +11,6 @@ use crabcache_protocol::resp::{Forwarding, Scope, Version};
 use futures_util::StreamExt;
 use std::sync::Arc;
 use std::time::Duration;
-
-const NO_CLUSTER: &str = "CLUSTERDOWN This node cannot reach the other nodes yet";
 
 /// Runs requests in the database that a client has selected, with all permissions.
 pub(super) struct OwnRequests {
@@ -42,9 +40,7 @@ impl OwnRequests {
     /// Runs one command or transaction, and returns its reply.
     pub(super) async fn run(&self, request: Forwarding) -> Result<Bytes, String> {
         match self.shared.views.is_on() {
-            true => {
-                Ok(forward(&self.shared, self.caller, request)?.next().await.unwrap_or_default())
-            }
+            true => Ok(self.shared.forward(self.caller, request).next().await.unwrap_or_default()),
             false => self.run_here(&request.requests).await,
         }
     }
@@ -69,14 +65,4 @@ impl OwnRequests {
         }
         Err(format!("ERR {command} timed out waiting for a pause, a script or the log"))
     }
-}
-
-/// Forwards a request, and returns the parts of its reply.
-pub(super) fn forward(
-    shared: &Shared,
-    caller: Caller,
-    request: Forwarding,
-) -> Result<Later, &'static str> {
-    let forwarder = shared.others.forwarder.get().ok_or(NO_CLUSTER)?;
-    Ok(forwarder.forward(caller, request))
 }

@@ -25,6 +25,7 @@ mod survivors;
 mod timing;
 mod traced;
 
+pub use crate::forward::Later;
 pub use admin::{ClusterAdmin, Document, Librarian, LibraryChange, Ordered, Recovery, Undecided};
 pub use allocator::Allocator;
 pub(crate) use audited::Audited;
@@ -51,7 +52,7 @@ pub use scheduler::demand::DemandMeter;
 pub use scheduler::handover::Inboxes;
 pub use scheduler::load::{Elastic, Load};
 pub use scheduler::steering::Steering;
-pub use services::{Copies, DirectForwarder, Forwarder, Later, Messenger, Others, SplitRequest};
+pub use services::{Copies, Messenger, Others};
 pub use session::{Call, Denied, LaterRefusal, Replies, Session, Sessions};
 pub use slowlog::{SlowEntry, SlowRoute, Slowlog};
 pub(crate) use stream_clients::StreamClient;
@@ -78,7 +79,7 @@ use crabcache_protocol::command::Value;
 use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 use crabcache_protocol::resp::Output;
 use pipeline::batch::Tools;
-use pipeline::request::{ForwardRequest, SpareRequests};
+use pipeline::request::SpareRequests;
 use scheduler::connections::Connections;
 use scheduler::event_loop::EventLoop;
 use scheduler::forward_window::ForwardWindow;
@@ -266,8 +267,6 @@ pub(crate) struct Worker {
     read_bytes: Cell<usize>,
     /// Its queue has the index and the client of each connection that waits.
     window: ForwardWindow<(usize, Arc<Client>)>,
-    /// The commands with which the running batch ends, until its connection takes them.
-    staged: Cell<Option<Box<ForwardRequest>>>,
     spare_requests: SpareRequests,
     /// Commands until the next one that [`HotKeys`] counts.
     until_hot: Cell<usize>,
@@ -340,7 +339,6 @@ pub fn run(options: WorkerOptions) -> io::Result<()> {
             forwarding: Cell::new(0),
             read_bytes: Cell::new(limits::READ_BYTES),
             window: ForwardWindow::default(),
-            staged: Cell::new(None),
             spare_requests: SpareRequests::default(),
             until_hot: Cell::new(0),
             last_ticket: Cell::new(0),

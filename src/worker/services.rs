@@ -1,7 +1,9 @@
 //! The interfaces through which workers reach other nodes.
 
 use super::admin::{ClusterAdmin, Librarian};
-use crate::dispatch::{Caller, DirectReplies, Registration, RemoteWait, RequestTag};
+use super::{Later, Shared};
+use crate::dispatch::Caller;
+use crate::forward::{Exchange, Started};
 use crate::messages::{Kind, Subscribers, Survey};
 use bytes::Bytes;
 use cluster::database::Database;
@@ -12,65 +14,12 @@ use cluster::replication::{Lag, Shortage};
 use cluster::slot::Group;
 use crabcache_control::peer::Lanes;
 use crabcache_protocol::resp::Forwarding;
-use futures_util::Stream;
+use futures_util::stream;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::task::Waker;
 use std::time::Duration;
-
-/// A reply that is not available yet, encoded for the client. It comes in parts, and each part is
-/// requested when the client has received the previous ones. An empty part means that the rest is
-/// lost and the connection must end.
-pub type Later = Pin<Box<dyn Stream<Item = Bytes> + Send>>;
-
-/// Sends commands to other nodes.
-pub trait Forwarder: Send + Sync {
-    /// Executes commands where they belong, within a limited time; those on the same group in
-    /// order. The reply contains complete values in the requested protocol, in order, including
-    /// errors. The connection's next commands wait for it.
-    fn forward(&self, caller: Caller, forwarding: Forwarding) -> Later;
-
-    /// Registers a blocked client at the primary of its keys. `None` if that is not possible now,
-    /// so that the client has to poll.
-    fn register(&self, wait: &RemoteWait) -> Option<Box<dyn Registration>> {
-        let _ = wait;
-        None
-    }
-}
-
-/// Makes the first attempt of [`Forwarder::forward`] without a future.
-pub trait DirectForwarder: Send + Sync {
-    /// Sends commands that all belong to one other node. `None` if nothing was sent.
-    fn send(&self, caller: Caller, commands: &Forwarding, waker: Waker) -> Option<RequestTag>;
-
-    /// Checks for the replies to a request of `count` commands.
-    fn receive(&self, tag: RequestTag, count: usize) -> DirectReplies;
-
-    /// Continues as if [`Forwarder::forward`] had sent the request.
-    fn resume(&self, tag: RequestTag, caller: Caller, commands: Forwarding) -> Later;
-
-    /// Discards the replies.
-    fn cancel(&self, tag: RequestTag);
-
-    /// Sends one command on keys of several nodes. `None` if nothing was sent or executed.
-    fn split(
-        &self,
-        caller: Caller,
-        command: &Forwarding,
-        waker: &Waker,
-    ) -> Option<Box<dyn SplitRequest>>;
-}
-
-/// A command whose parts were sent to their nodes. Dropping it discards the replies.
-pub trait SplitRequest {
-    /// Checks for the replies to all parts, and combines them.
-    fn receive(&mut self) -> DirectReplies;
-
-    /// Continues as if [`Forwarder::forward`] had sent the parts.
-    fn resume(self: Box<Self>, caller: Caller, command: Forwarding) -> Later;
-}
 
 /// Knows the subscribers of other nodes.
 pub trait Messenger: Send + Sync {
@@ -171,9 +120,7 @@ pub trait Copies: Send + Sync {
 #[derive(Default)]
 pub struct Others {
     /// Forwards commands.
-    pub forwarder: OnceLock<Box<dyn Forwarder>>,
-    /// Forwards the usual commands faster. It is set after `forwarder`.
-    pub direct: OnceLock<Box<dyn DirectForwarder>>,
+    pub exchange: OnceLock<Arc<Exchange>>,
     /// The connections that the workers drive. A worker notices them in its next round.
     pub lanes: OnceLock<Lanes>,
     /// Knows their subscribers.
@@ -197,6 +144,27 @@ impl Others {
             .get()
             .filter(|_| !keys.is_empty())
             .map(|messenger| messenger.track(database, keys))
+    }
+}
+
+/// The error while the node cannot forward commands.
+const NO_FORWARDER: &str = "CLUSTERDOWN This node cannot reach the other nodes yet";
+
+impl Shared {
+    /// Forwards the commands of a task, which has no connection that could wait for their replies.
+    pub(crate) fn forward(&self, caller: Caller, commands: Forwarding) -> Later {
+        self.resume(Started::Unsent, caller, commands)
+    }
+
+    /// See [`Exchange::resume`].
+    pub(super) fn resume(&self, started: Started, caller: Caller, commands: Forwarding) -> Later {
+        match self.others.exchange.get() {
+            Some(exchange) => exchange.resume(started, caller, commands),
+            None => {
+                let errors = format!("-{NO_FORWARDER}\r\n").repeat(commands.commands.len());
+                Box::pin(stream::iter([errors.into()]))
+            }
+        }
     }
 }
 

@@ -1,10 +1,10 @@
 //! The interface between a worker and the commands about connections and the node. The worker runs
 //! them through [`Sessions`] and knows none of them.
 
+use super::Later;
 use super::clients::Client;
 use super::pipeline::pause::Pause;
 use super::pipeline::transaction::Transaction;
-use super::services::Later;
 use super::{Shared, Worker};
 use crate::dispatch::{
     Answer, Caller, ClientSession, Origin, Reports, SessionCommand, command_index, uses_database,

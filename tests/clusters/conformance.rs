@@ -1,12 +1,12 @@
 //! Sends the same commands through every entry point of `dispatch`, and checks that rules, replies
 //! and side effects are the same at all of them. Each test runs once for each transport between
-//! the nodes.
+//! the nodes, and with tracing on.
 //!
 //! The intended differences: a script converts replies to Lua and back, and adds its location to
 //! errors; a transaction with a refused command is refused as a whole.
 
 use crate::cluster_world::{Value, World, ask, reply};
-use crate::links::{Link, PLAIN, Transport, link};
+use crate::links::{Link, Transport, linked_on};
 use crabcache_common::metrics::{Failure, Outcomes};
 use crabcache_wal::wal::files::{Files, StuckFiles, SystemFiles};
 use serde_json::json;
@@ -118,9 +118,7 @@ impl Entry {
 }
 
 fn cluster(transport: Transport, sets: &[&str]) -> (World, Vec<Link>) {
-    let world = World::start(2, &[&[PLAIN], sets].concat());
-    let links = link(&world, transport);
-    (world, links)
+    linked_on(2, transport, sets, Arc::new(SystemFiles))
 }
 
 /// A cluster under `wal.policy = sync`, whose syncs can be held up.
@@ -129,8 +127,7 @@ fn cluster_with_log(transport: Transport) -> (TempDir, StuckFiles, World, Vec<Li
     let data = format!("data.dir={}/{{node}}", directory.path().display());
     let disk = StuckFiles::new(Arc::new(SystemFiles));
     let files: Arc<dyn Files> = Arc::new(disk.clone());
-    let world = World::start_on(2, &[PLAIN, "wal.policy=sync", &data], &files);
-    let links = link(&world, transport);
+    let (world, links) = linked_on(2, transport, &["wal.policy=sync", &data], files);
     let mut admin = world.nodes[OWNER].connect(1);
     eventually("loaded nodes", || ask(&mut admin, &["DBSIZE"]) == Value::Integer(0));
     (directory, disk, world, links)
@@ -512,8 +509,8 @@ fn a_pipeline_feeds_blocked_clients_without_a_sync_for_each(transport: Transport
     }
 }
 
-/// Defines the tests `lanes::NAME` and `calls::NAME` for each function.
-macro_rules! on_both_transports {
+/// Defines the tests `lanes::NAME`, `calls::NAME` and `traced::NAME` for each function.
+macro_rules! on_all_transports {
     ($($test:ident,)*) => {
         mod lanes {
             $(#[test] fn $test() { super::$test(super::Transport::Lanes) })*
@@ -521,10 +518,13 @@ macro_rules! on_both_transports {
         mod calls {
             $(#[test] fn $test() { super::$test(super::Transport::Calls) })*
         }
+        mod traced {
+            $(#[test] fn $test() { super::$test(super::Transport::Traced) })*
+        }
     };
 }
 
-on_both_transports! {
+on_all_transports! {
     replies_and_side_effects_are_the_same,
     the_rest_api_has_the_same_rules_replies_and_side_effects,
     a_rule_about_keys_holds_on_the_node_that_executes,

@@ -2,14 +2,9 @@
 //! requests, commands, writes and changes of thread that they cause.
 
 use crate::cluster_world::{Value, World, ask, reply};
-use crate::links::{HIGH, LOW, Link, PLAIN, Transport, link, linked};
-use bytes::Bytes;
+use crate::links::{HIGH, LOW, Link, Transport, linked, linked_by};
 use cluster::slot::{GROUPS, Slot};
-use crabcache::dispatch::Caller;
 use crabcache::limits::FORWARD_REPLY_BYTES_MAX;
-use crabcache::worker::{Forwarder, Later};
-use crabcache_protocol::resp::Forwarding;
-use futures_util::stream;
 use testkit::{Client, eventually};
 
 const ADD: &str = "return redis.call('INCR', KEYS[1])";
@@ -62,35 +57,66 @@ fn a_command_on_many_keys_is_one_command_for_each_node() {
     assert_eq!(links.iter().map(Link::commands).collect::<Vec<_>>(), [0, 6, 6]);
 }
 
-/// Refuses every request that begins as a future.
-struct NoFutures;
+/// The number of requests that the first node has continued in a future.
+fn futures(world: &World) -> u64 {
+    world.nodes[0].shared.others.exchange.get().expect("an exchange").resumed_requests()
+}
 
-impl Forwarder for NoFutures {
-    fn forward(&self, _: Caller, _: Forwarding) -> Later {
-        Box::pin(stream::iter([Bytes::from("-ERR a future\r\n")]))
+#[test]
+fn no_kind_of_client_or_request_needs_a_future() {
+    for transport in [Transport::Lanes, Transport::Traced] {
+        let (world, _links) = linked_by(3, transport);
+        let keys: Vec<String> = (0..50).map(|i| format!("key{i}")).collect();
+        let pipeline: String = keys.iter().map(|key| format!("GET {key}\n")).collect();
+        let values: String =
+            keys.iter().map(|key| format!("${}\r\n{key}\r\n", key.len())).collect();
+        let pop = format!("RPUSH {HIGH} job\nBLPOP {HIGH} 0\n");
+        let silent = format!("CLIENT REPLY SKIP\nSET {HIGH} 1\nDEL {HIGH}\n");
+        for setup in [&["CLIENT", "SETNAME", "plain"], &["CLIENT", "TRACKING", "ON"]] {
+            let mut client = world.nodes[0].connect(1);
+            client.check(setup, "+OK\r\n");
+            costs(0, || futures(&world), || set_to_names(&mut client, &keys));
+            let mget = || assert_eq!(on_keys(&mut client, "MGET", &keys), bulks(&keys));
+            costs(0, || futures(&world), mget);
+            for (commands, replies) in [
+                (&pipeline, &values[..]),
+                (&pop, ":1\r\n*2\r\n$3\r\nfoo\r\n$3\r\njob\r\n"),
+                (&silent, ":1\r\n"),
+            ] {
+                let exchange = || {
+                    client.send(commands);
+                    client.expect(replies);
+                };
+                costs(0, || futures(&world), exchange);
+            }
+        }
     }
 }
 
 #[test]
-fn a_command_on_many_keys_needs_no_future() {
-    let world = World::start(3, &[PLAIN]);
-    assert!(world.nodes[0].shared.others.forwarder.set(Box::new(NoFutures)).is_ok());
-    let (_links, mut client) = (link(&world, Transport::Lanes), world.nodes[0].connect(1));
-    let keys: Vec<String> = (0..50).chain([7]).map(|i| format!("key{i}")).collect();
-    let pairs: Vec<String> = keys.iter().flat_map(|key| [key.clone(), key.clone()]).collect();
-    for (name, words, expected) in [
-        ("MSET", &pairs, Value::Simple("OK".into())),
-        ("MGET", &keys, bulks(&keys)),
-        ("EXISTS", &keys, Value::Integer(51)),
-        ("DEL", &keys, Value::Integer(50)),
-    ] {
-        let mut outcome = None;
-        eventually("a channel that is ready", || {
-            *outcome.insert(on_keys(&mut client, name, words))
-                != Value::Error("ERR a future".into())
-        });
-        assert_eq!(outcome, Some(expected), "{name}");
+fn a_pipeline_for_several_nodes_executes_each_command_once() {
+    let (world, links) = linked(2);
+    let mut client = on_channel(&world, &links);
+    client.check(&["SET", "{foo}text", "a"], "+OK\r\n");
+    let wrong = "-ERR value is not an integer or out of range\r\n";
+    let pipeline = format!("INCR {HIGH}\nINCR {LOW}\nINCR {{foo}}text\nINCR {LOW}\nINCR {HIGH}\n");
+    // Nothing is late, then the part of this node, and then that of the other.
+    for (round, late) in [None, Some((0, LOW)), Some((1, HIGH))].into_iter().enumerate() {
+        let fence = |is_on| {
+            for (node, key) in late.iter() {
+                let engine = &world.nodes[*node].shared.engine;
+                engine.set_fenced(Slot::of(key.as_bytes()).group(), is_on);
+            }
+        };
+        let before = futures(&world);
+        fence(true);
+        client.send(&pipeline);
+        eventually("a request that continues", || futures(&world) > before);
+        fence(false);
+        let (first, second) = (2 * round + 1, 2 * round + 2);
+        client.expect(format!(":{first}\r\n:{first}\r\n{wrong}:{second}\r\n:{second}\r\n"));
     }
+    assert!(client.text(&["INFO", "errorstats"]).contains("errorstat_ERR:count=3\r\n"));
 }
 
 #[test]

@@ -15,12 +15,13 @@ use crabcache_control::peer::{
     Plane, Receiver,
 };
 use crabcache_protocol::resp::outcomes;
+use crabcache_wal::wal::files::{Files, SystemFiles};
 use futures_util::future::BoxFuture;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
-use testkit::eventually;
+use testkit::{eventually, ports};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -40,6 +41,8 @@ pub(crate) enum Transport {
     Lanes,
     /// Always in calls, as those exceptions do. Blocked clients poll.
     Calls,
+    /// On lanes, between nodes that trace every request.
+    Traced,
 }
 
 /// What a test sees and controls of the requests that reach a node.
@@ -155,7 +158,7 @@ impl Link {
         let (server, tapped) = (Arc::new(server), tap.clone());
         let mut options =
             EndpointOptions::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), Plane::Data);
-        options.lanes = if transport == Transport::Lanes { shared.load.workers() } else { 0 };
+        options.lanes = if transport == Transport::Calls { 0 } else { shared.load.workers() };
         let ((bound, is_bound), (stop, stopped)) = (mpsc::channel(), oneshot::channel());
         let thread = thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -232,7 +235,22 @@ pub(crate) fn linked(count: usize) -> (World, Vec<Link>) {
 
 /// Like [`linked`], with this transport.
 pub(crate) fn linked_by(count: usize, transport: Transport) -> (World, Vec<Link>) {
-    let world = World::start(count, &[PLAIN]);
+    linked_on(count, transport, &[], Arc::new(SystemFiles))
+}
+
+/// Like [`linked_by`], with further settings and with the nodes' logs on these files.
+pub(crate) fn linked_on(
+    count: usize,
+    transport: Transport,
+    sets: &[&str],
+    files: Arc<dyn Files>,
+) -> (World, Vec<Link>) {
+    let collector = format!("trace.endpoint=http://127.0.0.1:{}", ports::free_port());
+    let mut sets = [&[PLAIN], sets].concat();
+    if transport == Transport::Traced {
+        sets.extend([&collector[..], "trace.sample=1"]);
+    }
+    let world = World::start_on(count, &sets, &files);
     let links = link(&world, transport);
     (world, links)
 }

@@ -1,75 +1,25 @@
 //! Connections that forward: what they are told of, what goes elsewhere and in which order; and
-//! WAIT. Other nodes are asked by a stand-in over their client port.
+//! WAIT.
 
-use crate::cluster_world;
-use crabcache::dispatch::{Caller, encoded};
-
-use bytes::Bytes;
+use crate::cluster_world::{Value, World, ask};
+use crate::links::{PLAIN, linked};
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::record::Seq;
 use cluster::replication::Lag;
-use cluster::slot::{GROUPS, Group};
-use cluster_world::{Value, World, ask};
-use crabcache::worker::{Copies, Forwarder, Later};
-use crabcache_protocol::command::reply::ReplyWriter;
-use crabcache_protocol::resp::{Forwarding, Scope};
-use futures_util::stream;
+use cluster::slot::Group;
+use crabcache::worker::Copies;
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::thread;
 use std::time::Duration;
 use testkit::Client;
 
-/// A listener that always forwards, behind the usual one.
-const PLAIN: &str = "server.listeners=plain 127.0.0.1:0 forward";
-
-/// Asks both nodes by their client ports.
-struct ByPort([SocketAddr; 2]);
-
-impl Forwarder for ByPort {
-    fn forward(&self, _: Caller, forwarding: Forwarding) -> Later {
-        if forwarding.commands[0].scope == Scope::Everywhere {
-            let text = encoded(forwarding.version, |out| out.bulk(b"everywhere"));
-            return Box::pin(stream::once(async { text }));
-        }
-        let (send, answer) = tokio::sync::oneshot::channel();
-        let addresses = self.0;
-        thread::spawn(move || {
-            let (mut answers, mut from) = (Vec::new(), 0);
-            for command in forwarding.commands {
-                // What belongs here and came along stays here.
-                let Scope::Group(group) = command.scope else { unreachable!("not of one group") };
-                let to = if group.number() < GROUPS / 2 { addresses[0] } else { addresses[1] };
-                let mut stream = TcpStream::connect(to).expect("a node");
-                stream.write_all(&forwarding.requests[from..command.end]).expect("sent");
-                from = command.end;
-                let mut bytes = vec![0; 4096];
-                let n = stream.read(&mut bytes).expect("an answer");
-                answers.extend_from_slice(&bytes[..n]);
-            }
-            let _ = send.send(answers);
-        });
-        Box::pin(stream::once(async { Bytes::from(answer.await.expect("an answer")) }))
-    }
-}
-
-fn forwarding_world() -> World {
-    let world = World::start(2, &[PLAIN]);
-    let both = [0, 1].map(|node| world.nodes[node].addresses[0]);
-    let others = &world.nodes[0].shared.others;
-    assert!(others.forwarder.set(Box::new(ByPort(both))).is_ok());
-    world
-}
-
 #[test]
 fn who_forwards_sees_one_cache() {
-    let world = forwarding_world();
+    let (world, _links) = linked(2);
     let mut client = world.nodes[0].connect(1);
     assert_eq!(ask(&mut client, &["HELLO"]).field("mode").text(), "standalone");
     let info = client.text(&["INFO"]);
@@ -85,7 +35,7 @@ fn who_forwards_sees_one_cache() {
     client.check(&["SET", "bar", "here"], "+OK\r\n");
     world.connect(1).check(&["GET", "foo"], "$5\r\nthere\r\n");
     client.check(&["GET", "foo"], "$5\r\nthere\r\n");
-    client.check(&["DBSIZE"], "$10\r\neverywhere\r\n");
+    client.check(&["DBSIZE"], ":2\r\n");
     let always = "-ERR routing cannot be changed on a forwarding port\r\n";
     client.check(&["CLIENT", "ROUTING", "REDIRECT"], always);
     client.check(&["CLIENT", "ROUTING", "FORWARD"], "+OK\r\n");
@@ -94,7 +44,7 @@ fn who_forwards_sees_one_cache() {
 
 #[test]
 fn errors_of_forwarded_commands_are_counted_where_they_were_asked_for() {
-    let world = forwarding_world();
+    let (world, _links) = linked(2);
     let mut client = world.nodes[0].connect(1);
     client.check(&["SET", "foo", "-ERR no error"], "+OK\r\n");
     let refused = "-ERR value is not an integer or out of range\r\n";
@@ -113,7 +63,7 @@ fn errors_of_forwarded_commands_are_counted_where_they_were_asked_for() {
 
 #[test]
 fn answers_come_in_order_wherever_they_come_from() {
-    let world = forwarding_world();
+    let (world, _links) = linked(2);
     let mut client = world.nodes[0].connect(1);
     client.check(&["SET", "foo", "there"], "+OK\r\n");
     client.check(&["SET", "bar", "here"], "+OK\r\n");
@@ -131,7 +81,7 @@ fn answers_come_in_order_wherever_they_come_from() {
 
 #[test]
 fn a_transaction_is_redirected_while_it_is_queued() {
-    let world = forwarding_world();
+    let (world, _links) = linked(2);
     let moved = format!("-MOVED 12182 127.0.0.1:{}\r\n", world.port(1));
     let mut client = world.connect(0);
     client
@@ -153,7 +103,7 @@ fn commands_on_all_keys_are_part_of_a_transaction_where_all_keys_are() {
     client.send(commands);
     client
         .expect("+OK\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n+OK\r\n+OK\r\n:1\r\n:1\r\n");
-    let world = forwarding_world();
+    let (world, _links) = linked(2);
     let mut client = world.connect(0);
     client.send("SET bar 1\nMULTI\nFLUSHALL\nEXEC\nDBSIZE\n");
     client.expect("+OK\r\n+OK\r\n");
@@ -163,7 +113,7 @@ fn commands_on_all_keys_are_part_of_a_transaction_where_all_keys_are() {
 
 #[test]
 fn a_connection_says_how_it_is_routed() {
-    let world = forwarding_world();
+    let (world, _links) = linked(2);
     let mut client = world.connect(0);
     let moved = format!("-MOVED 12182 127.0.0.1:{}\r\n", world.port(1));
     client.check(&["SET", "foo", "1"], &moved);
@@ -180,7 +130,7 @@ fn a_connection_says_how_it_is_routed() {
 
 #[test]
 fn keys_of_several_slots_go_together_only_where_nobody_minds() {
-    let world = forwarding_world();
+    let (world, _links) = linked(2);
     // All here: nothing has to be taken apart.
     world.publish(&|_| vec![0]);
     let mut client = world.nodes[0].connect(1);

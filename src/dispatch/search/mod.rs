@@ -9,7 +9,8 @@ mod remote;
 pub(crate) use charged::{Charged, MessageBuffer, results_freed};
 pub(super) use flush::IndexRemoval;
 pub(crate) use pace::Pace;
-pub(crate) use remote::{QueryPart, decode_parts, is_query_part};
+pub(super) use remote::PART;
+pub(crate) use remote::{QueryPart, decode_parts};
 
 use super::{Caller, Dispatch, NoSession, NodeContext, ReplyCondition, Rules, Tally};
 use crate::limits::queries::{

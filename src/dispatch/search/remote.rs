@@ -10,7 +10,7 @@
 use super::{CHANGING, Charged, MessageBuffer, NodeResults, Pace, QueryFailure, results_freed};
 use crate::dispatch::admission::admission;
 use crate::dispatch::{
-    Admission, ExecutedAt, NodeContext, RemoteReplies, RemoteRequest, ReplyCondition, first_name,
+    Admission, ExecutedAt, NodeContext, RemoteReplies, RemoteRequest, ReplyCondition,
 };
 use crate::limits::queries::QUERY_DEFINITION_MS_MAX;
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use crabcache_protocol::command::spec::{self, CommandId, Spec};
 use crabcache_protocol::resp::{Forwarding, Scope, Version, number, outcomes, split_command};
 use search::{Definition, Operation, Part, Partial, PartialDecoder, Request};
 
-const NAME: &[u8] = b"FT.PART";
+pub(in crate::dispatch) const PART: &[u8] = b"FT.PART";
 /// Every part only reads, so it is forwarded and admitted like this command.
 const READS: CommandId = spec::id_of("ft.search");
 const INVALID: &str = "ERR invalid search message from another node";
@@ -33,7 +33,7 @@ impl QueryPart {
     /// `args` follow the name of the index.
     pub(crate) fn new(spec: &Spec, definition: &Definition, args: &[&[u8]]) -> QueryPart {
         let fingerprint = definition.fingerprint().to_le_bytes();
-        let head = [NAME, &fingerprint, spec.name.as_bytes(), definition.name()];
+        let head = [PART, &fingerprint, spec.name.as_bytes(), definition.name()];
         QueryPart(head.iter().chain(args).map(|word| word.to_vec()).collect())
     }
 
@@ -43,11 +43,6 @@ impl QueryPart {
         request.add(spec::by_id(READS), Scope::Everywhere, words.into_iter());
         request
     }
-}
-
-/// Whether a forwarded command on all keys is such a request.
-pub(crate) fn is_query_part(command: &[u8]) -> bool {
-    first_name(command) == NAME
 }
 
 /// Decodes the reply of each node. Its rows take the place of the reply in the charge.
@@ -112,8 +107,12 @@ impl RemoteRequest<'_> {
     ///
     /// # Errors
     /// When the node cannot answer for the request's groups now.
-    pub(crate) async fn execute_query(&self, node: &NodeContext) -> Result<RemoteReplies, Undone> {
-        let outcome = self.query(node).await;
+    pub(crate) async fn execute_query(
+        &self,
+        node: &NodeContext,
+        groups: &GroupSet,
+    ) -> Result<RemoteReplies, Undone> {
+        let outcome = self.query(node, groups).await;
         if outcome.is_err() {
             results_freed().await;
         }
@@ -126,7 +125,11 @@ impl RemoteRequest<'_> {
         Ok(RemoteReplies { replies, condition, wakeup: None, nanos: 0, is_slow: false })
     }
 
-    async fn query(&self, node: &NodeContext) -> Result<(Vec<u8>, ReplyCondition), QueryFailure> {
+    async fn query(
+        &self,
+        node: &NodeContext,
+        groups: &GroupSet,
+    ) -> Result<(Vec<u8>, ReplyCondition), QueryFailure> {
         let words = split_command(self.commands).unwrap_or_default();
         let [_, fingerprint, command, index, args @ ..] = &words[..] else {
             return Err(INVALID.into());
@@ -153,8 +156,8 @@ impl RemoteRequest<'_> {
             node.parse_query(args, |args| Request::parse_part(operation, definition, args))?;
         let mut pace = Pace::new(request.timeout_ms());
         let query = (self.caller, &request);
-        let (mut results, condition) = node.run_query(query, self.groups, &mut pace).await?;
-        if let Some((groups, view)) = self.groups.zip(node.views.get()) {
+        let (mut results, condition) = node.run_query(query, Some(groups), &mut pace).await?;
+        if let Some(view) = node.views.get() {
             let indexed = view.keeps().intersection(&GroupSet::of(self.caller.database));
             let part = groups.len() as f64 / indexed.union(groups).len().max(1) as f64;
             results.partials.iter_mut().for_each(|partial| partial.scale_counts(part));

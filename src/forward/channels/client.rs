@@ -1,11 +1,10 @@
 //! Sends requests on the current worker's lane, and matches the replies with them.
 
 use super::{LONG_REPLIES, PRIORITY, REQUESTS};
-use crate::dispatch::{DirectReplies, RequestTag};
 use crate::forward::queue::outcome;
 use crate::forward::reports::{SLOW_HEADER, receive_reports};
 use crate::forward::server::take;
-use crate::forward::{Feeds, NotDone, Outcome};
+use crate::forward::{Feeds, FirstReplies, NotDone, Outcome};
 use crate::limits::{
     FORWARD_CALL_MS_MAX, FORWARD_CHANNEL_QUEUE_BYTES_MAX, FORWARD_CHANNEL_REQUESTS_MAX,
     FORWARD_FRAME_BYTES_MAX, FORWARD_STEP_MS_MAX, FORWARD_STEP_MS_MIN, FORWARD_UNTAKEN_BYTES_MAX,
@@ -29,6 +28,14 @@ use std::time::Duration;
 pub(in crate::forward) struct ChannelClient {
     lanes: Lanes,
     tables: Arc<[Arc<Table>]>,
+}
+
+/// Identifies a request that was sent on a channel, until it is received or resumed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RequestTag {
+    lane: usize,
+    /// Its position in the lane's table.
+    index: usize,
 }
 
 /// The channels and unanswered requests of one lane.
@@ -90,15 +97,15 @@ impl State {
     }
 
     #[inline]
-    fn take_replies(&mut self, index: usize, is_plain: impl Fn(&Bytes) -> bool) -> DirectReplies {
+    fn take_replies(&mut self, index: usize, is_plain: impl Fn(&Bytes) -> bool) -> FirstReplies {
         match &mut self.requests[index] {
-            Some(Request { outcome: None, is_late: false, .. }) => DirectReplies::Pending,
+            Some(Request { outcome: None, is_late: false, .. }) => FirstReplies::Pending,
             Some(Request { outcome: Some(Ok(replies)), .. })
                 if !replies.starts_with(SLOW_HEADER) && is_plain(replies) =>
             {
-                DirectReplies::Ready(std::mem::take(replies))
+                FirstReplies::Ready(std::mem::take(replies))
             }
-            _ => DirectReplies::Unusual,
+            _ => FirstReplies::Unusual,
         }
     }
 
@@ -175,7 +182,7 @@ impl ChannelClient {
     }
 
     /// Takes the replies to a request of `count` commands, if they need no further handling.
-    pub(in crate::forward) fn receive(&self, tag: RequestTag, count: usize) -> DirectReplies {
+    pub(in crate::forward) fn receive(&self, tag: RequestTag, count: usize) -> FirstReplies {
         let is_plain = |replies: &Bytes| {
             replies.len() <= FORWARD_FRAME_BYTES_MAX
                 && outcomes(replies).try_fold(0, |n, error| error.is_none().then_some(n + 1))
@@ -183,24 +190,15 @@ impl ChannelClient {
         };
         let mut state = self.tables[tag.lane].state.lock();
         let replies = state.take_replies(tag.index, is_plain);
-        if let DirectReplies::Ready(_) = replies {
+        if let FirstReplies::Ready(_) = replies {
             state.remove(tag.index);
         }
         replies
     }
 
-    /// Turns a tag into a future, which may be polled only after others. Dropping it cancels the
-    /// request.
-    pub(in crate::forward) fn resume(&self, tag: RequestTag) -> SentRequest {
-        self.future(tag, false)
-    }
-
-    /// The same for a future that is polled as soon as possible.
-    pub(in crate::forward) fn resume_awaited(&self, tag: RequestTag) -> SentRequest {
-        self.future(tag, true)
-    }
-
-    fn future(&self, tag: RequestTag, is_awaited: bool) -> SentRequest {
+    /// Turns a tag into a future, whose drop cancels the request. Unless it `is_awaited`, it may be
+    /// polled only after others.
+    pub(in crate::forward) fn resume(&self, tag: RequestTag, is_awaited: bool) -> SentRequest {
         let table = self.tables[tag.lane].clone();
         let sent = table.state.lock().requests[tag.index].as_mut().map(|request| {
             request.is_awaited = is_awaited;
@@ -305,8 +303,8 @@ pub(in crate::forward) struct SentRequest {
 }
 
 impl SentRequest {
-    /// Takes the reply to a single command without waiting, and without parsing it.
-    pub(in crate::forward) fn take_reply(&self) -> DirectReplies {
+    /// Takes the replies without waiting, and looks only at the first one.
+    pub(in crate::forward) fn take_reply(&self) -> FirstReplies {
         self.table.state.lock().take_replies(self.index, |reply| !reply.starts_with(b"-"))
     }
 }

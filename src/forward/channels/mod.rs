@@ -10,7 +10,7 @@
 mod client;
 mod server;
 
-pub(super) use client::{ChannelClient, SentRequest};
+pub(super) use client::{ChannelClient, RequestTag, SentRequest};
 pub(super) use server::listen;
 
 /// The kind of the channels that carry forwarded requests and their short replies.

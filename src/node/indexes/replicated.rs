@@ -112,11 +112,10 @@ impl ReplicatedIndexes {
     /// Cluster clients flush each primary, and the last of these flushes finds no keys. A primary
     /// that does not reply may still have some.
     async fn is_spread_database_empty(&self) -> bool {
-        let Some(forwarder) = self.shared.others.forwarder.get() else { return false };
         let mut request = Forwarding::new(Version::Resp2, false);
         request.add(spec::by_id(DBSIZE), Scope::Everywhere, [&b"DBSIZE"[..]].into_iter());
         let caller = Caller::remote(Origin::Loopback, Version::Resp2, false, false);
-        forwarder.forward(caller, request).next().await.is_some_and(|reply| reply == ":0\r\n")
+        self.shared.forward(caller, request).next().await.is_some_and(|reply| reply == ":0\r\n")
     }
 }
 

@@ -9,7 +9,7 @@ use crate::dispatch::{
     results_freed,
 };
 use crate::limits::queries::{DELETE_DOCUMENTS_MS_MAX, QUERY_RETRY_MS};
-use crate::server::own_requests::{OwnRequests, forward};
+use crate::server::own_requests::OwnRequests;
 use crate::worker::Shared;
 use cluster::group_set::GroupSet;
 use crabcache_common::clock;
@@ -153,7 +153,7 @@ impl ClientQuery {
     /// Has each group covered exactly once, by its primary.
     async fn run_part(&self, part: &Part, pace: &mut Pace) -> Result<Charged<NodeResults>, String> {
         let part = self.part.as_ref().ok_or(NOT_SERVED)?.request(part);
-        let replies = forward(&self.shared, self.caller, part)?.map(MessageBuffer);
+        let replies = self.shared.forward(self.caller, part).map(MessageBuffer);
         let replies = pace.wait_for(replies.collect()).await?;
         decode_parts(&self.shared.node, replies, pace).await
     }

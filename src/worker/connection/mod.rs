@@ -6,8 +6,8 @@ pub(crate) mod arrival;
 pub(crate) mod backlog;
 mod buffers;
 mod deliver;
-pub(crate) mod direct;
 mod early;
+pub(crate) mod forward;
 pub(crate) mod gate;
 pub(crate) mod handshakes;
 pub(crate) mod incoming_value;
@@ -167,7 +167,7 @@ impl Connection {
             || !self.state.session.authenticated
             || self.big.is_some()
             || self.held.is_some()
-            || self.state.direct.is_some()
+            || self.state.forwarded.is_some()
             || self.sender.is_behind()
             || self.has_full_window()
             || shared.load.is_moving(self.worker.index)
@@ -236,7 +236,7 @@ impl Connection {
     fn waits_for_server(&self, pause: Pause) -> bool {
         match pause {
             Pause::Event | Pause::Yield | Pause::Woken => {
-                self.held.is_some() || self.state.direct.is_some()
+                self.held.is_some() || self.state.forwarded.is_some()
             }
             pause => awaits_server(Next::Pause(pause)),
         }
@@ -272,8 +272,8 @@ impl Connection {
             collects_replies = self.is_feeding();
             self.unpark(&mut desk, &worker)?;
         }
-        if self.state.direct.is_some() {
-            collects_replies |= self.receive_direct(&mut desk, &worker)?;
+        if self.state.forwarded.is_some() {
+            collects_replies |= self.receive_replies(&mut desk, &worker)?;
         }
         for _ in 0..limits::TURN_READS_MAX {
             if worker.shared.log.is_some() || self.held.is_some() {
@@ -415,7 +415,7 @@ impl Connection {
         let is_read =
             self.rest.is_empty() && self.socket.early_bytes() + self.socket.partial_bytes() == 0;
         let is_idle = is_read && !self.ready && self.big.is_none() && self.held.is_none();
-        let is_executed = self.state.postponed.is_none() && self.state.direct.is_none();
+        let is_executed = self.state.postponed.is_none() && self.state.forwarded.is_none();
         is_idle && is_executed && !self.sender.is_behind()
     }
 
@@ -518,7 +518,7 @@ impl Connection {
                 self.ready = true;
                 Continue(())
             }
-            Next::Pause(pause @ (Pause::Reply | Pause::Answer)) => Break(self.send_direct(pause)),
+            Next::Pause(pause @ (Pause::Reply | Pause::Answer)) => Break(self.start_request(pause)),
             Next::Pause(pause) => Break(pause),
         }
     }

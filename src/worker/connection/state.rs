@@ -24,8 +24,8 @@ pub(crate) struct ConnectionState {
     /// A command that waits for the end of a pause or for a primary, and whose bytes cannot be
     /// decoded again.
     pub(crate) postponed: Option<Box<Postponed>>,
-    /// Commands that are forwarded without a future.
-    pub(crate) direct: Option<Box<ForwardRequest>>,
+    /// The request that its last batch forwards, unless that continues in a future.
+    pub(crate) forwarded: Option<Box<ForwardRequest>>,
     /// How long commands wait for a primary.
     pub(crate) patience: Patience,
     /// The last observed flags of [`NodeStatus`](crate::dispatch::NodeStatus).
@@ -91,7 +91,7 @@ impl ConnectionState {
             is_memcached: session.client.is_memcached(),
             session,
             postponed: None,
-            direct: None,
+            forwarded: None,
             patience: Patience::default(),
             node_flags: NodeFlags::default(),
             rare: Box::new(RareState {

@@ -64,7 +64,7 @@ impl Connection {
     /// Performs that turn. A command that has not arrived whole keeps its place in the window.
     pub(crate) fn admitted_turn(&mut self) -> Pause {
         let pause = self.turn();
-        let awaits_input = !self.ready && self.state.direct.is_none() && !self.is_full();
+        let awaits_input = !self.ready && self.state.forwarded.is_none() && !self.is_full();
         if awaits_input && self.query_bytes() > 0 && matches!(pause, Pause::Event | Pause::Yield) {
             // Counting what is still to come would let a few slow clients fill the window.
             self.state.rare.admitted_command = self.worker.enter_window(self.query_bytes());

@@ -385,7 +385,7 @@ fn run_batch(
     let (begun, slow) = (&planned[..executed.max(1)], (&state.session, state.slow_nanos));
     let outage = batch.answer.outage().filter(|_| closes);
     let timed = timed_commands(&planned[..executed], &batch.last);
-    let (condition, Progress { rest, may_be_whole, .. }) =
+    let (condition, Progress { rest, may_be_whole, request, .. }) =
         batch.finish(ended_nanos, slow, begun, commands);
     // Once replies are held, the wait belongs to the database that has caused it.
     let decides_database = (timed > 0 || executed == 0) && tools.held.is_none();
@@ -414,7 +414,7 @@ fn run_batch(
     state.patience.judge(executed, pause);
     let (is_full, left) = (out.len() >= output_max, (rest, blocked));
     if left.0.is_some() || left.1.is_some() || pause.is_some() || is_full {
-        state.holds_taker = planned.get(executed).is_some_and(takes);
+        (state.forwarded, state.holds_taker) = (request, planned.get(executed).is_some_and(takes));
         (executed, pause) = put_off(worker, state, left, commands, (executed, pause), is_full);
     }
     if let Some(wakeup) = Wakeup::take()
@@ -470,7 +470,6 @@ fn put_off(
     (mut executed, mut pause): (usize, Option<Pause>),
     is_full: bool,
 ) -> (usize, Option<Pause>) {
-    state.direct = worker.staged.take();
     let rest = match rest {
         Some(Rest::Waits(waits)) if pause.is_none() => {
             blocked::keep(worker, state, (waits, blocked.take()), commands, executed);

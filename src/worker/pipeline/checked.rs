@@ -57,7 +57,6 @@ fn execute_one(
     if before == Replies::SkipNext {
         state.session.replies = Replies::On;
     }
-    batch.last.is_silent = before != Replies::On;
     let mark = batch.answer.output().mark();
     let is_queued = state.session.is_queueing() && transaction::is_queued(plan);
     let pause = if is_queued {
@@ -89,6 +88,7 @@ fn execute_one(
     if !wanted {
         if pause == Some(Pause::Reply) {
             state.session.ignore_later();
+            batch.last.request.iter_mut().for_each(|request| request.is_wanted = false);
         }
         batch.answer.output().rollback(mark);
         batch.last.rest = None;

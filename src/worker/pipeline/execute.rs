@@ -4,6 +4,7 @@
 use super::batch::{Commands, takes};
 use super::pause::Pause;
 use super::prefetch;
+use super::request::ForwardRequest;
 use super::slow;
 use super::transaction::Piece;
 use crate::dispatch::{
@@ -41,8 +42,8 @@ pub(crate) struct Progress {
     pub(crate) may_be_whole: bool,
     /// Whether it waits for keys of another node.
     pub(crate) waits_elsewhere: bool,
-    /// Whether the client may have turned its reply off.
-    pub(crate) is_silent: bool,
+    /// The request with which the connection forwards it, and perhaps some before it.
+    pub(crate) request: Option<Box<ForwardRequest>>,
     /// Whether EXEC executes it.
     pub(crate) is_in_exec: bool,
     /// Whether it or an earlier one is a script.

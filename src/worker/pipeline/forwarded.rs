@@ -6,7 +6,7 @@ use super::execute::Batch;
 use super::forwarded_wait::BlockedCommand;
 use super::pause::Pause;
 use super::request::{ForwardRequest, Purpose};
-use super::{script_hashes, slow, tracked};
+use super::{slow, tracked};
 use crate::audit::Via;
 use crate::dispatch::{Elsewhere, Plan, command_index, is_flush};
 use crate::limits::{
@@ -23,13 +23,9 @@ use crabcache_protocol::command::session::SessionOp;
 use crabcache_protocol::command::spec::{Family, Flag, Spec};
 use crabcache_protocol::command::{Arg, Args};
 use crabcache_protocol::resp::{Forwarding, Scope, split_command};
-use futures_util::FutureExt;
 
 /// Longest request to another node: a message contains more than its commands.
 pub(crate) const REQUEST_BYTES_MAX: usize = PEER_DATA_MESSAGE_BYTES_MAX - 1024 * 1024;
-
-/// The error while the node cannot forward commands.
-pub(crate) const NO_FORWARDER: &str = "CLUSTERDOWN This node cannot reach the other nodes yet";
 
 impl Batch<'_> {
     /// Returns an error for a command that is not executed here, makes it wait, or forwards it.
@@ -63,18 +59,13 @@ impl Batch<'_> {
                 }
                 let mut request = self.new_request();
                 request.commands.add(spec, *scope, args.iter());
-                if self.forward(session, request) {
-                    if let Some(flush) = self.forwarded_flush(session, spec, Via::Resp) {
-                        flush.end_later(session);
-                    }
-                    if spec.is_write() {
-                        session.note_writes(concerned(session.database, *scope, spec, args));
-                        session
-                            .note_writes(self.dispatch.groups_across_databases(spec, args).iter());
-                    }
-                    return Some(Pause::Reply);
+                request.flush = self.forwarded_flush(session, spec, Via::Resp).map(Box::new);
+                self.forward(session, request);
+                if spec.is_write() {
+                    session.note_writes(concerned(session.database, *scope, spec, args));
+                    session.note_writes(self.dispatch.groups_across_databases(spec, args).iter());
                 }
-                self.refuse(spec, NO_FORWARDER);
+                return Some(Pause::Reply);
             }
         }
         None
@@ -149,15 +140,16 @@ impl Batch<'_> {
         if matches!(scope, Scope::Group(_))
             && slow.is_none()
             && waiting.begins_with_command()
-            && self.may_send_direct(session)
+            && (session.tracked.is_none() || spec.is_write())
         {
             let mut request = self.new_request();
             request.commands.add(spec, scope, args.iter());
             request.commands.hang_up = Some(waiting.hang_up());
             request.purpose = Purpose::Blocking(Box::new(waiting));
-            self.worker.staged.set(Some(request));
+            self.send(session, request);
             return true;
         }
+        // The loop of the wait has to prepare the first attempt, or to act on its reply.
         let hang_up = waiting.hang_up();
         let answer = tracked::unkept(session, spec, args, waiting.replies(None));
         let answer = slow::note_when_served(&self.worker.shared, slow, answer);
@@ -221,10 +213,9 @@ impl Batch<'_> {
             forwarding.add(spec, Scope::Group(group), commands.args(i).iter());
         }
         let count = forwarding.commands.len();
-        if count == 0 {
-            self.worker.recycle(request);
-        } else if !self.forward(session, request) {
-            return 0;
+        match count {
+            0 => self.worker.recycle(request),
+            _ => self.forward(session, request),
         }
         count
     }
@@ -234,54 +225,24 @@ impl Batch<'_> {
         self.worker.new_request(self.dispatch.caller)
     }
 
-    /// Counts and forwards commands whose replies go to the client. Returns whether the node can.
-    pub(super) fn forward(&mut self, session: &mut Session, request: Box<ForwardRequest>) -> bool {
-        if self.worker.shared.others.forwarder.get().is_none() {
-            return false;
-        }
+    /// Counts and forwards commands whose replies go to the client.
+    pub(super) fn forward(&mut self, session: &Session, mut request: Box<ForwardRequest>) {
         let commands = &request.commands;
         commands.commands.iter().for_each(|command| self.count(command.spec));
         // The primary reports the keys that a script reads.
-        let tracked = session.tracked.as_deref().filter(|_| !commands.is_transaction);
-        let read = tracked.map(|tracked| registered(tracked, session.database, commands));
-        self.send(session, request, read.unwrap_or_default());
-        true
-    }
-
-    /// Sends a request, once the keys that a tracking client reads are registered at their nodes.
-    pub(super) fn send(
-        &self,
-        session: &mut Session,
-        mut request: Box<ForwardRequest>,
-        read: Vec<Bytes>,
-    ) {
-        let (shared, caller) = (&self.worker.shared, self.dispatch.caller);
-        self.worker.metrics().commands_forwarded.add(request.commands.commands.len() as u64);
-        // The audit log learns of a flush's outcome through the future.
-        let has_flush = request.commands.commands.iter().any(|command| is_flush(command.spec));
-        if self.may_send_direct(session) && !has_flush {
-            request.caller = caller;
-            return self.worker.staged.set(Some(request));
+        if let Some(tracked) = session.tracked.as_deref().filter(|_| !commands.is_transaction) {
+            request.read = registered(tracked, session.database, commands);
         }
-        let tracked = shared.others.track(session.database, read);
-        let client = session.client.clone();
-        request.enter_window(self.worker, 0);
-        request.wait_as_usual(self.worker, session, |forwarding| {
-            let replies = script_hashes::forward(shared, &client, caller, forwarding);
-            match tracked {
-                Some(tracked) => Box::pin(tracked.map(|()| replies).flatten_stream()),
-                None => replies,
-            }
-        });
+        self.worker.metrics().commands_forwarded.add(request.commands.commands.len() as u64);
+        self.send(session, request);
     }
 
-    /// Whether nothing has to follow the client's request through a future.
-    fn may_send_direct(&self, session: &Session) -> bool {
-        let shared = &self.worker.shared;
-        session.tracked.is_none()
-            && !self.last.is_silent
-            && !shared.tracer.is_on()
-            && shared.others.direct.get().is_some()
+    /// Makes a request the result of the batch, which must end. The connection then starts it.
+    pub(super) fn send(&mut self, session: &Session, mut request: Box<ForwardRequest>) {
+        let ForwardRequest { caller, commands, span, .. } = &mut *request;
+        *caller = self.dispatch.caller;
+        *span = self.worker.shared.trace_forward(&session.client, caller, commands);
+        self.last.request = Some(request);
     }
 }
 

@@ -78,8 +78,8 @@ impl Request {
             Some(Some(Notice::Ready)) => return Ok(true),
             Some(Some(Notice::Lost)) | None => self.registration = None,
         }
-        let forwarder = sender.shared.others.forwarder.get();
-        self.registration = forwarder.and_then(|forwarder| forwarder.register(&self.wait));
+        let exchange = sender.shared.others.exchange.get();
+        self.registration = exchange.and_then(|exchange| exchange.register_waiter(&self.wait));
         match self.registration {
             // The primary looks at the keys when it registers the client.
             Some(_) => Ok(false),
@@ -293,9 +293,6 @@ impl Sender {
         let is_own = spec.flags.contains(spec::Flag::Blocking);
         let caller =
             Caller { user: if is_own { self.caller.user } else { UserId::NODE }, ..self.caller };
-        match self.shared.others.forwarder.get() {
-            Some(forwarder) => forwarder.forward(caller, forwarding),
-            None => Box::pin(stream::empty()),
-        }
+        self.shared.forward(caller, forwarding)
     }
 }

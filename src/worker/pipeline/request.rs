@@ -7,9 +7,10 @@ use crate::dispatch::{Buffers, Caller, command_index};
 use crate::limits::{
     FORWARD_SPARE_BYTES_MAX, FORWARD_SPARES_MAX, WINDOW_BYTES_MIN, WINDOW_EXEMPT_BYTES, WINDOW_PART,
 };
-use crate::worker::connection::direct::Sent;
+use crate::trace::Span;
+use crate::worker::connection::forward::Sent;
 use crate::worker::scheduler::connections::MovableBell;
-use crate::worker::{Later, Session, Worker};
+use crate::worker::{Audited, Later, Session, Worker, traced};
 use bytes::Bytes;
 use crabcache_common::clock;
 use crabcache_engine::engine::Charge;
@@ -24,8 +25,16 @@ pub(crate) struct ForwardRequest {
     pub(crate) caller: Caller,
     pub(crate) commands: Forwarding,
     pub(crate) purpose: Purpose,
+    /// Whether the client wants the replies.
+    pub(crate) is_wanted: bool,
+    /// The keys that a tracking client reads. They are registered at their nodes first.
+    pub(crate) read: Vec<Bytes>,
+    /// Ends with the replies.
+    pub(crate) span: Option<Span>,
+    /// The entry for the audit log, if the command is a flush.
+    pub(crate) flush: Option<Box<Audited>>,
     pub(crate) bell: Arc<MovableBell>,
-    /// Set once it was sent without a future.
+    /// Set once the connection waits for it.
     pub(crate) sent: Option<Sent>,
     /// Its bytes in the worker's window, until the first replies arrive.
     pub(crate) in_window: Option<Charge>,
@@ -65,19 +74,20 @@ impl ForwardRequest {
         };
     }
 
-    /// Makes the session wait for the replies that `send` returns. Returns the pause for that.
-    pub(crate) fn wait_as_usual(
+    /// Makes the session wait for the replies in a future, and returns the pause for that. `send`
+    /// resumes the commands.
+    pub(crate) fn continue_in_future(
         mut self: Box<ForwardRequest>,
         worker: &Worker,
         session: &mut Session,
         send: impl FnOnce(Forwarding) -> Later,
     ) -> Pause {
         let commands = std::mem::replace(&mut self.commands, no_commands());
-        let purpose = std::mem::take(&mut self.purpose);
-        let in_window = self.in_window.take();
+        let (purpose, is_wanted) = (std::mem::take(&mut self.purpose), self.is_wanted);
+        let (in_window, span, flush) = (self.in_window.take(), self.span.take(), self.flush.take());
         worker.recycle(self);
         let indexes = commands.commands.iter().map(|it| command_index(it.spec)).collect();
-        let replies = until_first_reply(in_window, send(commands));
+        let replies = until_first_reply(in_window, traced::until_replied(span, send(commands)));
         match purpose {
             Purpose::Client => session.answer_in_parts(indexes, replies),
             Purpose::Blocking(waiting) => {
@@ -93,6 +103,10 @@ impl ForwardRequest {
                 session.answer_in_parts(Vec::new(), Box::pin(nothing));
                 return Pause::Answer;
             }
+        }
+        flush.into_iter().for_each(|flush| flush.end_later(session));
+        if !is_wanted {
+            session.ignore_later();
         }
         Pause::Reply
     }
@@ -140,6 +154,10 @@ impl Worker {
                 caller,
                 commands,
                 purpose: Purpose::Client,
+                is_wanted: true,
+                read: Vec::new(),
+                span: None,
+                flush: None,
                 bell,
                 sent: None,
                 in_window: None,
@@ -152,6 +170,7 @@ impl Worker {
 
     pub(crate) fn recycle(&self, mut request: Box<ForwardRequest>) {
         (request.sent, request.in_window, request.purpose) = (None, None, Purpose::Client);
+        (request.span, request.flush, request.is_wanted) = (None, None, true);
         let Forwarding { commands, requests, is_transaction, hang_up, .. } = &mut request.commands;
         commands.clear();
         requests.clear();

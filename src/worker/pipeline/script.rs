@@ -1,7 +1,7 @@
 //! Sends scripts and functions to the node that leads the group of their keys.
 
 use super::execute::Batch;
-use super::forwarded::{NO_FORWARDER, REQUEST_BYTES_MAX};
+use super::forwarded::REQUEST_BYTES_MAX;
 use super::pause::Pause;
 use super::{script_hashes, tracked};
 use crate::script::Scripting;
@@ -36,10 +36,7 @@ impl Batch<'_> {
         tracked::request_reports(&mut self.dispatch, session, false);
         session.forget_caching();
         request.route_as_one(spec, scope);
-        if !self.forward(session, request) {
-            self.refuse(spec, NO_FORWARDER);
-            return None;
-        }
+        self.forward(session, request);
         if let Scope::Group(group) = scope
             && spec.is_write()
         {

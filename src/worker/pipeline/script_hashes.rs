@@ -8,8 +8,9 @@
 use super::forwarded::REQUEST_BYTES_MAX;
 use super::script::TOO_LONG;
 use crate::dispatch::{Caller, first_name};
+use crate::forward::Started;
 use crate::script::Scripting;
-use crate::worker::{Client, Later, Shared, Worker, traced};
+use crate::worker::{Later, Shared, Worker};
 use crabcache_common::clock;
 use crabcache_engine::engine::MemoryClass;
 use crabcache_protocol::command::Args;
@@ -83,31 +84,19 @@ impl Header<'_> {
     }
 }
 
-/// Forwards any commands. The primary can run all scripts among them that this node knows.
-pub(super) fn forward(
+/// Resumes a request, and sends it again with the sources of its scripts if the primary lacks any.
+pub(crate) fn resume(
     shared: &Arc<Shared>,
-    client: &Client,
-    mut caller: Caller,
-    forwarding: Forwarding,
-) -> Later {
-    let span = shared.trace_forward(client, &mut caller, &forwarding);
-    let replies = supply_sources(shared, caller, forwarding, |it| send(shared, caller, it));
-    traced::until_replied(span, replies)
-}
-
-/// The replies to a request, which `first` sends. It is sent again with the sources of its scripts
-/// if the primary lacks any.
-pub(crate) fn supply_sources(
-    shared: &Arc<Shared>,
+    started: Started,
     caller: Caller,
     forwarding: Forwarding,
-    first: impl FnOnce(Forwarding) -> Later,
 ) -> Later {
     if !forwarding.is_transaction || first_name(&forwarding.requests) != BY_HASH {
-        return first(forwarding);
+        return shared.resume(started, caller, forwarding);
     }
     let copy = shared.engine.charges().counted(MemoryClass::Transfers, forwarding.requests.len());
-    let (mut attempt, shared) = (first(forwarding.clone()), shared.clone());
+    let (mut attempt, shared) =
+        (shared.resume(started, caller, forwarding.clone()), shared.clone());
     let replies = async move {
         let (reply, _copy) = (attempt.next().await, copy);
         let is_missing = |it: &Header<'_>| reply.as_deref() == Some(&missing(it.token)[..]);
@@ -115,7 +104,7 @@ pub(crate) fn supply_sources(
             return Box::pin(stream::iter(reply).chain(attempt)) as Later;
         };
         match header.with_sources(&shared.scripting) {
-            Ok(request) => send(&shared, caller, with_request(forwarding, request)),
+            Ok(request) => shared.forward(caller, with_request(forwarding, request)),
             Err(text) => Box::pin(stream::iter([format!("-{text}\r\n").into()])),
         }
     };
@@ -134,13 +123,6 @@ pub(super) fn pin<'r>(worker: &Worker, request: &'r [u8]) -> Result<&'r [u8], Ve
 
 fn missing(token: &[u8]) -> Vec<u8> {
     [b"-NOSCRIPT ", token, b"\r\n"].concat()
-}
-
-fn send(shared: &Shared, caller: Caller, forwarding: Forwarding) -> Later {
-    match shared.others.forwarder.get() {
-        Some(forwarder) => forwarder.forward(caller, forwarding),
-        None => Box::pin(stream::empty()),
-    }
 }
 
 /// Replaces the bytes of a script or transaction.

@@ -7,7 +7,7 @@ use crate::dispatch::{Queue, command_index};
 use crate::limits::{FORWARD_CALL_BYTES_MAX, FORWARD_VALUES_KEYS_MIN};
 use crate::worker::Later;
 use crate::worker::pipeline::execute::Batch;
-use crate::worker::pipeline::forwarded::{NO_FORWARDER, concerned};
+use crate::worker::pipeline::forwarded::concerned;
 use crate::worker::pipeline::pause::Pause;
 use crate::worker::pipeline::request::until_first_reply;
 use crate::worker::pipeline::tracked;
@@ -112,17 +112,8 @@ impl Transaction {
 
 impl Batch<'_> {
     /// Executes a queue that [comes apart](Transaction::comes_apart).
-    pub(super) fn exec_apart(
-        &mut self,
-        session: &mut Session,
-        spec: &'static Spec,
-        queue: Queue,
-    ) -> Option<Pause> {
+    pub(super) fn exec_apart(&mut self, session: &mut Session, queue: Queue) -> Option<Pause> {
         let shared = self.worker.shared.clone();
-        if shared.others.forwarder.get().is_none() {
-            self.refuse(spec, NO_FORWARDER);
-            return None;
-        }
         let mut read = Vec::new();
         let routes: Vec<_> =
             queue.commands().filter_map(|args| self.route(session, args, &mut read)).collect();
@@ -133,12 +124,7 @@ impl Batch<'_> {
         let blank = Forwarding::new(session.version, session.readonly);
         let in_window = self.worker.enter_window_for_exec(queue.held_bytes());
         let (parts, caller) = (Parts { queue, routes, taken: 0, blank }, self.dispatch.caller);
-        let replies = stream::iter(parts).flat_map(move |part| -> Later {
-            match shared.others.forwarder.get() {
-                Some(forwarder) => forwarder.forward(caller, part),
-                None => Box::pin(stream::iter([Bytes::new()])),
-            }
-        });
+        let replies = stream::iter(parts).flat_map(move |part| shared.forward(caller, part));
         let replies: Later = match registered {
             Some(registered) => Box::pin(registered.map(|()| replies).flatten_stream()),
             None => Box::pin(replies),

@@ -49,7 +49,7 @@ impl Batch<'_> {
             }
             Admission::Run if is_split => {
                 let queue = session.transaction.take()?.queue?;
-                let pause = self.exec_apart(session, spec, queue);
+                let pause = self.exec_apart(session, queue);
                 session.forget_caching();
                 return pause;
             }

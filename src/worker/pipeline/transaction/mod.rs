@@ -325,7 +325,7 @@ impl Batch<'_> {
         match elsewhere.map(|elsewhere| self.destination(spec, elsewhere)) {
             Some(Err(pause)) => return pause,
             None | Some(Ok(_)) if new.is_empty() => {}
-            Some(Ok(group)) => return self.watch_elsewhere(session, spec, &new, group),
+            Some(Ok(group)) => return self.watch_elsewhere(session, &new, group),
             None => {
                 let keys = &mut session.transaction.get_or_insert_default().keys;
                 let watched = match keys.watch_mut(database) {

@@ -8,7 +8,7 @@ use crate::audit::Via;
 use crate::dispatch::{Queue, outcome_of};
 use crate::script::Scripting;
 use crate::worker::pipeline::execute::Batch;
-use crate::worker::pipeline::forwarded::{NO_FORWARDER, REQUEST_BYTES_MAX};
+use crate::worker::pipeline::forwarded::REQUEST_BYTES_MAX;
 use crate::worker::pipeline::pause::Pause;
 use crate::worker::pipeline::request::{ForwardRequest, Purpose};
 use crate::worker::pipeline::script::write_script;
@@ -67,13 +67,12 @@ impl Batch<'_> {
     pub(super) fn watch_elsewhere(
         &mut self,
         session: &mut Session,
-        spec: &'static Spec,
         names: &[&[u8]],
         group: Group,
     ) -> Option<Pause> {
         let (words, mut request) = (words("WATCH", names.iter().copied()), self.new_request());
         write_command(words.into_iter(), &mut request.commands.requests);
-        self.ask(session, spec, (group, Vec::new()), request, false)
+        self.ask(session, (group, Vec::new()), request, false)
     }
 
     /// Replies to a WATCH of these new keys that another node has answered.
@@ -135,7 +134,7 @@ impl Batch<'_> {
         } else {
             self.dispatch.count_read_at_primary(group);
         }
-        self.ask(session, spec, (group, read), request, writes)
+        self.ask(session, (group, read), request, writes)
     }
 
     /// Sends a request about a transaction to the node that leads a group, after the keys that a
@@ -143,22 +142,18 @@ impl Batch<'_> {
     fn ask(
         &mut self,
         session: &mut Session,
-        spec: &'static Spec,
         (group, read): (Group, Vec<Bytes>),
         mut request: Box<ForwardRequest>,
         writes: bool,
     ) -> Option<Pause> {
         const GET: CommandId = spec::id_of("get");
         const SET: CommandId = spec::id_of("set");
-        if self.worker.shared.others.forwarder.get().is_none() {
-            session.end_transaction();
-            self.refuse(spec, NO_FORWARDER);
-            return None;
-        }
         request.route_as_one(spec::by_id(if writes { SET } else { GET }), Scope::Group(group));
         let reply = session.transaction.get_or_insert_default().asked.insert(Arc::default());
         request.purpose = Purpose::Transaction(reply.clone());
-        self.send(session, request, read);
+        request.read = read;
+        self.worker.metrics().commands_forwarded.add(1);
+        self.send(session, request);
         Some(Pause::Answer)
     }
 
