@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::os::fd::{AsRawFd, FromRawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, mpsc};
@@ -227,14 +227,12 @@ fn askpass_reads_a_password_without_showing_it() {
 
     let mut terminal =
         Terminal::run(cli(node.address(), &["--askpass", "incr", "n"]), "Password: ");
-    terminal.await_hidden_input();
     terminal.master.write_all(b"hunter2\r").unwrap();
     let before = terminal.expect("(integer) 2");
     assert_eq!(before, "\r\n");
     let mut terminal = Terminal::run(cli(node.address(), &["--askpass"]), "Password: ");
-    terminal.await_hidden_input();
-    terminal.master.write_all(b"hun\x03").unwrap();
-    assert_eq!(terminal.child.0.wait().unwrap().signal(), Some(libc::SIGINT));
+    assert!(!terminal.echoes());
+    terminal.press("\x03", "interrupted");
     assert!(terminal.echoes());
 }
 
@@ -446,11 +444,6 @@ impl Terminal {
             assert_eq!(libc::tcgetattr(self.master.as_raw_fd(), &raw mut settings), 0);
             settings.c_lflag & libc::ECHO != 0
         }
-    }
-
-    /// Waits until the echo is off, which happens just after a password prompt appears.
-    fn await_hidden_input(&self) {
-        assert!(within_patience(|| !self.echoes()), "the echo stays on");
     }
 
     /// Waits for a text, and returns the output before it.
