@@ -82,7 +82,7 @@ pub const SLOWLOG_ARG_BYTES_MAX: usize = 128;
 /// The memory of a connection without buffers, including the kernel's objects for its socket, which
 /// count against the limit of a container.
 pub(crate) const CONNECTION_BYTES: usize = 4 * 1024;
-/// The memory of the futures with which a connection waits for a reply.
+/// The memory of the futures with which a connection waits for anything but an event.
 pub(crate) const CONNECTION_WAIT_BYTES: usize = 3 * 1024;
 /// Size of a worker's read buffer, and so of one read.
 pub const READ_BYTES: usize = 64 * 1024;

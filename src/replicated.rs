@@ -185,8 +185,7 @@ impl Replicated {
     }
 
     fn admin(&self) -> Result<&dyn ClusterAdmin, Refusal> {
-        let admin = self.shared.others.admin.get();
-        admin.map(|it| it.as_ref()).ok_or_else(|| self.try_again(NO_MEMBER))
+        self.shared.admin().ok_or_else(|| self.try_again(NO_MEMBER))
     }
 
     fn try_again(&self, reason: impl Display) -> Refusal {

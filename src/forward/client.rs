@@ -95,7 +95,7 @@ impl Sent {
 /// How long something is retried.
 pub(super) struct RetryDeadline {
     client: u64,
-    since_nanos: u64,
+    pub(super) since_nanos: u64,
 }
 
 const NO_CLUSTER: &str = "CLUSTERDOWN This node has not received the cluster topology yet";
@@ -248,7 +248,6 @@ impl Exchange {
         node: NodeId,
         mut ticket: Ticket,
     ) -> Outcome {
-        let step = Duration::from_millis(FORWARD_STEP_MS_MAX);
         let began_ms = match &ticket {
             Ticket::Channel(request) => request.sent_ms,
             Ticket::Call { .. } => clock::boot_millis(),
@@ -258,7 +257,10 @@ impl Exchange {
             let mut groups = unit.groups.iter();
             view.is_some_and(|s| groups.any(|group| s.topology().owner(group) == Some(node)))
         };
+        // A request that is late already looks at the cluster at once.
+        let mut step_ms = (began_ms + FORWARD_STEP_MS_MAX).saturating_sub(clock::boot_millis());
         loop {
+            let step = Duration::from_millis(std::mem::replace(&mut step_ms, FORWARD_STEP_MS_MAX));
             if let Ok(outcome) = timeout(step, ticket.outcome()).await {
                 return outcome;
             }

@@ -14,6 +14,7 @@ use crate::limits::{FORWARD_CALL_BYTES_MAX, FORWARD_REPLY_BYTES_MAX};
 use bytes::Bytes;
 use cluster::node::NodeId;
 use cluster::slot::Group;
+use crabcache_common::clock;
 use crabcache_protocol::resp::{Forwarding, Scope, value_end};
 use futures_util::future::join_all;
 use std::borrow::Cow;
@@ -119,6 +120,9 @@ impl Exchange {
     /// `most` bytes. Returns these replies.
     pub(super) async fn on_groups(&self, course: &mut Course, most: usize) -> Bytes {
         let mut patience = RetryDeadline::new(course.commands.caller.id);
+        if let Some(sent) = &course.first {
+            patience.since_nanos = clock::nanos_at_boot_millis(sent.sent_ms);
+        }
         loop {
             let Course { commands, states, open, first, split, .. } = &mut *course;
             // Without a view, all commands form one load, as they did in a round that was sent.

@@ -35,7 +35,9 @@ pub(crate) enum FirstReplies {
     Pending,
     /// A reply to each command, none of which is an error.
     Ready(Bytes),
-    /// The replies are late, long, incomplete or have errors. The request has to be resumed.
+    /// This node has not replied for another [step](crate::limits::FORWARD_STEP_MS_MAX).
+    Late(NodeId),
+    /// The replies are long, incomplete or have errors. The request has to be resumed.
     Unusual,
 }
 
@@ -51,11 +53,7 @@ impl Exchange {
         if commands.requests.len() > FORWARD_FRAME_BYTES_MAX || Long::of(commands).is_some() {
             return Started::Unsent;
         }
-        let owner = |command: &Routed| match command.scope {
-            Scope::Group(group) => view.topology().owner(group),
-            Scope::Keys | Scope::Everywhere => None,
-        };
-        let mut owners = commands.commands.iter().map(owner);
+        let mut owners = commands.commands.iter().map(|command| owner(view, command));
         let started = match owners.next().flatten() {
             Some(node) if owners.all(|other| other == Some(node)) => {
                 self.send_whole((node, view), caller, commands, waker).map(Started::Whole)
@@ -77,6 +75,15 @@ impl Exchange {
             *started = Started::Unsent;
         }
         replies
+    }
+
+    /// Whether a node that has got all these commands is still up and leads their groups, so that
+    /// its late reply only has to be waited for.
+    #[cold]
+    pub(crate) fn is_only_slow(&self, node: NodeId, commands: &Forwarding) -> bool {
+        self.look().is_some_and(|view| {
+            view.is_up(node) && commands.commands.iter().all(|it| owner(&view, it) == Some(node))
+        })
     }
 
     /// Discards the replies to a request.
@@ -177,6 +184,14 @@ impl Exchange {
     }
 }
 
+#[inline]
+fn owner(view: &ClusterView, command: &Routed) -> Option<NodeId> {
+    match command.scope {
+        Scope::Group(group) => view.topology().owner(group),
+        Scope::Keys | Scope::Everywhere => None,
+    }
+}
+
 impl Part {
     fn request_of(&self, caller: Caller, reply_bytes_max: usize) -> RemoteRequest<'_> {
         let (commands, kind) = (&self.request[..], RequestKind::Commands);
@@ -192,7 +207,7 @@ impl Split {
             match sent.take_reply() {
                 FirstReplies::Pending => is_pending = true,
                 FirstReplies::Ready(reply) => part.state = PartState::Replied(reply),
-                FirstReplies::Unusual => return FirstReplies::Unusual,
+                FirstReplies::Late(_) | FirstReplies::Unusual => return FirstReplies::Unusual,
             }
         }
         match (self.needs_course(), is_pending) {

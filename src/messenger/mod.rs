@@ -131,13 +131,13 @@ impl Post {
         })
     }
 
-    /// Lets the workers publish over `endpoint`. Call it within the endpoint's runtime.
-    pub(crate) fn open(self: &Arc<Post>, endpoint: Endpoint) {
+    /// Returns the messenger that uses `endpoint`. Call it within the runtime of the endpoint.
+    pub(crate) fn open(self: &Arc<Post>, endpoint: Endpoint) -> Box<dyn Messenger> {
         let _ = self.line.set((endpoint.clone(), Handle::current()));
-        let _ = self.shared.others.messenger.set(Box::new(Outgoing(self.clone())));
         streams::connect(&self.shared, self.endpoint().cloned());
         tokio::spawn(relay::renew(Arc::downgrade(self)));
         tokio::spawn(subscriber_counts::report(self.clone(), endpoint));
+        Box::new(Outgoing(self.clone()))
     }
 
     /// The endpoint, once the data plane is there.

@@ -123,7 +123,7 @@ pub(super) async fn report(post: Arc<Post>, endpoint: Endpoint) {
     let (mut reporter, mut calls) = (Reporter::default(), FuturesUnordered::new());
     let mut tick = Box::pin(clock::ticks::next(COUNTS_REPORT_MS));
     loop {
-        let me = shared.others.admin.get().and_then(|admin| admin.published().me);
+        let me = shared.admin().and_then(|admin| admin.published().me);
         let view = shared.views.get().filter(|_| me.is_some());
         let member = |node| view.as_ref()?.state().member(node);
         let others: Vec<Member> = post.others().into_iter().filter_map(member).collect();

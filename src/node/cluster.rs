@@ -25,7 +25,7 @@ use crate::replication::{Calls, LocalReplicas, Replicator, ReplicatorOptions, Sa
 use crate::server::Server;
 use crate::standby::Standby;
 use crate::trace::ClusterSpans;
-use crate::worker::Shared;
+use crate::worker::{ClusterServices, Shared};
 use bytes::Bytes;
 use cluster::call::CallKind;
 use cluster::control::{GroupChange, Position, Settings, TokenHash};
@@ -153,9 +153,9 @@ impl Cluster {
         let (notified, pressed) = (shared.clone(), shared.clone());
         let (told, post) = ((followers.clone(), heard.clone()), Post::new(shared));
         let call_thread = Arc::new(CallThread::start("forwarded", here.clone())?);
-        let forwarded = (here.clone(), call_thread.clone());
+        let (forwarded, to_open) = ((here.clone(), call_thread.clone()), (here, &*call_thread));
         let standby = standby(config, shared, followers.clone(), &server);
-        let replicator = Replicator::start(ReplicatorOptions {
+        let options = ReplicatorOptions {
             endpoint: data_endpoint(config, shared),
             identity: membership.identity,
             engine: shared.engine.clone(),
@@ -168,7 +168,6 @@ impl Cluster {
             // If a snapshot is being written, another one will follow.
             on_copied: Box::new(move || asked.iter().for_each(|it| _ = it.begin(Purpose::Rewrite))),
             calls: calls(&control, forwarded, shared, told, (&post, &functions, &indexes), &server),
-            on_endpoint: opening(shared.clone(), (here, call_thread.clone()), post),
             backlog_bytes: backlog_bytes(config),
             standby: standby.backlog(),
             damaged,
@@ -178,13 +177,14 @@ impl Cluster {
             on_modes: super::modes::follow(&server, &config.data.dir),
             on_delay: Box::new(move |ms| pressed.set_write_delay(ms)),
             traffic: traffic(shared.clone()),
-        })
-        .map_err(NodeError::System)?;
+        };
+        let started = Replicator::start(options, |it| open(shared, to_open, &post, it));
+        let (replicator, mut services) = started.map_err(NodeError::System)?;
         let voter = (control.clone(), may_lose_vote(config));
         let known = Known::new(voter, shared.clone(), followers, heard, &replicator, &call_thread);
-        introduce(&known, &server, &control);
         let (refused, (stop, stopped)) = (Arc::<OnceLock<_>>::default(), watch::channel(false));
-        functions.start(stopped.clone())?;
+        services.librarian = Some(functions.start(stopped.clone())?);
+        introduce(services, &known, (&server, &control), &call_thread);
         indexes.start(membership.history.as_deref(), stopped.clone())?;
         let pair = standby.start(stopped.clone()).map_err(NodeError::System)?;
         let glue = Glue {
@@ -303,30 +303,37 @@ fn save_copy(shared: &Shared, snapshots: Option<&Arc<Snapshotter>>) -> SaveCopy 
     })
 }
 
-/// Lets this node change the cluster, query other nodes and count their replicas, and starts to
-/// record for them.
-fn introduce(known: &Known, server: &Arc<Server>, control: &Arc<Control>) {
-    let _ = known.shared.others.admin.set(Box::new(Admin(control.clone(), known.endpoint.clone())));
-    let _ = known.shared.others.copies.set(Box::new(known.clone()));
+/// Completes the node's services and gives them to the workers, and starts to record for replicas.
+fn introduce(
+    services: ClusterServices,
+    known: &Known,
+    (server, control): (&Arc<Server>, &Arc<Control>),
+    call_thread: &CallThread,
+) {
+    let shared = known.shared.clone();
+    shared.set_services(ClusterServices {
+        admin: Some(Box::new(Admin(control.clone(), known.endpoint.clone()))),
+        copies: Some(Box::new(known.clone())),
+        ..services
+    });
+    call_thread.runtime.spawn(async move { shared.inboxes.all_have_turned().await });
     server.set_neighbours(Arc::new(Neighbourhood(known.endpoint.clone())));
     if known.shared.log.is_none() {
         known.shared.engine.start_log();
     }
 }
 
-/// Lets the workers use the data plane once it is there.
-fn opening(
-    shared: Arc<Shared>,
-    (here, call_thread): (Arc<ForwardServer>, Arc<CallThread>),
-    post: Arc<Post>,
-) -> Box<dyn FnOnce(peer::Endpoint) + Send> {
-    Box::new(move |endpoint| {
-        post.open(endpoint.clone());
-        here.set_feeds(post.feeds.clone());
-        forward::start(&shared, here.clone(), endpoint.clone());
-        probes::start(shared.clone(), endpoint.clone(), &call_thread.runtime);
-        forward::open_lanes(shared, &here, &endpoint, call_thread.runtime.clone());
-    })
+/// Starts messaging, forwarding and probes on the data plane, within its runtime.
+fn open(
+    shared: &Arc<Shared>,
+    (here, call_thread): (Arc<ForwardServer>, &CallThread),
+    post: &Arc<Post>,
+    endpoint: peer::Endpoint,
+) -> ClusterServices {
+    let messenger = Some(post.open(endpoint.clone()));
+    here.set_feeds(post.feeds.clone());
+    probes::start(shared.clone(), endpoint.clone(), &call_thread.runtime);
+    ClusterServices { messenger, ..forward::open(here, endpoint, call_thread.runtime.clone()) }
 }
 
 /// Calls that other nodes can make on the data plane.

@@ -25,7 +25,7 @@ pub(super) fn meter(
 pub(super) fn weigh(shared: &Shared, meter: &mut DemandMeter, elastic: &mut Elastic) {
     let (active, workers) = (shared.load.active(), shared.load.workers());
     // The kernel takes more time to answer than a node at rest needs for everything else.
-    let rounds = shared.others.lanes.get().map_or(0, |lanes| lanes.rounds(0));
+    let rounds = shared.lanes().map_or(0, |lanes| lanes.rounds(0));
     let batches = shared.metrics.worker(0).batches.get() + rounds / LOAD_REST_ROUNDS;
     if active == 1 && meter.is_at_rest(batches) {
         return;

@@ -2,7 +2,7 @@
 
 use crate::dispatch::{Caller, NodeContext, Origin};
 use crate::forward::{ClusterAccess, Exchange, Executed, ForwardServer};
-use crate::worker::Shared;
+use crate::worker::{ClusterServices, Shared};
 use cluster::node::NodeId;
 use crabcache_control::peer::Endpoint;
 use futures_util::future::BoxFuture;
@@ -15,24 +15,13 @@ pub fn server(shared: &Arc<Shared>) -> Arc<ForwardServer> {
     Arc::new(ForwardServer::new(shared.clone()))
 }
 
-/// Lets the workers forward commands over `endpoint`. Call it within the endpoint's runtime.
-pub fn start(shared: &Shared, server: Arc<ForwardServer>, endpoint: Endpoint) {
-    let _ = shared.others.exchange.set(Arc::new(Exchange::new(server, endpoint)));
-}
-
-/// Lets the workers drive the lanes of `endpoint`, if it has any, and serve the requests on them.
-/// Call it after [`start`], within the endpoint's runtime. `background` is as for
-/// [`ForwardServer::listen`].
-pub fn open_lanes(
-    shared: Arc<Shared>,
-    server: &Arc<ForwardServer>,
-    endpoint: &Endpoint,
-    background: Handle,
-) {
-    let Some(lanes) = endpoint.lanes() else { return };
-    server.listen(lanes, background);
-    let _ = shared.others.lanes.set(lanes.clone());
-    tokio::spawn(async move { shared.inboxes.all_have_turned().await });
+/// Serves the requests on the lanes of `endpoint`, and returns the services for forwarding over it.
+/// Call it within the endpoint's runtime. `background` is as for [`ForwardServer::listen`].
+pub fn open(server: Arc<ForwardServer>, endpoint: Endpoint, background: Handle) -> ClusterServices {
+    let lanes = endpoint.lanes().cloned();
+    let exchange = Some(Arc::new(Exchange::new(server.clone(), endpoint)));
+    lanes.iter().for_each(|lanes| server.listen(lanes, background.clone()));
+    ClusterServices { exchange, lanes, ..ClusterServices::default() }
 }
 
 impl ClusterAccess for Shared {

@@ -52,15 +52,16 @@ impl Functions {
     }
 
     /// Follows the cluster on a thread of its own, since libraries take time to compile.
-    pub(super) fn start(self: &Arc<Functions>, stopped: watch::Receiver<bool>) -> io::Result<()> {
+    pub(super) fn start(
+        self: &Arc<Functions>,
+        stopped: watch::Receiver<bool>,
+    ) -> io::Result<Arc<dyn Librarian>> {
         let (this, waiting) = (self.clone(), Semaphore::new(FUNCTION_EDITS_MAX));
         let runtime = super::spawn_detached("functions", stopped, async move {
             clock::give_way();
             this.replicated.follow(|_| this.adopt()).await;
         })?;
-        let desk = Desk { functions: self.clone(), runtime, waiting };
-        let _ = self.shared.others.librarian.set(Arc::new(desk));
-        Ok(())
+        Ok(Arc::new(Desk { functions: self.clone(), runtime, waiting }))
     }
 
     /// Adds the libraries that this node has from before to those of the cluster, once. The error

@@ -11,8 +11,7 @@ use crate::messenger::streams;
 use crate::script::Scripting;
 use crate::trace::Tracer;
 use crate::worker::{
-    Clients, Handshakes, HotKeys, Inboxes, Latency, Load, Mailboxes, Others, Shared, Slowlog,
-    Steering,
+    Clients, Handshakes, HotKeys, Inboxes, Latency, Load, Mailboxes, Shared, Slowlog, Steering,
 };
 use cluster::node::NodeId;
 use crabcache_common::acl::Acl;
@@ -98,7 +97,7 @@ pub(super) fn share(
         certificates: Arc::new(ports.certificates),
         guard: Arc::new(Guard::new(&config.guard)),
         streams: streams::new(),
-        others: Others::default(),
+        services: Default::default(),
     }
 }
 

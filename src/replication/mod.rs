@@ -75,8 +75,6 @@ pub struct ReplicatorOptions {
     pub on_copied: Box<dyn Fn() + Send>,
     /// Answers calls of other nodes.
     pub calls: Calls,
-    /// Told of the endpoint, within the runtime that drives it.
-    pub on_endpoint: Box<dyn FnOnce(Endpoint) + Send>,
     /// Most memory for records that replicas may still ask for.
     pub backlog_bytes: u64,
     /// Receives the records for a standby cluster.
@@ -228,19 +226,22 @@ impl Handler for Incoming {
 impl Replicator {
     /// Starts replication on threads of its own. From now on, the engine serves only groups that
     /// the cluster assigns.
+    /// Also returns the result of `open`, which gets the endpoint within its runtime.
     ///
     /// # Errors
     /// When the system refuses a thread or the address.
-    pub fn start(mut options: ReplicatorOptions) -> io::Result<Replicator> {
+    pub fn start<T>(
+        mut options: ReplicatorOptions,
+        open: impl FnOnce(Endpoint) -> T,
+    ) -> io::Result<(Replicator, T)> {
         let (events, inbox) = mpsc::channel(limits::REPLICATION_EVENTS_MAX);
         let (calls, worlds) = (options.calls.clone(), options.worlds.clone());
         let handler = Arc::new(Incoming { events: events.clone(), calls, worlds });
         let (wire, wire_origin) = peer::runtime_with_origin()?;
-        let endpoint = {
+        let (opened, endpoint) = {
             let _driven_by = wire.enter();
             let endpoint = Endpoint::bind(&options.endpoint, &options.identity, handler)?;
-            std::mem::replace(&mut options.on_endpoint, Box::new(drop))(endpoint.clone());
-            endpoint
+            (open(endpoint.clone()), endpoint)
         };
         let (stop, stopped) = watch::channel(false);
         let (wanted, leaving) = watch::channel(Wanted::default());
@@ -281,7 +282,7 @@ impl Replicator {
         };
         let wire = thread::Builder::new().name("data-wire".into()).spawn(drive)?;
         let threads = Mutex::new(vec![data, wire]);
-        Ok(Replicator { endpoint, leave: Leave { wanted, handed_over }, stop, threads })
+        Ok((Replicator { endpoint, leave: Leave { wanted, handed_over }, stop, threads }, opened))
     }
 
     /// The endpoint of the data plane.

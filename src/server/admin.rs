@@ -199,7 +199,7 @@ impl Server {
                 }
             }
         }
-        if !has("now") && self.shared.others.copies.get().is_some() {
+        if !has("now") && self.shared.copies().is_some() {
             return self.end_later(session);
         }
         self.end();

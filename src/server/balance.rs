@@ -47,7 +47,7 @@ impl Operator {
         let (mut balancer, mut sampled_ms) = (Balancer::default(), clock::boot_millis());
         loop {
             clock::ticks::next(BALANCE_POLL_MS).await;
-            let Some(admin) = self.shared.others.admin.get() else { continue };
+            let Some(admin) = self.shared.admin() else { continue };
             let state = admin.published().state.clone();
             let leads = self.is_leader();
             let mut empty = GroupSet::default();
@@ -62,13 +62,13 @@ impl Operator {
                 (balancer, shown.findings, shown.swaps) = Default::default();
             } else if clock::boot_millis() - sampled_ms >= u64::from(settings.balance_interval_ms) {
                 sampled_ms = clock::boot_millis();
-                balancer = self.check_balance(admin.as_ref(), balancer).await.unwrap_or_default();
+                balancer = self.check_balance(admin, balancer).await.unwrap_or_default();
             }
         }
     }
 
     pub(super) fn is_leader(&self) -> bool {
-        let published = self.shared.others.admin.get().map(|admin| admin.published());
+        let published = self.shared.admin().map(|admin| admin.published());
         published.is_some_and(|it| it.me.is_some_and(|me| it.leader == Some(me.node)))
     }
 
@@ -138,7 +138,7 @@ impl Operator {
     /// What this node has measured since the last call. A stopping node reports nothing, which
     /// pauses balancing.
     pub(super) fn load_report(&self) -> Option<LoadReport> {
-        if self.shared.others.copies.get().is_some_and(|copies| copies.is_leaving()) {
+        if self.shared.copies().is_some_and(|copies| copies.is_leaving()) {
             return None;
         }
         let (view, engine) = (self.shared.views.get()?, &self.shared.engine);

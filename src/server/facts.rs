@@ -77,7 +77,7 @@ impl Server {
 
     /// Number of log records of the groups that this node leads, and the nodes that replicate them.
     fn followers(&self) -> (u64, Vec<FollowerFacts>) {
-        let Some(copies) = self.shared.others.copies.get() else { return Default::default() };
+        let Some(copies) = self.shared.copies() else { return Default::default() };
         let (records, nodes) = copies.behind();
         let view = self.shared.views.get();
         let facts = |(node, lag): (NodeId, Lag)| {
@@ -93,14 +93,14 @@ impl Server {
         let shared = &self.shared;
         WriteAges {
             unlogged_ms: shared.log.as_ref().map_or(0, |log| log.unlogged_ms()),
-            unreplicated_ms: shared.others.copies.get().map_or(0, |it| it.unreplicated_ms()),
+            unreplicated_ms: shared.copies().map_or(0, |it| it.unreplicated_ms()),
             uncommitted_ms: shared.commits.lag_ms(),
         }
     }
 
     /// Whether the node has its data, and in a cluster its copies.
     fn is_settled(&self) -> bool {
-        let copies = self.shared.others.copies.get();
+        let copies = self.shared.copies();
         !self.shared.status.flags().is_loading() && copies.is_none_or(|copies| copies.is_settled())
     }
 

@@ -17,7 +17,7 @@ impl Server {
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
         let (scripting, args) = (&self.shared.scripting, call.args.from(2));
-        let librarian = self.shared.others.librarian.get().cloned();
+        let librarian = self.shared.librarian().cloned();
         let Some((librarian, edit)) = librarian.zip(scripting.edit(op, args)) else {
             scripting.function_command(op, args, out);
             return None;

@@ -107,7 +107,7 @@ impl Server {
             PeerQuery::Load => serde_json::to_vec(&operator()?.load_report()?),
             PeerQuery::EmptyGroups => serde_json::to_vec(&operator()?.empty_groups()?),
             PeerQuery::Lags => {
-                serde_json::to_vec(&Vec::from_iter(self.shared.others.copies.get()?.all_behind()))
+                serde_json::to_vec(&Vec::from_iter(self.shared.copies()?.all_behind()))
             }
             PeerQuery::LastRecords => serde_json::to_vec(&wait_aof::last_records(&self.shared)),
             PeerQuery::SyncedGroups(records) => {

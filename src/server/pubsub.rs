@@ -154,7 +154,7 @@ impl Server {
             write(&found, out);
         };
         let asks_all = session.forwards && call.may_wait;
-        let Some(messenger) = self.shared.others.messenger.get().filter(|_| asks_all) else {
+        let Some(messenger) = self.shared.messenger().filter(|_| asks_all) else {
             write(found, out);
             return None;
         };
@@ -186,7 +186,7 @@ impl Server {
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
-        let Some(relayed) = self.shared.others.messenger.get().and_then(|it| it.relay()) else {
+        let Some(relayed) = self.shared.messenger().and_then(|it| it.relay()) else {
             out.raw(&reply);
             return None;
         };
@@ -216,7 +216,7 @@ impl Server {
             return Some(Pause::Close);
         }
         let mut waits = Vec::from_iter(self.report_subscribers(session));
-        let messenger = self.shared.others.messenger.get();
+        let messenger = self.shared.messenger();
         if let Some(messenger) = messenger.filter(|_| !session.client.is_sentinel()) {
             if kind == Kind::Shard {
                 let groups = names.iter().map(|name| Database::SPREAD.group_of(name)).collect();
@@ -246,7 +246,7 @@ impl Server {
     /// PUBLISH counts them on every node. The changes of other connections are reported later.
     fn report_subscribers(&self, session: &Session) -> Option<BoxFuture<'static, ()>> {
         let waits = session.forwards && !session.client.is_sentinel();
-        self.shared.others.messenger.get().filter(|_| waits)?.report_subscribers()
+        self.shared.messenger().filter(|_| waits)?.report_subscribers()
     }
 
     fn add_subscriptions(

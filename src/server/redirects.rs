@@ -189,7 +189,7 @@ impl Inbox for RemoteReceiver {
             State::Unreachable(_) | State::Closed => return,
         };
         if let Some(keys) = message.invalidated_keys()
-            && let Some(messenger) = self.shared.others.messenger.get()
+            && let Some(messenger) = self.shared.messenger()
         {
             messenger.redirect(node, self.id, keys);
         }

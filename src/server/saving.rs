@@ -49,7 +49,7 @@ impl Drop for HeldWrites {
 
 /// On a node of a cluster, hands over the groups it leads.
 async fn leave(shared: &Shared) {
-    if let Some(copies) = shared.others.copies.get() {
+    if let Some(copies) = shared.copies() {
         copies.leave().await;
     }
 }
@@ -62,14 +62,14 @@ async fn shed_others(shared: &Shared, sender: &Client) {
 
 /// On a node of a cluster, sends the clients of pinned databases and Sentinel to other nodes.
 async fn shed(shared: &Shared) {
-    if shared.others.copies.get().is_some() {
+    if shared.copies().is_some() {
         shared.shed_clients().await;
     }
 }
 
 /// Cancels the stop of a node.
 fn stay(shared: &Shared, then: Then) {
-    if let Some(copies) = shared.others.copies.get().filter(|_| then == Then::End) {
+    if let Some(copies) = shared.copies().filter(|_| then == Then::End) {
         copies.stay();
     }
 }
@@ -190,7 +190,7 @@ impl Server {
         let saves = self.saves_at_end() && !self.shared.status.flags().is_loading();
         let snapshots = self.snapshots.as_ref().filter(|_| saves).cloned();
         let (shared, ending) = (self.shared.clone(), self.ending.clone());
-        (snapshots.is_some() || shared.others.copies.get().is_some()).then_some(async move {
+        (snapshots.is_some() || shared.copies().is_some()).then_some(async move {
             leave(&shared).await;
             if let Some(snapshots) = snapshots {
                 let (held, saved) = save_last(shared.clone(), &snapshots).await;

@@ -119,7 +119,7 @@ impl Server {
     /// have the cluster's values.
     fn config_in_force(&self) -> Config {
         let mut config = self.config.lock().clone();
-        let published = self.shared.others.admin.get().map(|admin| admin.published());
+        let published = self.shared.admin().map(|admin| admin.published());
         if let Some(published) = published.filter(|it| it.state.is_formed()) {
             let (own, held) = (&mut config.cluster, &published.state.settings);
             own.replication = held.replication;

@@ -47,7 +47,7 @@ impl Server {
         if needs_others && may_wait {
             return self.answer_when_relayed(out.capture(|out| out.simple("OK")), session, out);
         }
-        let messenger = self.shared.others.messenger.get().filter(|_| needs_others);
+        let messenger = self.shared.messenger().filter(|_| needs_others);
         if let Some(relayed) = messenger.and_then(|messenger| messenger.relay()) {
             // Until then the client may keep copies of whose changes nobody tells it.
             let (tracking, who) = (self.shared.tracking.clone(), Who::Client(session.client.id));

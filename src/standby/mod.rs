@@ -148,7 +148,7 @@ impl Standby {
     /// # Errors
     /// Why it was not committed, or why that is unknown.
     pub async fn commit(&self, pairing: Pairing) -> Result<(), String> {
-        let admin = self.shared.others.admin.get().ok_or("the node is still starting")?;
+        let admin = self.shared.admin().ok_or("the node is still starting")?;
         match admin.propose(ControlCommand::Pair(pairing)).await.map_err(|it| it.to_string())? {
             Outcome::Done => Ok(()),
             Outcome::Rejected(Rejection::Revision) => {

@@ -52,7 +52,7 @@ pub use scheduler::demand::DemandMeter;
 pub use scheduler::handover::Inboxes;
 pub use scheduler::load::{Elastic, Load};
 pub use scheduler::steering::Steering;
-pub use services::{Copies, Messenger, Others};
+pub use services::{ClusterServices, Copies, Messenger};
 pub use session::{Call, Denied, LaterRefusal, Replies, Session, Sessions};
 pub use slowlog::{SlowEntry, SlowRoute, Slowlog};
 pub(crate) use stream_clients::StreamClient;
@@ -90,7 +90,7 @@ use std::io;
 use std::ops::Deref;
 use std::os::fd::{AsFd, AsRawFd};
 use std::rc::{Rc, Weak};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{mpsc, watch};
@@ -131,8 +131,8 @@ pub struct Shared {
     pub guard: Arc<Guard>,
     /// Event streams, and the channels that this node numbers for them.
     pub streams: Arc<Streams>,
-    /// Services of other nodes.
-    pub others: Others,
+    /// Set when a node of a cluster has started its parts.
+    pub(crate) services: OnceLock<ClusterServices>,
 }
 
 impl Deref for Shared {
@@ -148,7 +148,7 @@ impl Shared {
     /// Publishes a message in the whole cluster, and returns the number of subscribers: those of
     /// all nodes with `counts_all`, and otherwise those of this one.
     pub fn publish(&self, kind: Kind, channel: &[u8], value: Value<'_>, counts_all: bool) -> usize {
-        let elsewhere = self.others.messenger.get().map_or(0, |messenger| {
+        let elsewhere = self.messenger().map_or(0, |messenger| {
             // Count first, to leave out clients that subscribe after the message has arrived.
             let count = if counts_all { messenger.subscribers(kind, channel) } else { 0 };
             messenger.publish(kind, channel, value.bytes());

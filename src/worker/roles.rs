@@ -115,5 +115,5 @@ pub async fn follow_roles(shared: Arc<Shared>) {
 
 fn is_leaving(shared: &Shared) -> bool {
     shared.status.flags().shedding() != Shedding::Off
-        || shared.others.copies.get().is_some_and(|copies| copies.is_leaving())
+        || shared.copies().is_some_and(|copies| copies.is_leaving())
 }

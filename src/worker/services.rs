@@ -14,11 +14,10 @@ use cluster::replication::{Lag, Shortage};
 use cluster::slot::Group;
 use crabcache_control::peer::Lanes;
 use crabcache_protocol::resp::Forwarding;
+use futures_util::future::BoxFuture;
 use futures_util::stream;
 use std::collections::BTreeMap;
-use std::fmt;
-use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Knows the subscribers of other nodes.
@@ -32,22 +31,17 @@ pub trait Messenger: Send + Sync {
 
     /// Has the other nodes count the current subscribers of this one, within a limited time. `None`
     /// if they do so already.
-    fn report_subscribers(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>>;
+    fn report_subscribers(&self) -> Option<BoxFuture<'static, ()>>;
 
     /// Sends an invalidation to a client of another node. `keys` are those of
     /// [`Message::invalidated_keys`](crate::messages::Message::invalidated_keys).
     fn redirect(&self, node: NodeId, client: u64, keys: &[u8]);
 
     /// Has the other nodes send the shard messages of these groups. `None` if they do so already.
-    fn request_shards(&self, groups: &GroupSet)
-    -> Option<Pin<Box<dyn Future<Output = ()> + Send>>>;
+    fn request_shards(&self, groups: &GroupSet) -> Option<BoxFuture<'static, ()>>;
 
     /// Registers keys at their nodes, whose values a client is about to read and keep.
-    fn track(
-        &self,
-        database: Database,
-        keys: Vec<Bytes>,
-    ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+    fn track(&self, database: Database, keys: Vec<Bytes>) -> BoxFuture<'static, ()>;
 
     /// Registers keys that a script is about to read for a client of another node, here and there.
     fn report_reads(&self, node: NodeId, client: u64, database: Database, keys: &[&[u8]]);
@@ -57,10 +51,10 @@ pub trait Messenger: Send + Sync {
 
     /// Has the other nodes relay the events and changes that clients of this one need now, within a
     /// limited time. `None` if they do so already.
-    fn relay(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>>;
+    fn relay(&self) -> Option<BoxFuture<'static, ()>>;
 
     /// Asks the other nodes, within a limited time. Those that do not answer are left out.
-    fn ask(&self, survey: &Survey) -> Pin<Box<dyn Future<Output = Subscribers> + Send>>;
+    fn ask(&self, survey: &Survey) -> BoxFuture<'static, Subscribers>;
 }
 
 /// Knows how far replicas are.
@@ -86,16 +80,11 @@ pub trait Copies: Send + Sync {
 
     /// Asks the primaries of these groups how many replicas have all writes so far. Returns when
     /// there are enough or the time is over, with the smallest number of any group.
-    fn elsewhere(
-        &self,
-        groups: GroupSet,
-        wanted: u32,
-        time: Duration,
-    ) -> Pin<Box<dyn Future<Output = u32> + Send>>;
+    fn elsewhere(&self, groups: GroupSet, wanted: u32, time: Duration) -> BoxFuture<'static, u32>;
 
     /// Hands over the node's groups to complete replicas before it ends. Returns when clients are
     /// redirected there, within a limited time.
-    fn leave(&self) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+    fn leave(&self) -> BoxFuture<'static, ()>;
 
     /// Whether the node has begun to hand over its groups before it ends.
     fn is_leaving(&self) -> bool {
@@ -116,41 +105,72 @@ pub trait Copies: Send + Sync {
     }
 }
 
-/// Services of other nodes. Each is set once, when it is available.
+/// What a node of a cluster needs of the other nodes. A single node has none of these, and a test
+/// gives its nodes only those that it uses.
 #[derive(Default)]
-pub struct Others {
+pub struct ClusterServices {
     /// Forwards commands.
-    pub exchange: OnceLock<Arc<Exchange>>,
-    /// The connections that the workers drive. A worker notices them in its next round.
-    pub lanes: OnceLock<Lanes>,
+    pub exchange: Option<Arc<Exchange>>,
+    /// The connections that the workers drive.
+    pub lanes: Option<Lanes>,
     /// Knows their subscribers.
-    pub messenger: OnceLock<Box<dyn Messenger>>,
+    pub messenger: Option<Box<dyn Messenger>>,
     /// Knows how far replicas are.
-    pub copies: OnceLock<Box<dyn Copies>>,
+    pub copies: Option<Box<dyn Copies>>,
     /// Proposes commands to the cluster.
-    pub admin: OnceLock<Box<dyn ClusterAdmin>>,
+    pub admin: Option<Box<dyn ClusterAdmin>>,
     /// Changes the libraries of functions.
-    pub librarian: OnceLock<Arc<dyn Librarian>>,
-}
-
-impl Others {
-    /// Registers keys that a tracking client reads at their nodes; `None` if nothing is to be done.
-    pub(super) fn track(
-        &self,
-        database: Database,
-        keys: Vec<Bytes>,
-    ) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
-        self.messenger
-            .get()
-            .filter(|_| !keys.is_empty())
-            .map(|messenger| messenger.track(database, keys))
-    }
+    pub librarian: Option<Arc<dyn Librarian>>,
 }
 
 /// The error while the node cannot forward commands.
 const NO_FORWARDER: &str = "CLUSTERDOWN This node cannot reach the other nodes yet";
 
 impl Shared {
+    /// Gives the node its services. A worker notices the lanes in its next round.
+    ///
+    /// # Panics
+    /// If it has them already.
+    pub fn set_services(&self, services: ClusterServices) {
+        assert!(self.services.set(services).is_ok(), "the services are set once");
+    }
+
+    /// See [`ClusterServices::exchange`].
+    #[inline]
+    pub fn exchange(&self) -> Option<&Arc<Exchange>> {
+        self.services.get()?.exchange.as_ref()
+    }
+
+    #[inline]
+    pub(crate) fn lanes(&self) -> Option<&Lanes> {
+        self.services.get()?.lanes.as_ref()
+    }
+
+    pub(crate) fn messenger(&self) -> Option<&dyn Messenger> {
+        self.services.get()?.messenger.as_deref()
+    }
+
+    pub(crate) fn copies(&self) -> Option<&dyn Copies> {
+        self.services.get()?.copies.as_deref()
+    }
+
+    pub(crate) fn admin(&self) -> Option<&dyn ClusterAdmin> {
+        self.services.get()?.admin.as_deref()
+    }
+
+    pub(crate) fn librarian(&self) -> Option<&Arc<dyn Librarian>> {
+        self.services.get()?.librarian.as_ref()
+    }
+
+    /// Registers keys that a tracking client reads at their nodes; `None` if nothing is to be done.
+    pub(super) fn track(
+        &self,
+        database: Database,
+        keys: Vec<Bytes>,
+    ) -> Option<BoxFuture<'static, ()>> {
+        Some(self.messenger().filter(|_| !keys.is_empty())?.track(database, keys))
+    }
+
     /// Forwards the commands of a task, which has no connection that could wait for their replies.
     pub(crate) fn forward(&self, caller: Caller, commands: Forwarding) -> Later {
         self.resume(Started::Unsent, caller, commands)
@@ -158,18 +178,12 @@ impl Shared {
 
     /// See [`Exchange::resume`].
     pub(super) fn resume(&self, started: Started, caller: Caller, commands: Forwarding) -> Later {
-        match self.others.exchange.get() {
+        match self.exchange() {
             Some(exchange) => exchange.resume(started, caller, commands),
             None => {
                 let errors = format!("-{NO_FORWARDER}\r\n").repeat(commands.commands.len());
                 Box::pin(stream::iter([errors.into()]))
             }
         }
-    }
-}
-
-impl fmt::Debug for Others {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Others").finish_non_exhaustive()
     }
 }

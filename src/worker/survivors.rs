@@ -19,7 +19,7 @@ impl Survivors {
     pub fn find(shared: &Shared) -> Survivors {
         let survivor = |client: Arc<Client>| {
             let since = client.wrote_nanos.load(Ordering::Relaxed);
-            let is_lost = shared.others.copies.get()?.took(&client.written_groups()?, since);
+            let is_lost = shared.copies()?.took(&client.written_groups()?, since);
             (since != 0 && !is_lost).then_some((client, since))
         };
         Survivors(shared.clients.all().into_iter().filter_map(survivor).collect())

@@ -11,7 +11,7 @@ use cluster::node::{Addresses, ClientAddress, ClusterId, NodeId, Registration};
 use cluster::published::Published;
 use cluster::time::Millis;
 use crabcache::dispatch::{ClusterView, ViewParts};
-use crabcache::worker::{ClusterAdmin, Ordered};
+use crabcache::worker::{ClusterAdmin, ClusterServices, Ordered};
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -152,7 +152,8 @@ impl Desk {
             stuck: Arc::default(),
             disturbed: Arc::default(),
         };
-        assert!(local.shared.others.admin.set(Box::new(fake.clone())).is_ok());
+        let admin = Box::new(fake.clone());
+        local.shared.set_services(ClusterServices { admin: Some(admin), ..Default::default() });
         Desk { world, fake }
     }
 

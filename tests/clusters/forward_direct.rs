@@ -4,7 +4,8 @@
 use crate::cluster_world::{Value, World, ask, reply};
 use crate::links::{HIGH, LOW, Link, Transport, linked, linked_by};
 use cluster::slot::{GROUPS, Slot};
-use crabcache::limits::FORWARD_REPLY_BYTES_MAX;
+use crabcache::limits::{FORWARD_REPLY_BYTES_MAX, FORWARD_STEP_MS_MAX};
+use crabcache_common::clock;
 use testkit::{Client, eventually};
 
 const ADD: &str = "return redis.call('INCR', KEYS[1])";
@@ -59,7 +60,7 @@ fn a_command_on_many_keys_is_one_command_for_each_node() {
 
 /// The number of requests that the first node has continued in a future.
 fn futures(world: &World) -> u64 {
-    world.nodes[0].shared.others.exchange.get().expect("an exchange").resumed_requests()
+    world.nodes[0].shared.exchange().expect("an exchange").resumed_requests()
 }
 
 #[test]
@@ -91,6 +92,24 @@ fn no_kind_of_client_or_request_needs_a_future() {
             }
         }
     }
+}
+
+#[test]
+fn a_late_reply_needs_no_future_until_its_group_moves() {
+    let (world, links) = linked(2);
+    let mut client = on_channel(&world, &links);
+    links[1].silence();
+    // A request that finds the channel stalled needs a future from the start.
+    eventually("a request that waits without a future", || {
+        client = world.nodes[0].connect(1);
+        let (before, began) = ((links[1].requests(), futures(&world)), clock::boot_millis());
+        client.send_command(&["EXISTS", HIGH]);
+        let is_late = || clock::boot_millis() > began + 4 * FORWARD_STEP_MS_MAX;
+        eventually("a late reply", || links[1].requests() > before.0 && is_late());
+        futures(&world) == before.1
+    });
+    world.publish(&|_| vec![0]);
+    client.expect(":0\r\n");
 }
 
 #[test]

@@ -165,8 +165,12 @@ impl Link {
             runtime.expect("a runtime").block_on(async {
                 let handler = Arc::new(TappedCalls(server.clone(), tapped.clone()));
                 let endpoint = Endpoint::bind(&options, &identity, handler).expect("an endpoint");
-                node::forward::start(&shared, server.clone(), endpoint.clone());
-                node::forward::open_lanes(shared, &server, &endpoint, Handle::current());
+                shared.set_services(node::forward::open(
+                    server,
+                    endpoint.clone(),
+                    Handle::current(),
+                ));
+                tokio::spawn(async move { shared.inboxes.all_have_turned().await });
                 endpoint.lanes().inspect(|lanes| tap_channels(lanes, tapped));
                 bound.send(endpoint.clone()).expect("the test waits");
                 let _ = stopped.await;

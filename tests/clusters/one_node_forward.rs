@@ -7,8 +7,8 @@ use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::record::Seq;
 use cluster::replication::Lag;
-use cluster::slot::Group;
-use crabcache::worker::Copies;
+use cluster::slot::{GROUPS, Group};
+use crabcache::worker::{ClusterServices, Copies};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::pin::Pin;
@@ -206,8 +206,10 @@ impl Copies for Everything {
 fn copied(folder: &Path, copies: &Arc<AtomicU32>) -> World {
     // Positions of records are known where there is a log.
     let world = World::start(1, &[&format!("data.dir={}", folder.display())]);
-    let others = &world.nodes[0].shared.others;
-    assert!(others.copies.set(Box::new(Everything(copies.clone()))).is_ok());
+    let copies = Box::new(Everything(copies.clone()));
+    world.nodes[0]
+        .shared
+        .set_services(ClusterServices { copies: Some(copies), ..Default::default() });
     let mut client = world.connect(0);
     testkit::eventually("a node that has loaded", || {
         ask(&mut client, &["SET", "foo", "1"]) == Value::Simple("OK".into())

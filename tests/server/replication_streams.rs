@@ -72,7 +72,6 @@ fn replicator_with(
         save_copy: Box::new(|_| None),
         on_copied: Box::new(|| ()),
         calls: Arc::new(|_, _, _| Box::pin(async { None })),
-        on_endpoint: Box::new(drop),
         standby: Arc::new(crabcache_replication::replication::StandbyBacklog::new(0)),
         backlog_bytes: 1 << 20,
         damaged: GroupSet::default(),
@@ -84,7 +83,7 @@ fn replicator_with(
         traffic: Box::new(Default::default),
     };
     change(&mut options);
-    let replicator = Replicator::start(options).expect("a replicator");
+    let (replicator, ()) = Replicator::start(options, drop).expect("a replicator");
     told.send_replace(Some(world));
     replicator
 }

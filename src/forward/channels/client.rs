@@ -99,7 +99,10 @@ impl State {
     #[inline]
     fn take_replies(&mut self, index: usize, is_plain: impl Fn(&Bytes) -> bool) -> FirstReplies {
         match &mut self.requests[index] {
-            Some(Request { outcome: None, is_late: false, .. }) => FirstReplies::Pending,
+            Some(Request { outcome: None, is_late, node, .. }) => match std::mem::take(is_late) {
+                true => FirstReplies::Late(*node),
+                false => FirstReplies::Pending,
+            },
             Some(Request { outcome: Some(Ok(replies)), .. })
                 if !replies.starts_with(SLOW_HEADER) && is_plain(replies) =>
             {

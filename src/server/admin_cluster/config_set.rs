@@ -51,7 +51,7 @@ impl Operator {
             .await
             .map_err(|reason| format!("{UNCERTAIN_CHANGE} settings is stored, but {reason}"))?;
         // The client's next write may be one whose event it expects.
-        if let Some(relayed) = self.shared.others.messenger.get().and_then(|it| it.relay()) {
+        if let Some(relayed) = self.shared.messenger().and_then(|it| it.relay()) {
             relayed.await;
         }
         Ok(())
@@ -65,8 +65,8 @@ impl Operator {
         database: Database,
         client: &Client,
     ) -> Plan<Values> {
-        let admin = self.shared.others.admin.get();
-        admin.and_then(|it| majority::refusal(it.as_ref())).map_or(Ok(()), Err)?;
+        let admin = self.shared.admin();
+        admin.and_then(majority::refusal).map_or(Ok(()), Err)?;
         // A list of policies depends on the stored one, so each attempt computes it again.
         let reports = self.settings_of_nodes().await;
         let stored = state.shared.values();

@@ -26,7 +26,7 @@ pub(super) fn refusal(admin: &dyn ClusterAdmin) -> Option<String> {
 
 /// The error for a proposal that failed for this reason.
 pub(super) fn failure(shared: &Shared, reason: &Undecided) -> String {
-    let refusal = shared.others.admin.get().and_then(|admin| refusal(admin.as_ref()));
+    let refusal = shared.admin().and_then(refusal);
     refusal.unwrap_or_else(|| format!("ERR {reason}; you can safely try again"))
 }
 

@@ -53,7 +53,7 @@ impl Operator {
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
-        let Some(admin) = self.shared.others.admin.get() else {
+        let Some(admin) = self.shared.admin() else {
             out.error(if self.server.is_cluster_enabled {
                 super::cluster::STARTING
             } else {
@@ -69,7 +69,7 @@ impl Operator {
                 return None;
             }
         };
-        let completed = match self.do_asked(admin.as_ref(), &asked, &session.client) {
+        let completed = match self.do_asked(admin, &asked, &session.client) {
             Ok(completed) => completed,
             Err(error) => {
                 out.error(&error);
@@ -178,8 +178,8 @@ impl Operator {
         if !shared.is_empty() {
             self.check_on_nodes(state, &shared).await?;
         }
-        let admin = self.shared.others.admin.get().ok_or(NO_CLUSTER)?;
-        let mut order = Order::of(admin.as_ref(), &asked, state, &up)?;
+        let admin = self.shared.admin().ok_or(NO_CLUSTER)?;
+        let mut order = Order::of(admin, &asked, state, &up)?;
         if let Completed::Ordered(order) = &mut order {
             order.told.extend(forecast::hit_ratio(&asked, state, &sizes));
         }
@@ -222,8 +222,8 @@ impl Operator {
 
     /// The reply to CRABCACHE STATUS, or why there is none.
     pub(super) async fn cluster_status(&self) -> Result<String, String> {
-        let admin = self.shared.others.admin.get().ok_or("this node is not part of a cluster")?;
-        self.status(self.seen_cluster(admin.as_ref())).await
+        let admin = self.shared.admin().ok_or("this node is not part of a cluster")?;
+        self.status(self.seen_cluster(admin)).await
     }
 
     /// The cluster as this node sees it.
@@ -234,7 +234,7 @@ impl Operator {
             Some(census) => (census.nodes(Presence::Survivor), majority::diagnosis(&census)),
             None => (up(&self.shared, &published), None),
         };
-        let copies = self.shared.others.copies.get();
+        let copies = self.shared.copies();
         let lags = copies.map(|copies| copies.all_behind()).unwrap_or_default();
         let leased = view.is_some_and(|view| view.is_leased());
         let commit_lag_ms = self.shared.commits.lag_ms();
@@ -320,10 +320,10 @@ impl Order {
             let outcome = self.outcome.await;
             let outcome = outcome.map_err(|reason| majority::failure(shared, &reason))?;
             let is_old = matches!(outcome, Outcome::Rejected(Rejection::Revision));
-            let admin = shared.others.admin.get().filter(|_| is_old && tries_left > 0);
+            let admin = shared.admin().filter(|_| is_old && tries_left > 0);
             let Some(admin) = admin else { return outcome_of(outcome, &self.told, self.left) };
-            let published = newer(admin.as_ref(), self.revision).await;
-            match Order::of(admin.as_ref(), asked, &published.state, &up(shared, &published))? {
+            let published = newer(admin, self.revision).await;
+            match Order::of(admin, asked, &published.state, &up(shared, &published))? {
                 Completed::Now(text) => return Ok(text),
                 Completed::Later(answer) => return answer.await,
                 Completed::Ordered(order) => self = order,

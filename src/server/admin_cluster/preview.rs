@@ -44,10 +44,10 @@ impl Operator {
         args: &[String],
         revision: Option<u64>,
     ) -> Result<Checked, String> {
-        let admin = self.shared.others.admin.get().ok_or(NO_CLUSTER)?;
+        let admin = self.shared.admin().ok_or(NO_CLUSTER)?;
         let asked = Asked::read(op, &args.iter().map(String::as_bytes).collect::<Vec<_>>())?;
         let sizes = self.cluster_memory(admin.published().me.map(|me| me.node)).await;
-        let seen = self.seen_cluster(admin.as_ref());
+        let seen = self.seen_cluster(admin);
         let state = &seen.published.state;
         if !state.is_formed() {
             return Err("ERR there is no cluster yet".into());
@@ -91,8 +91,8 @@ impl Operator {
         revision: u64,
     ) -> Result<String, String> {
         let Checked { asked, seen, .. } = self.check_request(op, args, Some(revision)).await?;
-        let admin = self.shared.others.admin.get().ok_or(NO_CLUSTER)?;
-        match Order::of(admin.as_ref(), &asked, &seen.published.state, &seen.up)? {
+        let admin = self.shared.admin().ok_or(NO_CLUSTER)?;
+        match Order::of(admin, &asked, &seen.published.state, &seen.up)? {
             Completed::Now(text) => Ok(text),
             Completed::Later(reply) => reply.await,
             Completed::Ordered(Order { outcome, told, left, .. }) => {

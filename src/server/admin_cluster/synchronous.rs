@@ -118,7 +118,7 @@ pub(super) fn min_isr_warning(
 
 /// Waits until every node that is up obeys the current settings and can commit.
 pub(super) async fn until_in_force(peers: &Peers) -> Result<(), String> {
-    let Some(admin) = peers.shared.others.admin.get() else { return Ok(()) };
+    let Some(admin) = peers.shared.admin() else { return Ok(()) };
     let (state, others) = (admin.published().state.clone(), peers.up().len());
     let until = clock::boot_millis() + ADMIN_SYNC_MS_MAX;
     let is_ready = |node: &NodeCommits| node.revision >= state.revision && node.is_open;

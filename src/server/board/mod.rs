@@ -124,7 +124,7 @@ impl Operator {
 
     /// The cluster as this node sees it; `None` without one.
     fn seen(&self) -> Option<Seen> {
-        self.shared.others.admin.get().map(|admin| self.seen_cluster(admin.as_ref()))
+        self.shared.admin().map(|admin| self.seen_cluster(admin))
     }
 
     /// All findings: of the cluster, of this node, and of others, for which it waits a little.
@@ -194,7 +194,7 @@ impl Operator {
 
     /// The finding of this node if replicas wait for its memory.
     fn shortage_finding(&self) -> Option<Finding> {
-        let shortage = self.shared.others.copies.get()?.shortage()?;
+        let shortage = self.shared.copies()?.shortage()?;
         Some(replicas_do_not_fit(self.number()?, shortage))
     }
 

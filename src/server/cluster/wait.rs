@@ -87,7 +87,7 @@ pub(in crate::server) fn execute(
 /// The number of replicas that have the connection's writes, for WAIT in a script or transaction.
 /// `None` if finding out means waiting: for another node, or for a shard that the script may hold.
 fn replicas_now(shared: &Shared, session: &Session) -> Option<u32> {
-    let (view, known) = (shared.views.get()?, shared.others.copies.get()?);
+    let (view, known) = (shared.views.get()?, shared.copies()?);
     let wrote = session.wrote();
     if wrote.as_ref().is_some_and(|groups| known.took(groups, session.wrote_nanos())) {
         return None;
@@ -127,8 +127,7 @@ impl Wait {
 
     /// Whether another node took over groups after the connection had written to them.
     fn is_taken(&self) -> bool {
-        let (Some(known), Some((groups, since))) = (self.shared.others.copies.get(), &self.wrote)
-        else {
+        let (Some(known), Some((groups, since))) = (self.shared.copies(), &self.wrote) else {
             return false;
         };
         known.took(groups, *since)
@@ -138,7 +137,7 @@ impl Wait {
     /// it, and groups that are led elsewhere by now.
     fn look(&self) -> Option<(u32, GroupSet)> {
         // A node without a cluster has no replicas, however long anyone waits.
-        let Some(known) = self.shared.others.copies.get() else {
+        let Some(known) = self.shared.copies() else {
             return Some((0, GroupSet::default()));
         };
         let gone = self.gone();
@@ -181,7 +180,7 @@ impl Wait {
     }
 
     async fn there(&self, groups: &GroupSet) -> u32 {
-        let asked = self.shared.others.copies.get().filter(|_| !groups.is_empty());
+        let asked = self.shared.copies().filter(|_| !groups.is_empty());
         let Some(known) = asked else { return u32::MAX };
         let nanos = self.until_nanos.saturating_sub(clock::monotonic_nanos());
         known.elsewhere(groups.clone(), self.wanted, Duration::from_nanos(nanos)).await

@@ -67,7 +67,7 @@ pub(in crate::server) fn execute(
         let mut synced = Synced::default();
         // After a timeout the reply has the numbers of the last round.
         let _ = timeout(longest, wait(&peers, &groups, wanted, &mut synced)).await;
-        let copies = peers.shared.others.copies.get();
+        let copies = peers.shared.copies();
         if copies.zip(wrote).is_some_and(|(copies, (groups, at))| copies.took(&groups, at)) {
             forget_writes();
             return encoded(version, |out| out.error(TAKEN));

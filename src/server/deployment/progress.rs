@@ -38,7 +38,7 @@ impl Progress {
 impl Server {
     /// The progress as far as this node knows it. Never waits for a long command.
     pub(in crate::server) fn progress(&self, deployment: &Deployment) -> Progress {
-        let (Some(copies), Some(view)) = (self.shared.others.copies.get(), &deployment.view) else {
+        let (Some(copies), Some(view)) = (self.shared.copies(), &deployment.view) else {
             return Progress::default();
         };
         let (records, mut lags) = copies.behind();

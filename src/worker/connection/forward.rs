@@ -1,5 +1,5 @@
 //! Starts every request that a batch forwards. The connection stays in the worker's table, and gets
-//! a turn when the replies have arrived. Anything unusual, such as an error, a late reply or a
+//! a turn when the replies have arrived. Anything unusual, such as an error, a lost node or a
 //! blocking command that has found nothing, continues as a future in `wait`.
 
 use super::Connection;
@@ -13,6 +13,7 @@ use crate::worker::pipeline::request::{ForwardRequest, Purpose};
 use crate::worker::pipeline::script_hashes;
 use crate::worker::{Desk, Worker};
 use bytes::Bytes;
+use cluster::node::NodeId;
 use futures_util::{FutureExt, stream};
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
@@ -28,7 +29,7 @@ pub(crate) struct Sent {
 impl Drop for Sent {
     fn drop(&mut self) {
         if !matches!(self.started, Started::Unsent)
-            && let Some(exchange) = self.worker.shared.others.exchange.get()
+            && let Some(exchange) = self.worker.shared.exchange()
         {
             exchange.cancel(std::mem::take(&mut self.started));
         }
@@ -40,6 +41,7 @@ impl Connection {
     pub(super) fn start_request(&mut self, pause: Pause) -> Pause {
         let Some(mut request) = self.state.forwarded.take() else { return pause };
         if !request.read.is_empty() && self.track_reads(&mut request) {
+            request.enter_window(&self.worker, self.rest.len());
             self.keep_sent(request, Started::Unsent, None);
             return Pause::Answer;
         }
@@ -50,8 +52,7 @@ impl Connection {
         }
         request.enter_window(&self.worker, self.rest.len() + reply_bytes);
         // Only a future keeps sending earlier replies while it waits.
-        let exchange =
-            self.worker.shared.others.exchange.get().filter(|_| !self.sender.is_behind());
+        let exchange = self.worker.shared.exchange().filter(|_| !self.sender.is_behind());
         let started = exchange.map_or(Started::Unsent, |exchange| {
             exchange.start(request.caller, &request.commands, request.bell.waker_for(self.index()))
         });
@@ -71,7 +72,7 @@ impl Connection {
     #[cold]
     fn track_reads(&mut self, request: &mut ForwardRequest) -> bool {
         let (database, keys) = (request.caller.database, std::mem::take(&mut request.read));
-        let Some(tracked) = self.worker.shared.others.track(database, keys) else { return false };
+        let Some(tracked) = self.worker.shared.track(database, keys) else { return false };
         let commands = request.commands.commands.iter().map(|it| command_index(it.spec));
         let no_reply = tracked.map(|()| stream::empty()).flatten_stream();
         self.state.session.answer_in_parts(commands.collect(), Box::pin(no_reply));
@@ -121,10 +122,10 @@ impl Connection {
         };
         let started = request.sent.as_mut().map(|sent| &mut sent.started);
         let started = started.filter(|_| !worker.shared.status.flags().may_close_connections());
-        let replies = match started.zip(worker.shared.others.exchange.get()) {
+        let replies = match started.zip(worker.shared.exchange()) {
             Some((Started::Unsent, _)) if self.is_queued_for_window() => FirstReplies::Pending,
             Some((Started::Unsent, _)) => {
-                request.sent = None;
+                (request.sent, request.in_window) = (None, None);
                 self.state.forwarded = Some(request);
                 return Break(self.start_request(Pause::Reply));
             }
@@ -134,7 +135,10 @@ impl Connection {
             None => FirstReplies::Unusual,
         };
         match replies {
-            FirstReplies::Pending => {
+            FirstReplies::Late(node) if !keeps_waiting(worker, &request, node) => {
+                Break(self.continue_in_future(request))
+            }
+            FirstReplies::Pending | FirstReplies::Late(_) => {
                 self.state.forwarded = Some(request);
                 Break(Pause::Event)
             }
@@ -193,4 +197,13 @@ impl Connection {
             script_hashes::resume(shared, started.unwrap_or_default(), caller, commands)
         })
     }
+}
+
+/// Whether a late request needs no future yet. Under overload thousands are late, and their futures
+/// would take more memory than their connections. A transaction has earlier replies to send, and a
+/// blocking command has to notice a hang-up.
+#[cold]
+fn keeps_waiting(worker: &Worker, request: &ForwardRequest, node: NodeId) -> bool {
+    matches!(request.purpose, Purpose::Client)
+        && worker.shared.exchange().is_some_and(|it| it.is_only_slow(node, &request.commands))
 }

@@ -100,7 +100,7 @@ impl Gate {
             node.commits.hurry();
             if self.asked.get() > 0 {
                 // The replicas store the records while this node writes them to its log.
-                node.others.lanes.get().inspect(|lanes| lanes.send_early());
+                node.lanes().inspect(|lanes| lanes.send_early());
             }
         }
         match (&node.log, self.asked.take()) {

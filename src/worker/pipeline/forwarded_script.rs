@@ -173,7 +173,7 @@ impl ClientSession for ScriptClient<'_> {
     fn note_call(&self, spec: &Spec, args: Args<'_>) {
         let (Caller { id, database, reports, .. }, shared) =
             (&self.sender.caller, &self.worker.shared);
-        let remote = || self.sender.from.zip(shared.others.messenger.get());
+        let remote = || self.sender.from.zip(shared.messenger());
         if reports.calls
             && let Some((node, messenger)) = remote()
         {

@@ -78,7 +78,7 @@ impl Request {
             Some(Some(Notice::Ready)) => return Ok(true),
             Some(Some(Notice::Lost)) | None => self.registration = None,
         }
-        let exchange = sender.shared.others.exchange.get();
+        let exchange = sender.shared.exchange();
         self.registration = exchange.and_then(|exchange| exchange.register_waiter(&self.wait));
         match self.registration {
             // The primary looks at the keys when it registers the client.

@@ -219,7 +219,7 @@ impl EventLoop {
         let of_upkeep = if self.upkeep.is_in_pass() { 0 } else { upkeep_nanos };
         let timeouts = [
             worker.connections.timers.first().map(|due| due.saturating_sub(now)),
-            worker.shared.others.lanes.get().and_then(|lanes| lanes.timeout_nanos(worker.index)),
+            worker.shared.lanes().and_then(|lanes| lanes.timeout_nanos(worker.index)),
             self.upkeep.has_more().then_some(of_upkeep),
         ];
         let timeout_nanos = timeouts.into_iter().flatten().min().unwrap_or(u64::MAX);
@@ -234,7 +234,7 @@ impl EventLoop {
     /// Returns whether it has fetched all pending events.
     fn wait_in_epoll(&mut self, worker: &Worker, millis: u64) -> bool {
         let millis = if self.may_wait(worker, Activity::WaitingInEpoll) { millis } else { 0 };
-        worker.shared.others.lanes.get().inspect(|lanes| lanes.begin_wait(worker.index));
+        worker.shared.lanes().inspect(|lanes| lanes.begin_wait(worker.index));
         // An interrupted wait has no events.
         let polled =
             self.poll.get_mut().poll(&mut self.events, Some(Duration::from_millis(millis)));
@@ -262,7 +262,7 @@ impl EventLoop {
             && self.set_alarm(millis, cx).is_pending()
             && self.may_wait(worker, Activity::WaitingInRuntime)
         {
-            worker.shared.others.lanes.get().inspect(|lanes| lanes.leave_loop(worker.index));
+            worker.shared.lanes().inspect(|lanes| lanes.leave_loop(worker.index));
             return Poll::Pending;
         }
         Poll::Ready(Ok(()))
@@ -282,7 +282,7 @@ impl EventLoop {
     /// No event from before `polled_nanos` is missing.
     fn run_round(&mut self, worker: &Rc<Worker>, polled_nanos: Option<u64>) {
         self.signals.take(ROUND);
-        let lanes = worker.shared.others.lanes.get();
+        let lanes = worker.shared.lanes();
         let _batch = lanes.map(|lanes| lanes.begin_round(worker.index));
         let bytes_in = worker.metrics().bytes_in.get();
         round(worker, &self.events, &mut self.ahead);

@@ -28,7 +28,7 @@ impl WatchedLanes {
     /// Follows the number of serving workers. `waker` makes this worker run a round.
     #[inline]
     pub(super) fn update(&mut self, worker: &Worker, registry: &Registry, waker: &Waker) {
-        let Some(lanes) = worker.shared.others.lanes.get() else { return };
+        let Some(lanes) = worker.shared.lanes() else { return };
         let serving = worker.shared.load.active().min(lanes.count());
         if serving != lanes.active() {
             lanes.set_active(serving);

@@ -118,7 +118,7 @@ impl Batch<'_> {
         let routes: Vec<_> =
             queue.commands().filter_map(|args| self.route(session, args, &mut read)).collect();
         let commands: Vec<_> = routes.iter().map(|(spec, _)| command_index(spec)).collect();
-        let registered = shared.others.track(session.database, read);
+        let registered = shared.track(session.database, read);
         self.worker.metrics().commands_forwarded.add(commands.len() as u64);
         self.answer.array(commands.len());
         let blank = Forwarding::new(session.version, session.readonly);
