@@ -48,16 +48,31 @@ impl Listing<'_, '_> {
     }
 
     fn scan<E>(&self, op: ScanOp<'_>, run: Run<'_, E>, out: &mut dyn ReplyWriter) -> Result<(), E> {
-        let reply = step(&SpaceOp::Scan(ScanOp { pattern: None, ..op }), out.room(), run)?;
-        match self.page(&reply, &mut Glob::new(op.pattern)) {
-            Some((cursor, names)) => {
-                out.array(2);
-                out.bulk(itoa::Buffer::new().format(cursor).as_bytes());
-                out.array(names.len());
-                names.iter().for_each(|name| out.bulk(name));
+        let (mut glob, mut found) = (Glob::new(op.pattern), Vec::new());
+        let (mut next, mut examined, mut bytes) = (ScanOp { pattern: None, ..op }, 0u64, 0);
+        loop {
+            let reply = step(&SpaceOp::Scan(next), out.room(), run)?;
+            let Some((cursor, names)) = self.page(&reply, &mut glob) else {
+                out.error(errors::COSTLY_PATTERN);
+                return Ok(());
+            };
+            found.extend(names.into_iter().map(<[u8]>::to_vec));
+            (examined, bytes) = (examined.saturating_add(next.count), bytes + reply.len());
+            (next.cursor, next.count) = (cursor, examined);
+            // For a type, the engine has continued by itself.
+            if cursor == 0
+                || op.type_name.is_some()
+                || found.len() as u64 >= op.count
+                || examined >= SCAN_STEP_KEYS
+                || bytes >= out.room() / 4
+            {
+                break;
             }
-            None => out.error(errors::COSTLY_PATTERN),
         }
+        out.array(2);
+        out.bulk(itoa::Buffer::new().format(next.cursor).as_bytes());
+        out.array(found.len());
+        found.iter().for_each(|name| out.bulk(name));
         Ok(())
     }
 

@@ -50,6 +50,7 @@ mod redis_habits;
 mod replication_streams;
 mod rest_access;
 mod rest_api;
+mod scan;
 #[cfg(feature = "scripts")]
 mod script_transactions;
 #[cfg(feature = "scripts")]

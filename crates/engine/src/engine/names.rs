@@ -22,6 +22,10 @@ impl Names {
         self.ends.push(self.bytes.len());
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.ends.len()
+    }
+
     /// Bytes of all of them.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.len()

@@ -13,6 +13,7 @@ use super::glob::{Glob, TooCostly, literal_prefix};
 use super::long::Rest;
 use super::names::{Found, Names};
 use super::{Engine, Item, Shard, Unserved};
+use crate::limits::commands::SCAN_FILTERED_KEYS_MAX;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::slot::{Group, SLOTS_PER_GROUP, Slot};
@@ -133,9 +134,10 @@ fn keys<W: ReplyWriter>(
     Ok(found.write(out).then_some(Rest::Names(found)))
 }
 
-/// SCAN: a key that is there from the first call to the last is answered exactly once. What is dead
-/// but not removed counts as looked at, too: there may be very many of it. A step whose names take
-/// what room there is ends early, whatever COUNT it has. `step` is [`Cursor::step`].
+/// SCAN: a key that exists from the first call to the last is returned exactly once. With a pattern
+/// or a type, a call continues until it has found COUNT keys, within a bound. Expired keys count as
+/// examined, because there may be very many. A call whose names fill the free space ends early,
+/// whatever its COUNT. `step` is [`Cursor::step`].
 fn scan<W: ReplyWriter>(
     database: Database,
     op: &ScanOp<'_>,
@@ -146,20 +148,23 @@ fn scan<W: ReplyWriter>(
     let (mut names, mut found) = (Names::default(), Names::default());
     let (mut glob, prefix) =
         (Glob::new(op.pattern), literal_prefix(op.pattern.unwrap_or_default()));
-    let mut left = usize::try_from(op.count).unwrap_or(usize::MAX).max(1);
+    let (count, mut examined) = (usize::try_from(op.count).unwrap_or(usize::MAX).max(1), 0);
+    let is_filtered = op.pattern.is_some() || op.type_name.is_some();
+    let most = if is_filtered { count.max(SCAN_FILTERED_KEYS_MAX) } else { count };
     let mut cursor = Cursor::from_number(database, op.cursor).and_then(|at| at.skip_to(within));
     while let Some(at) = cursor {
-        let mut seen = 0;
-        cursor = step(at, (prefix, left), &mut seen, &mut found)?;
+        // Beyond COUNT the steps double, so that frequent matches do not exceed it by much.
+        let wanted =
+            if examined < count { count - examined } else { examined.min(most - examined) };
+        cursor = step(at, (prefix, wanted), &mut examined, &mut found)?;
         if names.add_matching(&mut found, &mut glob).is_err() {
             out.error(errors::COSTLY_PATTERN);
             return Ok(());
         }
         cursor = cursor.and_then(|at| at.skip_to(within));
-        if seen >= left || names.bytes() >= out.room() / 2 {
+        if examined >= most || names.len() >= count || names.bytes() >= out.room() / 2 {
             break;
         }
-        left -= seen;
     }
     out.array(2);
     let number = cursor.map_or(0, Cursor::number);

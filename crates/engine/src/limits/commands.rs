@@ -13,6 +13,8 @@ pub const REPEATED_UNCHECKED_BYTES: usize = 256 * 1024;
 
 /// Steps for which KEYS or a SCAN command may match names beyond [`GLOB_STEPS_PER_BYTE`].
 pub const GLOB_COMMAND_STEPS_MAX: usize = 16 * 1024 * 1024;
+/// SCAN with a pattern or a type examines up to this many keys to find COUNT of them.
+pub const SCAN_FILTERED_KEYS_MAX: usize = 2048;
 /// Steps that each byte of a name adds to the budget. Ordinary patterns need fewer, so they work on
 /// any number of names.
 pub const GLOB_STEPS_PER_BYTE: usize = 16;
