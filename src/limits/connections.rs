@@ -16,6 +16,9 @@ pub const HANDSHAKE_PROTECTED_MS: u64 = 1000;
 pub const HANDSHAKES_PENDING_MAX: usize = 4096;
 /// Those that are accepted beyond `server.max_clients`, to be told that the node is full.
 pub const HANDSHAKES_SPARE: usize = 16;
+/// A node starts with at most one client for this much memory of its machine. In an outage all of
+/// them may wait at once, with 7 KiB each, and a cluster node cannot evict its replicas for that.
+pub const MACHINE_BYTES_PER_CLIENT: u64 = 20 * 1024;
 /// Interval at which handshakes are checked for their time limits.
 pub const HANDSHAKE_TICK_MS: u64 = 100;
 /// Niceness of the handshake thread, so that connected clients take precedence.

@@ -1,13 +1,13 @@
-//! Divides the open files that the system allows between clients and the rest of a node, at its
-//! start. Knows no listener.
+//! Divides the open files and the memory that the system allows between clients and the rest of a
+//! node, at its start. Knows no listener.
 
 use super::NodeError;
 use crate::limits::api::{
     FILES_OF_API, FILES_PER_CONNECTION, FILES_PER_THREAD, LINKS_MAX, threads_max,
 };
-use crate::limits::connections::FILES_OF_HANDSHAKES;
+use crate::limits::connections::{FILES_OF_HANDSHAKES, MACHINE_BYTES_PER_CLIENT};
 use crate::server::{FileBudget, FileUse, raise_open_files};
-use crabcache_common::config::Config;
+use crabcache_common::config::{Config, machine};
 use crabcache_common::metrics::Process;
 
 /// Allows as many open files as the clients of the configuration need, or lowers their number to
@@ -31,6 +31,7 @@ pub(super) fn divide(
     };
     // Each Unix socket has a listener and a handle of its file.
     files.open += 2 * config.unix_sockets(clustered).len() as u64;
+    fit_memory(config);
     let wanted = config.server.max_clients;
     let others = FileBudget::new(&files, u64::MAX).files(wanted);
     let allowed = raise_open_files(others + api_files(config, workers));
@@ -50,6 +51,21 @@ pub(super) fn divide(
         config.server.max_clients = clients;
     }
     Ok(budget)
+}
+
+/// Lowers the number of clients if their connections could get a small container killed.
+fn fit_memory(config: &mut Config) {
+    let Some(bytes) = machine::memory_bytes() else { return };
+    let clients = usize::try_from(bytes / MACHINE_BYTES_PER_CLIENT).unwrap_or(usize::MAX).max(1);
+    let wanted = config.server.max_clients;
+    if clients < wanted {
+        tracing::info!(
+            "the memory of {} MiB is enough for {clients} clients: max_clients is {clients} \
+             instead of {wanted}",
+            bytes >> 20
+        );
+        config.server.max_clients = clients;
+    }
 }
 
 /// The open files of the REST API: its threads and connections, and its ends of those to workers.

@@ -35,8 +35,8 @@ from support import (
 ROUNDS = int(os.environ.get("CRABCACHE_MEMORY_ROUNDS", "0"))
 # The MiB of a container, and whether it has huge pages.
 VARIANTS = list(itertools.product((128, 256), (True, False))) * ROUNDS or [(128, True)]
-# Nearly the default limit of clients.
-CONNECTIONS = 9900
+# The limit of clients in each container, which the test nearly uses up.
+CLIENTS_MAX = {128: 6553, 256: 10_000}
 # With these errors a node declines a command for which it has no memory now.
 OVERLOADED = (b"-OOM", b"-TRYAGAIN")
 # A forwarded read gets this after ten seconds, and clients repeat it.
@@ -191,15 +191,17 @@ class FullNodes(Case):
         served = {reply for reply in replies if not reply.startswith(OVERLOADED)}
         self.assertEqual(served - {b"$-1"}, {b"+OK", b"$5000000"})
 
-    def request_long_replies(self) -> None:
+    def request_long_replies(self, clients_max: int) -> None:
         with ExitStack() as stack:
             keys, first = [f"hash:{n}" for n in range(6)], self.connect(stack, 0)
+            first.call("INFO", "clients")
+            self.assertIn(b"maxclients:%d\r\n" % clients_max, first.last_string)
             for key in keys:
                 fields = (word for n in range(10) for word in (n, b"x" * 10_000))
                 until("a hash", lambda it=("HSET", key, *fields): first.call(*it).startswith(b":"))
             self.fill()
-            self.step = f"{CONNECTIONS} connections with replies of 100 kB"
-            clients = [self.connect(stack, 0) for _ in range(CONNECTIONS)]
+            self.step = f"nearly {clients_max} connections with replies of 100 kB"
+            clients = [self.connect(stack, 0) for _ in range(clients_max - 50)]
             for client, key in zip(clients, itertools.cycle(keys)):
                 client.send(("HGETALL", key))
             # A busy machine can need longer than the timeout for all replies together.
@@ -233,7 +235,7 @@ class FullNodes(Case):
                 self.assertTrue(self.has_opted_out_of_huge_pages())
                 try:
                     self.exchange_large_values()
-                    self.request_long_replies()
+                    self.request_long_replies(CLIENTS_MAX[mebibytes])
                     self.send_demanding_commands()
                 finally:
                     self.assert_running()
