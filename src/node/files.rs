@@ -1,5 +1,5 @@
 //! Divides the open files and the memory that the system allows between clients and the rest of a
-//! node, at its start. Knows no listener.
+//! node when it starts.
 
 use super::NodeError;
 use crate::limits::api::{
