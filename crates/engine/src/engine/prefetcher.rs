@@ -7,6 +7,7 @@
 //! That covers the first cache line of each item. The other lines follow while earlier commands
 //! execute, because a CPU drops prefetches when too many are outstanding.
 
+use super::layout::ALL_SHARDS_MAX;
 use super::{Engine, Key, Store, prefetch};
 use cluster::bits::set_bits;
 use cluster::slot::Group;
@@ -16,8 +17,6 @@ use std::ptr;
 
 const KEYS_MAX: usize = u64::BITS as usize;
 const _: () = assert!(BATCH_COMMANDS_MAX <= KEYS_MAX, "a whole batch is prefetched");
-/// Keys are sorted by shard into this many bins, so that each stage locks a shard about once.
-const BINS: usize = u32::BITS as usize;
 /// Approximate size of a log record without key and value.
 const RECORD_BYTES: usize = 16;
 /// Only this much of a long record is prefetched, since the rest is written sequentially.
@@ -36,13 +35,8 @@ pub struct Prefetcher<'e> {
     next: usize,
 }
 
-#[derive(Default)]
-struct Bins {
-    /// For each bin, a bit for each of its hints.
-    hints: [u64; BINS],
-    /// A bit for each bin that has any.
-    used: u32,
-}
+/// A shard, and a bit for each of its hints. Each stage locks it once for all of them.
+type Bin = (u32, u64);
 
 struct Hint {
     hash: u64,
@@ -88,11 +82,16 @@ impl<'e> Prefetcher<'e> {
         if self.hints.len() < 2 {
             return;
         }
-        let mut bins = Bins::default();
+        let (mut bins, mut bin_of) = (SmallVec::<Bin, KEYS_MAX>::new(), [u8::MAX; ALL_SHARDS_MAX]);
         for (index, hint) in self.hints.iter().enumerate() {
-            let bin = hint.shard as usize % BINS;
-            bins.hints[bin] |= 1 << index;
-            bins.used |= 1 << bin;
+            let bin = &mut bin_of[hint.shard as usize];
+            match bins.get_mut(usize::from(*bin)) {
+                Some((_, hints)) => *hints |= 1 << index,
+                None => {
+                    *bin = bins.len() as u8;
+                    bins.push((hint.shard, 1 << index));
+                }
+            }
         }
         self.stage(&bins, |store, hint| {
             hint.address = store.leaf_address(hint.group, hint.hash);
@@ -131,22 +130,16 @@ impl<'e> Prefetcher<'e> {
     /// Prefetches the address that `locate` sets for each hint, and as many bytes of its shard's
     /// log as it returns.
     #[inline(always)]
-    fn stage(&mut self, bins: &Bins, locate: impl Fn(&Store, &mut Hint) -> u16) {
+    fn stage(&mut self, bins: &[Bin], locate: impl Fn(&Store, &mut Hint) -> u16) {
         let hints = &mut self.hints[..];
-        for bin in set_bits(bins.used.into()) {
-            let mut left = bins.hints[bin];
-            while let Some(shard) = set_bits(left).next().map(|first| hints[first].shard) {
-                let Some(peek) = self.engine.peek(shard as usize) else { break };
-                let mut log_bytes = 0;
-                for index in set_bits(left) {
-                    if hints[index].shard == shard {
-                        log_bytes += usize::from(locate(&peek.0.store, &mut hints[index]));
-                        left ^= 1 << index;
-                    }
-                }
-                if log_bytes > 0 {
-                    peek.prefetch_log(log_bytes);
-                }
+        for &(shard, own) in bins {
+            let Some(peek) = self.engine.peek(shard as usize) else { continue };
+            let mut log_bytes = 0;
+            for index in set_bits(own) {
+                log_bytes += usize::from(locate(&peek.0.store, &mut hints[index]));
+            }
+            if log_bytes > 0 {
+                peek.prefetch_log(log_bytes);
             }
         }
         self.addresses().for_each(prefetch);
