@@ -4,7 +4,6 @@
 mod acl;
 mod admin;
 mod admin_cluster;
-mod arguments;
 mod audit;
 mod backup;
 mod balance;
@@ -277,7 +276,7 @@ impl Server {
 
 impl Sessions for Server {
     fn run(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause> {
-        let Ok(_copies) = arguments::reserve(&self.shared.engine, call) else {
+        let Ok(_copies) = crate::worker::arguments::reserve(&self.shared.engine, call) else {
             out.error(self.shared.engine.no_working_memory());
             return None;
         };

@@ -4,6 +4,7 @@
 
 mod admin;
 pub(crate) mod allocator;
+pub(crate) mod arguments;
 mod audited;
 mod cache_queue;
 mod client_ids;

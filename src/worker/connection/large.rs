@@ -1,9 +1,9 @@
 //! Receives large values of a connection, each in a buffer of its own, as far as the node has
-//! memory. Knows no command.
+//! memory for them and for the copies that their command makes.
 
 use super::{Connection, Next, Pause, received};
-use crate::worker::Desk;
 use crate::worker::connection::incoming_value::Big;
+use crate::worker::{Desk, arguments};
 use crabcache_common::clock;
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -14,12 +14,21 @@ impl Connection {
         let engine = &*self.worker.shared.engine;
         let payload = self.rest.get(kept..).unwrap_or_default();
         let decoder = &self.state.decoder;
-        let hopeless = engine.max_memory().is_some_and(|max| len as u64 > max);
+        let before = decoder.shared_bytes() as u64;
+        let (session, args) = (&self.state.session, decoder.unfinished(&self.rest));
+        // A transaction may use more memory than a single command.
+        let hopeless = engine.max_memory().is_some_and(|max| len as u64 > max)
+            || !session.is_queueing()
+                && arguments::is_hopeless(
+                    engine.database(session.database),
+                    args,
+                    before,
+                    len as u64,
+                );
         let (big, taken) = if hopeless || decoder.is_refused() {
             Big::skip(payload, len)
         } else {
             let Some(buffer) = engine.incoming_buffer(len) else { return Break(Pause::NoMemory) };
-            let before = decoder.shared_bytes() as u64;
             Big::begin(engine, payload, buffer, before, clock::now())
         };
         self.rest.drain(kept..kept + taken);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::error::ProtocolError;
 use super::inline;
 use super::length::{self, Line};
-use crate::command::Arg;
+use crate::command::{Arg, Args};
 use crate::limits;
 
 /// The first byte of memcached's binary protocol.
@@ -181,6 +181,11 @@ impl Decoder {
     /// needed.
     pub fn is_refused(&self) -> bool {
         self.shared_bytes == REFUSED
+    }
+
+    /// The complete arguments of the unfinished command, whose bytes begin with `command`.
+    pub fn unfinished<'a>(&'a self, command: &'a [u8]) -> Args<'a> {
+        Args::new(command, &self.unfinished)
     }
 
     /// Bytes of the payloads passed in for the unfinished command.

@@ -11,6 +11,8 @@ use testkit::{Client, Node, eventually};
 
 const CONTAINER_BYTES: u64 = 256 << 20;
 /// The length of the strings that fill a node.
+/// Is in the name of a case whose command has one long argument.
+pub(super) const ONE_LONG_WORD: &str = "with a long word";
 const FILLER_BYTES: usize = 10_000;
 /// What a node may evict beside any command, because its overhead changes.
 const EVICTED_BYTES_TOLERATED: usize = 12 << 20;
@@ -188,8 +190,11 @@ impl FullNodes {
         let (setup, evicted_mib) = (self.setup, evicted_bytes >> 20);
         let outcome =
             format!("{peaks:?} MiB, {evicted_mib} evicted, {setup:?}, {case:.90?}: {reply:.70?}");
-        // A node must receive and parse the arguments before it knows what a command needs.
-        let has_evicted_much = evicted_bytes > 3 * request.len() + EVICTED_BYTES_TOLERATED;
+        // A node must receive and parse many arguments before it knows what a command needs. The
+        // length of a single one shows that, though not whether the argument itself will fit.
+        let is_for_copies = case.contains(ONE_LONG_WORD) && reply.contains("needs more memory");
+        let received = if is_for_copies { 0 } else { 3 * request.len() };
+        let has_evicted_much = evicted_bytes > received + EVICTED_BYTES_TOLERATED;
         println!("{outcome:.220}");
         // Only running a script or a query shows how much it needs. A forwarded command also needs
         // memory for its reply after it has run.

@@ -172,7 +172,7 @@ fn check_long_arguments<'a>(name: &str, specs: impl Iterator<Item = &'a Spec>, l
             let (mut words, mut request) = (words.clone(), Vec::new());
             words[at] = &long;
             write_command(words.into_iter(), &mut request);
-            node.check(&format!("{} with a long word at {at}", spec.name), &request);
+            node.check(&format!("{} {} at {at}", spec.name, full::ONE_LONG_WORD), &request);
         }
     }
     assert!(node.failures.is_empty(), "{}", node.failures.join("\n"));

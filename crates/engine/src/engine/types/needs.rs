@@ -2,9 +2,10 @@
 //! stored data is reserved where it is read.
 
 use crate::engine::execute::Target;
-use crate::engine::{Full, Working};
-use crate::limits::WORKING_STEP_BYTES;
+use crate::engine::{Engine, Full, Working};
+use crate::limits::{TRANSIENT_BYTES_MIN, WORKING_STEP_BYTES};
 use crabcache_protocol::command::Args;
+use crabcache_protocol::command::spec::{Family, Flag, Spec};
 use crabcache_protocol::command::types::{
     GeoOp, HashOp, ListsOp, SetsOp, SortedOp, StreamCommand, StreamOp, TypedOp,
 };
@@ -84,6 +85,40 @@ const FEW_WORDS: usize = 1024;
 fn has_ids(command: StreamCommand) -> bool {
     use StreamCommand::{Acknowledge, AcknowledgeAndDelete, Claim, Delete, DeleteWith};
     matches!(command, Acknowledge | AcknowledgeAndDelete | Claim | Delete | DeleteWith)
+}
+
+impl Engine {
+    /// Whether a command on a collection is sure to be refused for the copies of its long
+    /// arguments, of which `arrived` bytes are here and `coming` bytes would evict as they arrive.
+    pub fn is_hopeless_on_collection(&self, spec: &Spec, arrived: u64, coming: u64) -> bool {
+        let cost = match spec.family {
+            Family::Streams => OF_STREAM,
+            _ if matches!(spec.name, "srem" | "hdel" | "hgetdel" | "zrem") => REMOVED,
+            _ if !spec.flags.contains(Flag::DenyOom) => return false,
+            Family::Lists => PUSHED,
+            Family::Sets => MEMBERS,
+            Family::Hashes => FIELDS,
+            Family::SortedSets => SCORED,
+            _ => return false,
+        };
+        let is_hopeless = |logged: usize| {
+            let needed = (cost.copies + cost.stored + logged) as u64 * (arrived + coming);
+            self.is_hopeless(needed.saturating_sub(self.headroom_bytes()), coming)
+        };
+        let is_logged = || self.try_lock(0).is_some_and(|it| it.store.is_recording());
+        is_hopeless(1) && (is_hopeless(0) || is_logged())
+    }
+
+    /// Whether `coming` bytes of an argument would evict as they arrive, although their command
+    /// could not reserve the `needed` working memory afterwards.
+    pub fn is_hopeless(&self, needed: u64, coming: u64) -> bool {
+        // The log will free its values, and primaries may evict huge replicas.
+        let taken = || coming.saturating_sub(self.log.held_bytes() + self.pool.replica_bytes());
+        needed > TRANSIENT_BYTES_MIN
+            && self.pool.free() < coming as i64
+            // The requests of other clients may have ended by then.
+            && needed > self.reservable_bytes(taken(), false) + self.pool.charges.transient_bytes()
+    }
 }
 
 impl Cost {
