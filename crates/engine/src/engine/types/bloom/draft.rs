@@ -1,9 +1,11 @@
 //! Collects a command's changes to a filter, so that they are stored and logged at once.
 
 use super::filter::{ItemHash, Layer, Layers, contains};
+use crate::engine::types::lookup::NameHasher;
 use crate::engine::types::{Done, Refusal};
 use crate::engine::{Full, Working};
-use std::collections::BTreeMap;
+use crabcache_protocol::limits::VALUE_BYTES_MAX_RELAXED;
+use std::collections::HashMap;
 use values::{Collection, Edits, TEXT_HEAD_BYTES};
 
 /// Copying and comparing this many bytes costs about as much time and memory as tracking one
@@ -11,6 +13,8 @@ use values::{Collection, Edits, TEXT_HEAD_BYTES};
 const BYTES_PER_CHANGE: usize = 32;
 /// A copy is compared with the stored filter in pieces of this size.
 const COMPARED_BYTES: usize = 8;
+
+const _: () = assert!(VALUE_BYTES_MAX_RELAXED <= u32::MAX as usize, "offsets have 32 bits");
 
 /// The sizes up to which a filter may grow.
 #[derive(Clone, Copy)]
@@ -36,7 +40,7 @@ pub(super) struct Draft<'a> {
     layers: Layers,
     bounds: Bounds,
     /// The changed bytes before `tail_start`, by their offsets.
-    changed: BTreeMap<usize, u8>,
+    changed: HashMap<u32, u8, NameHasher>,
     /// All bytes from `tail_start` on: new layers, and the last stored one if it may change a lot.
     tail: Vec<u8>,
     tail_start: usize,
@@ -55,7 +59,9 @@ impl<'a> Draft<'a> {
         let tracked_bytes = items.saturating_mul(hashes as usize * BYTES_PER_CHANGE);
         working.add(tracked_bytes.min(stored.len() - start))?;
         let tail_start = if tracked_bytes >= stored.len() - start { start } else { stored.len() };
-        let (changed, tail) = (BTreeMap::new(), stored[tail_start..].to_vec());
+        let tracked = if tail_start > start { items * hashes as usize + 1 } else { 0 };
+        let changed = HashMap::with_capacity_and_hasher(tracked, NameHasher::default());
+        let tail = stored[tail_start..].to_vec();
         Ok(Draft { stored, layers, bounds, changed, tail, tail_start, working })
     }
 
@@ -71,7 +77,8 @@ impl<'a> Draft<'a> {
         self.working.add(capacity)?;
         let mut tail = Vec::with_capacity(capacity);
         tail.extend_from_slice(&self.stored[start..self.tail_start]);
-        self.changed.split_off(&start).into_iter().for_each(|(at, byte)| tail[at - start] = byte);
+        let moved = self.changed.extract_if(|at, _| *at as usize >= start);
+        moved.for_each(|(at, byte)| tail[at as usize - start] = byte);
         tail.extend_from_slice(&self.tail);
         tail.extend_from_slice(layer.header().as_flattened());
         tail.resize(layer.end() - start, 0);
@@ -106,14 +113,14 @@ impl<'a> Draft<'a> {
     fn byte(&self, at: usize) -> u8 {
         match at.checked_sub(self.tail_start) {
             Some(at) => self.tail[at],
-            None => *self.changed.get(&at).unwrap_or(&self.stored[at]),
+            None => *self.changed.get(&(at as u32)).unwrap_or(&self.stored[at]),
         }
     }
 
     fn byte_mut(&mut self, at: usize) -> &mut u8 {
         match at.checked_sub(self.tail_start) {
             Some(at) => &mut self.tail[at],
-            None => self.changed.entry(at).or_insert(self.stored[at]),
+            None => self.changed.entry(at as u32).or_insert(self.stored[at]),
         }
     }
 
@@ -124,7 +131,9 @@ impl<'a> Draft<'a> {
             return Ok(Change::Whole(Collection::filter(self.tail)));
         }
         let (copied, appended) = self.tail.split_at(len - self.tail_start);
-        let bytes = self.changed.iter().map(|(at, byte)| (*at, std::slice::from_ref(byte)));
+        let mut changed = Vec::from_iter(self.changed);
+        changed.sort_unstable_by_key(|(at, _)| *at);
+        let bytes = changed.iter().map(|(at, byte)| (*at as usize, std::slice::from_ref(byte)));
         let pieces = (self.tail_start..).step_by(COMPARED_BYTES).zip(copied.chunks(COMPARED_BYTES));
         let mut ranges = bytes
             .chain(pieces)
