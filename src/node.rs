@@ -34,6 +34,7 @@ mod shared;
 mod shares;
 mod signals;
 mod storage;
+mod training;
 mod unix_socket;
 mod vote;
 
@@ -80,6 +81,7 @@ use std::time::Duration;
 use storage::{Loaded, Restored, Running, Storage};
 use tokio::runtime;
 use tokio::sync::{oneshot, watch};
+use training::TrainingThread;
 
 use crabcache_common::folder::CONTROL_FOLDER;
 
@@ -165,8 +167,7 @@ pub fn run_with(
     let snapshots = storage.as_ref().map(|it| it.snapshots(&config, &shared)).transpose()?;
     let operator = Operator::new(with_snapshots(server, snapshots.clone()));
     let server = operator.server();
-    check_memory(&config, &shared.engine)?;
-    let _preparer = Preparer::start(&shared.engine)?;
+    let _memory_threads = start_memory(&config, &shared.engine)?;
     let http = start_http(&config, &shared, &operator, &ready, budget.http_connections())?;
     spawn_tasks(&runtime, &operator, &shared, membership.is_some(), copy);
     let maintenance = Maintenance::start(shared.clone(), operator.clone(), membership.is_some())?;
@@ -204,6 +205,15 @@ pub fn run_with(
     Parts { threads, maintenance, http, api, cluster, snapshots, log, unlogged }
         .stop(&shared, storage)?;
     server.final_save_error().map_or(Ok(()), |error| Err(NodeError::unsaved(&config, error)))
+}
+
+/// Checks the memory limit, and starts the threads that workers and the loading of data rely on.
+fn start_memory(
+    config: &Config,
+    engine: &Arc<Engine>,
+) -> Result<(Preparer, TrainingThread), NodeError> {
+    check_memory(config, engine)?;
+    Ok((Preparer::start(engine)?, TrainingThread::start(engine, &config.data.dir)?))
 }
 
 /// Lets the server write snapshots, if the node has a data directory.

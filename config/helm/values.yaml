@@ -32,7 +32,7 @@ cpu: 1
 
 persistence:
   enabled: true
-  # At least three times `memory`. To raise it later, see docs/operate/kubernetes.md.
+  # At least three times `memory`; compression can use up to 17 times. To raise it later, see docs/operate/kubernetes.md.
   size: 10Gi
   # Default: the cluster's default class. Like `enabled`, it cannot be changed later.
   storageClass: ""

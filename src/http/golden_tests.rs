@@ -40,6 +40,8 @@ const FULL: StoreStats = StoreStats {
     index_bytes: 16_384,
     big_bytes: 32_768,
     dead_bytes: 65_536,
+    compressed_items: 0,
+    saved_bytes: 0,
 };
 
 fn counters() -> Metrics {

@@ -24,6 +24,15 @@ pub const UPKEEP_REST_MS: u64 = 1000;
 pub const UPKEEP_REST_BATCHES: u64 = 2;
 /// Compaction runs for this long before it looks at the node's memory again.
 pub const COMPACTION_SLICE_NANOS: u64 = 1_000_000;
+/// While a node has dictionaries, it checks their age and its disk at this interval.
+pub const TRAINING_CHECK_MS: u64 = 1000;
+/// After a survey of the values or a training, the thread pauses this many times as long, …
+pub const TRAINING_PAUSE_FACTOR: u64 = 200;
+/// … and at most this long.
+pub const TRAINING_PAUSE_MS_MAX: u64 = 1000;
+/// Compression may let the data grow until a snapshot takes this much of the node's disk, which
+/// must hold two of them and the log.
+pub const SNAPSHOT_DISK_PERCENT: u64 = 36;
 /// After collections, indexes or tables of clients have changed, memory is checked this often, …
 pub const COMPACTION_CHECK_MS: u64 = 100;
 /// … and this many times.

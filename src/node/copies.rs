@@ -75,6 +75,8 @@ struct Told {
     room: u64,
     lags: Vec<(NodeId, Lag)>,
     shares: Option<Shares>,
+    /// How many eighths of its memory limit it can save by compression.
+    saveable_eighths: u8,
 }
 
 impl Heard {
@@ -86,7 +88,9 @@ impl Heard {
             lags.push(one);
         }
         let (at_nanos, shares) = (clock::monotonic_nanos(), Shares::read(&mut body));
-        self.0.lock().insert(from, Told { at_nanos, room, lags, shares });
+        // The report of 0.1.2 ends here, and such a node does not compress.
+        let saveable_eighths = body.try_get_u8().unwrap_or(0);
+        self.0.lock().insert(from, Told { at_nanos, room, lags, shares, saveable_eighths });
         Box::pin(async { Some(Bytes::new()) })
     }
 
@@ -347,8 +351,13 @@ impl Known {
     /// Limits the groups that this node leads to the memory of the nodes with their replicas.
     fn keep_to_room(&self) {
         let Some(view) = self.shared.views.get() else { return };
-        shares::apply(&self.shared.engine, &view, &self.heard.recent(|told| told.shares));
-        let (own, rooms) = (self.room(), self.heard.recent(|told| Some(told.room)));
+        let engine = &self.shared.engine;
+        let shares = self.heard.recent(|told| Some((told.shares?, told.saveable_eighths)));
+        shares::apply(engine, &view, &shares);
+        let fitting = |told: &Told| {
+            engine.fitting_elsewhere(Database::SPREAD, told.room, told.saveable_eighths)
+        };
+        let (own, rooms) = (self.room(), self.heard.recent(|told| Some(fitting(told))));
         let led = view.primary_of().iter().filter(|group| !group.is_pinned());
         let reports = led.map(|group| {
             let others = view.topology().holders(group).nodes().filter_map(|n| rooms.get(&n));
@@ -375,6 +384,7 @@ impl Known {
         if let Some(shares) = Shares::of(&self.shared.engine) {
             body.extend_from_slice(&0_u64.to_le_bytes());
             shares.write(&mut body);
+            body.push(self.shared.engine.saveable_eighths());
         }
         if !self.reported.lock().is_due(&body, slowdown) {
             return;

@@ -38,14 +38,17 @@ impl Shares {
 }
 
 /// Limits the pinned databases that this node leads to the shares that other nodes have reported.
-pub(super) fn apply(engine: &Engine, view: &ClusterView, reports: &BTreeMap<NodeId, Shares>) {
+/// Each report comes with its node's [`Engine::saveable_eighths`].
+pub(super) fn apply(engine: &Engine, view: &ClusterView, reports: &BTreeMap<NodeId, (Shares, u8)>) {
     for (group, config) in view.state().pinned_groups() {
         let database = group.database();
         // A cache shrinks for a new replica. Otherwise the receiver refuses one that does not fit.
         let shrinks = engine.database(database).evicts_all();
         let learners = config.learners.iter().copied().filter(|_| shrinks);
         let nodes = view.topology().holders(group).nodes().chain(learners);
-        let shares = nodes.filter_map(|node| Some(reports.get(&node)?.0[database.index() - 1]));
+        let shares = nodes.filter_map(|node| reports.get(&node)).map(|(shares, saveable)| {
+            engine.fitting_elsewhere(database, shares.0[database.index() - 1], *saveable)
+        });
         let ceiling = shares.min().filter(|_| view.primary_of().contains(group));
         engine.set_database_ceiling(database, ceiling);
     }

@@ -239,7 +239,8 @@ fn memory(text: &mut Text, reading: &Reading) {
          mem_allocator:mimalloc active_defrag_running lazyfree_pending_objects:0 \
          lazyfreed_objects:0 mem_subscriptions mem_tracking mem_watches mem_blocked mem_messages \
          mem_counted_overhead mem_counted_requests mem_data_budget mem_fragmented mem_search \
-         search_number_of_indexes mem_compacted",
+         search_number_of_indexes mem_compacted compressed_keys mem_compression_saved \
+         mem_compression_dictionaries",
     );
 }
 

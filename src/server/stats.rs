@@ -129,6 +129,8 @@ pub(super) mod tests {
         index_bytes: 16_384,
         big_bytes: 32_768,
         dead_bytes: 65_536,
+        compressed_items: 0,
+        saved_bytes: 0,
     };
 
     /// A node that has done a little, the same every time.

@@ -192,6 +192,8 @@ impl Shared {
             messages_bytes: self.mailboxes.bytes(),
             buffers_bytes: self.buffers.used(),
             search_bytes: self.engine.search_bytes(),
+            dictionary_bytes: clients.bytes(MemoryClass::Dictionaries)
+                + clients.bytes(MemoryClass::Codecs),
             fragmented_bytes: self.metrics.compaction.fragmented_bytes.get(),
             counted_overhead_bytes: self.engine.overhead_bytes(),
         }

@@ -39,6 +39,11 @@ fn single_node_replies_like_redis() {
 }
 
 #[test]
+fn compressed_values_reply_like_redis() {
+    run(Target::Compressing, &["single"], 20_000);
+}
+
+#[test]
 fn forwarding_port_replies_like_redis() {
     run(Target::Cluster, &[], 10_000);
 }

@@ -50,6 +50,8 @@ impl Reference {
 pub(crate) enum Target {
     Reference(Reference),
     SingleNode,
+    /// A single node that compresses every string.
+    Compressing,
     /// A single node that logs its writes in this directory.
     Durable(PathBuf),
     /// The forwarding port of one of three nodes.
@@ -76,6 +78,16 @@ impl Server {
             Target::SingleNode => {
                 let node = Node::start(&["server.workers=1", "memory.max_memory=256MiB"]);
                 (node.connect(), Box::new(node))
+            }
+            Target::Compressing => {
+                let mut command = process::Command::new("/usr/bin/env");
+                command.arg("CRABCACHE_TEST_COMPRESS_EVERYTHING=1").arg(testkit::binary());
+                let node = Node::run(command, None, &["server.workers=1"]);
+                let mut client = node.connect();
+                client.check(&["SET", "probe", "v"], "+OK\r\n");
+                assert_eq!(client.info("compressed_keys"), 1, "this needs a debug build");
+                client.check(&["DEL", "probe"], ":1\r\n");
+                (client, Box::new(node))
             }
             Target::Durable(directory) => {
                 // Under `sync` every write would wait for the disk.

@@ -439,7 +439,7 @@ const VALUES: &str = "server.unix_socket_mode=770 server.max_clients=500 server.
     cluster.replication=sync cluster.sync_databases=1,16 cluster.join=certificate \
     cluster.routing=forward log.level=warn log.format=json \
     trace.endpoint=http://127.0.0.1:{port} trace.sample=0.5 slowlog.threshold=5ms \
-    memory.keep_prefixes=session: cluster.lost_group_after=1m \
+    memory.keep_prefixes=session: memory.compression=false cluster.lost_group_after=1m \
     memory.stream_block_entries=10 slowlog.latency=250ms insight.prefixes=a:,b: \
     standby.peer=127.0.0.1:{port} standby.user=peer standby.token_file=cluster/admin.password \
     standby.cacert=cluster/tls-ca.crt standby.cert=cluster/node-1/node.crt \

@@ -37,6 +37,7 @@ const VALUES: &[(&str, &str)] = &[
     ("memory.max_items", "100000"),
     ("memory.policy", "noeviction"),
     ("memory.keep_prefixes", "session:"),
+    ("memory.compression", "false"),
     ("memory.stream_block_entries", "10"),
     ("databases.policy", "1=allkeys-lru,2=volatile-ttl"),
     ("databases.max_memory", "3=8MiB"),

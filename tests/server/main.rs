@@ -16,6 +16,7 @@ mod cli;
 mod cli_tls;
 mod collections;
 mod compatibility;
+mod compression;
 mod dashboard_access;
 mod database_memory;
 mod databases;

@@ -184,7 +184,11 @@ fn a_node_that_dies_while_it_is_given_copies_gets_them_again() {
 #[test]
 fn what_a_small_node_has_no_room_for_its_primaries_give_up() {
     let special = (3, "memory.max_memory=24MiB");
-    let nodes = Nodes::start_with(3, &["wal.policy=none", "data.dir="], special);
+    let nodes = Nodes::start_with(
+        3,
+        &["wal.policy=none", "data.dir=", "memory.compression=false"],
+        special,
+    );
     let mut plain = nodes.plain(1);
     let value = "m".repeat(8000);
     // 80 MB, twice, into some 72 MB.

@@ -360,8 +360,8 @@ fn seeds_without_free_memory_lose_nothing() {
     let settings = ["wal.policy=async", "memory.max_memory=32MiB", "memory.policy=noeviction"];
     let mut nodes = Nodes::prepare(3, &settings, (0, ""));
     let mut single = start_alone(&data(&nodes, 3), &[&settings[..], &["memory.shards=4"]].concat());
-    let (mut client, value) = (single.connect(), "x".repeat(8000));
-    let fits = |i: &u32| client.run(&["SET", &i.to_string(), &value]) == Reply::ok();
+    let (mut client, value) = (single.connect(), || testkit::samples::incompressible(8000));
+    let fits = |i: &u32| client.run(&[b"SET", i.to_string().as_bytes(), &value()]) == Reply::ok();
     let count = (0..10_000).take_while(fits).count();
     single.signal("TERM");
     assert!(single.ended().success() && count < 10_000);

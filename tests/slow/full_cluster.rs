@@ -77,7 +77,10 @@ impl Writer {
 
 fn check_rolling_restarts(storage: &str) {
     let rounds = std::env::var("CRABCACHE_ROUNDS").map_or(1, |n| n.parse().expect("a number"));
-    let mut nodes = Nodes::start(3, &[&format!("memory.max_memory={LIMIT}"), storage]);
+    let mut nodes = Nodes::start(
+        3,
+        &[&format!("memory.max_memory={LIMIT}"), storage, "memory.compression=false"],
+    );
     nodes.hurry();
     let versions = vec![0; fill_to_95_percent(&nodes)];
     println!("CRABCACHE_SEED={}: {} keys, {:?}", seed(), versions.len(), usage(&nodes));

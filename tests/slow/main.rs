@@ -10,6 +10,7 @@ mod blackout;
 mod browser;
 mod clean_changes;
 mod clients;
+mod compression;
 mod connection;
 mod copies;
 mod demo;

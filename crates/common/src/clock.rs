@@ -93,7 +93,7 @@ pub fn timeout_ms<T: FromStr>(name: &str, default: T) -> T {
 
 /// The value of the variable `CRABCACHE_TEST_<name>` in a debug build. Release builds ignore it.
 #[inline]
-pub(crate) fn test_value<T: FromStr>(name: &str) -> Option<T> {
+pub fn test_value<T: FromStr>(name: &str) -> Option<T> {
     if !cfg!(debug_assertions) {
         return None;
     }

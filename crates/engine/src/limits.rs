@@ -1,6 +1,7 @@
 //! The limits of the engine.
 
 pub mod commands;
+pub mod compression;
 pub mod insight;
 pub mod scale;
 

@@ -46,6 +46,7 @@ pub mod replicated;
 pub mod replies;
 pub mod resident;
 pub mod rest;
+pub mod samples;
 mod slots;
 pub mod state;
 mod wait;

@@ -50,10 +50,11 @@ pub fn count_present(client: &mut Client, commands: &[&str]) -> usize {
 
 /// Writes so many mebibytes of cache entries, and reads them so often that they displace others.
 pub fn overflow(client: &mut Client, mebibytes: usize) {
-    let value = "v".repeat(4096);
+    let value = || crate::samples::incompressible(4096);
     for _ in 0..mebibytes * 8 {
         let keys: Vec<String> = (0..32).map(|_| format!("entry:{}", fastrand::u64(..))).collect();
-        let sets: Vec<_> = keys.iter().map(|key| ["SET", key, &value]).collect();
+        let sets: Vec<_> =
+            keys.iter().map(|key| [b"SET".to_vec(), key.as_bytes().to_vec(), value()]).collect();
         client.run_all(&sets).iter().for_each(|reply| assert_eq!(*reply, Reply::ok()));
         let reads = keys.iter().cycle().take(6 * keys.len());
         client.run_all(&reads.map(|key| ["GETRANGE", key, "0", "0"]).collect::<Vec<_>>());

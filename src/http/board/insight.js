@@ -96,7 +96,8 @@ function memoryCard(report, database) {
     facts([['Keys', scanned(short(database.keys))], ['Memory', scanned(bytes(database.bytes))],
       ['Memory without a TTL', scanned(percent(share(database.no_ttl_bytes, database.bytes)))]]),
     none(`All databases: ${bytes(report.replica_bytes)} more for replicas, ${indexBytes ? bytes(indexBytes) + ' for search indexes, ' : ''}` +
-      `${bytes(Math.max(report.overhead_bytes - indexBytes, 0))} for overhead.`));
+      `${bytes(Math.max(report.overhead_bytes - indexBytes, 0))} for overhead.` +
+      (report.compression_saved_bytes ? ` These sizes are before compression, which saves ${bytes(report.compression_saved_bytes)}.` : '')));
 }
 
 function largestKeysCard({ db, largest }) {

@@ -64,7 +64,7 @@ impl Excerpt {
         let kind = type_name(item);
         let part = match item.filter(|_| is_allowed(kind)).map(|it| (it, it.value.elements())) {
             None => Excerpt::default(),
-            Some((item, None)) => text(item.value.bytes(), from),
+            Some((item, None)) => text(&item.value.bytes(), from),
             Some((_, Some(view))) => match view.kind() {
                 Kind::Json => text(view.get(0).unwrap_or_default(), from),
                 Kind::List | Kind::Set | Kind::Sorted | Kind::Hash => elements(view, from, now.0),

@@ -158,7 +158,7 @@ impl Operator {
             files: (process.open_files, process.open_files_max),
             disk: around.disk.map(|disk| Disk {
                 // Items take about as much in a snapshot as in memory, and large collections less.
-                snapshot_bytes: sum(|shard| shard.live_bytes),
+                snapshot_bytes: sum(|shard| shard.live_bytes + shard.saved_bytes),
                 log_bytes: place.log_bytes,
                 ..disk
             }),

@@ -43,6 +43,7 @@ fn document(mut reports: Vec<NodeReport>, user: Option<&User>) -> Document {
         document.restricted |= hidden.is_some();
         document.replica_bytes += report.replica_bytes;
         document.overhead_bytes += report.overhead_bytes;
+        document.compression_saved_bytes += report.saved_bytes;
         document.databases.push(section(&report, hidden.unwrap_or_default()));
     }
     document.other_memory = sum.other_memory;

@@ -10,11 +10,12 @@ use crabcache_protocol::command::Args;
 use crabcache_protocol::resp::{Version, split_command};
 
 /// The settings that take effect where a command is executed.
-const OF_PRIMARY: [&str; 11] = [
+const OF_PRIMARY: [&str; 12] = [
     "memory.max_memory",
     "memory.max_items",
     "memory.policy",
     "memory.keep_prefixes",
+    "memory.compression",
     "memory.stream_block_entries",
     "databases.policy",
     "databases.max_memory",

@@ -65,6 +65,7 @@ impl Pair {
             ("synchronous databases", Some(synchronous)),
             (POLICY, self.policies()),
             ("memory.max_memory", Some(engine.max_memory().map_or("none".into(), format_size))),
+            ("memory.compression", Some(engine.is_compression_on().to_string())),
             ("nodes", Some(nodes.to_string())),
             ("replication_factor", Some(state.settings.factor.to_string())),
         ];

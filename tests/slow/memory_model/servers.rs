@@ -56,7 +56,9 @@ impl Servers {
         let factor = usize::from(count.min(2));
         let limit = format!("memory.max_memory={LIMIT}");
         let copies = format!("cluster.replication_factor={factor}");
-        let settings = [&limit, &copies, "wal.policy=async", "memory.policy=allkeys-tinylfu"];
+        // The model counts on the sizes of its values.
+        let policy = ["memory.policy=allkeys-tinylfu", "memory.compression=false"];
+        let settings = [&limit, &copies, "wal.policy=async", policy[0], policy[1]];
         let nodes = Nodes::start(count, &settings);
         nodes.hurry();
         nodes.operate(1, &["config", "set", "linger=0s"]);

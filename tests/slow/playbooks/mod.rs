@@ -16,7 +16,8 @@ use std::process::Command;
 use testkit::dashboard::Browser;
 use testkit::nodes::Nodes;
 use testkit::replies::Reply;
-use testkit::{Client, Node, binary, eventually, ports, resp};
+use testkit::samples::incompressible;
+use testkit::{Client, Node, binary, eventually, ports};
 
 /// The finding with this code, if a node has it; `None` while the node has no status.
 fn finding(nodes: &Nodes, asked: u16, code: &str) -> Option<Option<Value>> {
@@ -46,12 +47,11 @@ fn start_with_fast_pulse(count: u16, settings: &[&str]) -> Nodes {
     nodes
 }
 
-/// Writes these keys with values of 1,000 bytes.
+/// Writes these keys with values of 1,000 bytes that do not shrink.
 fn fill(client: &mut Client, keys: std::ops::Range<usize>) {
-    let value = "v".repeat(1000);
     for first in keys.step_by(100) {
-        let set = |i| resp(&["SET", &format!("key:{i}"), &value]);
-        client.send((first..first + 100).flat_map(set).collect::<Vec<u8>>());
+        let set = |i| [b"SET".to_vec(), format!("key:{i}").into_bytes(), incompressible(1000)];
+        client.send_all(&Vec::from_iter((first..first + 100).map(set)));
         client.expect("+OK\r\n".repeat(100));
     }
 }

@@ -32,7 +32,9 @@ fn strings_get_the_memory_of_evicted_hashes_and_hashes_that_are_read_stay() {
     // A hash of up to 8 KiB is packed, and would need no compaction.
     const HASHES: usize = 13_000;
     const VALUE_BYTES: usize = 9000;
-    let [node, fresh] = [(); 2].map(|()| Node::start(&[MEMORY, "memory.policy=allkeys-tinylfu"]));
+    let [node, fresh] = [(); 2].map(|()| {
+        Node::start(&[MEMORY, "memory.policy=allkeys-tinylfu", "memory.compression=false"])
+    });
     let mut growth = Growth::of(node.process());
     let strings = [(&node, 1), (&fresh, 8)].map(|(node, step)| {
         let mut client = node.connect();

@@ -5,6 +5,7 @@ use super::pair::{EAST, Pair, Region, STATUS_WEST, WEST, single};
 use crate::rollback::assert_equal;
 use testkit::eventually;
 use testkit::nodes::answered;
+use testkit::samples::{noise, row};
 
 const SWITCHOVER: &str = "crabcache standby switchover -a west:7001";
 const ACCEPT_LOSS: &str = "crabcache standby switchover --accept-data-loss -a west:7001";
@@ -41,12 +42,24 @@ fn what_a_full_queue_has_accepted_fits_into_an_equal_standby() {
 
 #[test]
 fn an_equal_standby_of_a_full_cache_evicts_nothing_itself() {
+    check_standby_of_full_cache(30, |number| [0, 1, 2, 3].map(|i| noise(4 * number + i)).concat());
+}
+
+#[test]
+fn an_equal_standby_of_a_compressed_cache_evicts_nothing_itself() {
+    check_standby_of_full_cache(80, |number| [0, 1, 2, 3].map(|i| row(4 * number + i)).concat());
+}
+
+fn check_standby_of_full_cache(rounds: u64, value: fn(u64) -> Vec<u8>) {
     let cache = || single(&["memory.max_memory=32MiB"]);
-    let (pair, value) = (Pair::following(cache(), cache()), "v".repeat(2000));
-    for round in 0..10 {
-        let keys = round * 3000..(round + 1) * 3000;
-        pair.regions[EAST].connect().run(keys.map(|i| format!("SET key:{i} {value}")));
-        pair.until_following(WEST);
+    let pair = Pair::following(cache(), cache());
+    let mut east = pair.regions[EAST].nodes.plain(1);
+    for round in 0..rounds {
+        let set = |i: u64| [b"SET".to_vec(), format!("key:{i}").into_bytes(), value(i)];
+        east.run_all(&Vec::from_iter((round * 1000..(round + 1) * 1000).map(set)));
+        if round % 3 == 2 {
+            pair.until_following(WEST);
+        }
     }
     assert!(pair.regions[EAST].connect().info("evicted_keys") > 0);
     let keys = |region: usize| pair.regions[region].connect().get::<u64>("DBSIZE");

@@ -85,6 +85,7 @@ impl Config {
     /// Gives an engine the policy and the quota of each database.
     pub fn apply_databases(&self, engine: &Engine) {
         engine.set_keep_prefixes(&self.memory.keep_prefixes);
+        engine.set_compression(self.memory.compression);
         for database in Database::all() {
             engine.set_database_policy(database, self.policy_of(database));
             engine.set_quota(database, self.databases.max_memory.get(&database).copied());

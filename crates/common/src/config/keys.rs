@@ -193,6 +193,7 @@ pub static KEYS: &[Key] = &[
     key!(memory.max_items, Cluster, Live, Number, 0..=u64::MAX),
     key!(memory.policy, Cluster, Live, Word, ()),
     key!(memory.keep_prefixes, Cluster, Live, Prefixes, ()),
+    key!(memory.compression, Cluster, Live, Flag, ()),
     key!(memory.shards, Node, AtStart, Number, 0..=limits::SHARDS_MAX as u64),
     key!(memory.stream_block_entries, Cluster, Live, Number, 1..=BLOCK_ENTRIES_MAX as u64),
     key!(databases.policy, Cluster, Live, ByDatabase, ()),

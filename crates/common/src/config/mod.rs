@@ -323,6 +323,8 @@ pub struct Memory {
     pub policy: Option<Policy>,
     /// Prefixes of the keys that the policy `auto` never evicts.
     pub keep_prefixes: Vec<String>,
+    /// Whether cold strings are compressed before anything is evicted.
+    pub compression: bool,
     /// Number of shards, rounded up to a power of two; 0: chosen by the node.
     pub shards: usize,
     /// Most entries of a block of a stream.
@@ -338,6 +340,7 @@ impl Default for Memory {
             max_items: 0,
             policy: None,
             keep_prefixes: KEEP_PREFIXES.map(String::from).into(),
+            compression: true,
             shards: 0,
             stream_block_entries: BLOCK_ENTRIES_MAX,
             synchronous: DatabaseSet::default(),

@@ -24,6 +24,8 @@ pub struct Document {
     pub replica_bytes: u64,
     /// Memory that holds no key.
     pub overhead_bytes: u64,
+    /// How much less memory the keys and replicas take than is shown, because of compression.
+    pub compression_saved_bytes: u64,
     /// The memory that belongs to no database.
     pub other_memory: OtherMemory,
     /// The databases, in ascending order.

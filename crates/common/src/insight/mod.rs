@@ -190,7 +190,9 @@ impl State {
             other,
             largest: counted.map(|it| it.largest.clone()).unwrap_or_default(),
             replica_bytes: own.usage.key_bytes.saturating_sub(own.usage.primary_bytes),
-            overhead_bytes: own.usage.used_bytes.saturating_sub(own.usage.key_bytes),
+            overhead_bytes: (own.usage.used_bytes + own.usage.saved_bytes)
+                .saturating_sub(own.usage.key_bytes),
+            saved_bytes: own.usage.saved_bytes,
             traffic_ms,
             curve: own.estimate.curve.clone(),
         })

@@ -20,6 +20,8 @@ pub struct OtherMemory {
     pub buffers_bytes: u64,
     /// Search indexes.
     pub search_bytes: u64,
+    /// Dictionaries and buffers for compression.
+    pub dictionary_bytes: u64,
     /// Gaps between large collections that compaction has found and not returned yet.
     pub fragmented_bytes: u64,
     /// The measured memory beside the data that counts against the limit. It may include a part of
@@ -37,6 +39,7 @@ impl OtherMemory {
         self.messages_bytes += other.messages_bytes;
         self.buffers_bytes += other.buffers_bytes;
         self.search_bytes += other.search_bytes;
+        self.dictionary_bytes += other.dictionary_bytes;
         self.fragmented_bytes += other.fragmented_bytes;
         self.counted_overhead_bytes += other.counted_overhead_bytes;
     }

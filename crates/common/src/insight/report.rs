@@ -40,6 +40,8 @@ pub struct DatabaseReport {
     pub replica_bytes: u64,
     /// Memory that holds no key: free parts of the index and of segments, and statistics.
     pub overhead_bytes: u64,
+    /// How much less memory the keys and replicas take than is shown, because of compression.
+    pub saved_bytes: u64,
     /// The period that the traffic counts cover.
     pub traffic_ms: u64,
     /// `None` without a limit, with a very small one, or under a policy that is not simulated.
@@ -179,6 +181,7 @@ impl DatabaseReport {
         self.largest.truncate(LARGEST_KEYS_MAX);
         self.replica_bytes += other.replica_bytes;
         self.overhead_bytes += other.overhead_bytes;
+        self.saved_bytes += other.saved_bytes;
         if let Some(curve) = &other.curve {
             self.curve.get_or_insert_default().add(curve);
         }

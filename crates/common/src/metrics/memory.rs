@@ -80,6 +80,18 @@ pub(super) const METRICS: &[Metric] = with_causes!(
         Metric::gauge("crabcache_memory_search_bytes", "Memory of search indexes.")
             .whole(|r| r.facts.memory.search_bytes)
             .info("mem_search"),
+        Metric::gauge("crabcache_compression_keys", "Keys whose value is stored compressed.")
+            .each_shard(|s| s.compressed_items)
+            .info("compressed_keys"),
+        Metric::gauge("crabcache_compression_saved_bytes", "Memory that compression saves.")
+            .each_shard(|s| s.saved_bytes)
+            .info("mem_compression_saved"),
+        Metric::gauge(
+            "crabcache_compression_dictionary_bytes",
+            "Memory of the dictionaries and buffers for compression.",
+        )
+        .whole(|r| r.facts.memory.dictionary_bytes)
+        .info("mem_compression_dictionaries"),
         Metric::gauge("crabcache_search_indexes", "Search indexes of all databases.")
             .whole(|r| r.facts.search_indexes)
             .info("search_number_of_indexes"),

@@ -2,7 +2,7 @@
 //! part of it is applied.
 
 use super::store::Unit;
-use super::{Engine, Full, Key, Store};
+use super::{Engine, Full, Key, ShardGuard, Store};
 use bytes::Bytes;
 use cluster::slot::Group;
 use cluster::standby::Upstream;
@@ -169,6 +169,15 @@ impl Engine {
                     guard = self.lock(shard);
                 }
             }
+            self.train_while_loading(guard);
+        }
+    }
+
+    /// No maintenance runs while a log is loaded, and the log must not outrun the training.
+    fn train_while_loading(&self, mut guard: ShardGuard<'_>) {
+        if self.pool.is_loading() && guard.store().request_survey() {
+            drop(guard);
+            self.train_dictionaries(0);
         }
     }
 

@@ -47,7 +47,7 @@ pub struct Budget {
     pub tolerated_debt: u64,
     /// Deduction: large values that are being received, or that only replies and records still use.
     pub loose: u64,
-    /// Deduction: subscriptions, and the keys that clients track, watch or wait for.
+    /// Deduction: subscriptions, the keys that clients track, watch or wait for, and dictionaries.
     pub client_state: u64,
     /// Deduction: gaps in the general allocator.
     pub fragmentation: u64,

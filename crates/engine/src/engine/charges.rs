@@ -20,6 +20,10 @@ pub enum MemoryClass {
     Watches,
     /// The keys that blocked clients wait for.
     Blocked,
+    /// Dictionaries for compression, which count like the state of clients, …
+    Dictionaries,
+    /// … as does each thread's working memory for using them.
+    Codecs,
     /// Connections and their waits. Beyond an allowance, they count as state of clients.
     Connections,
     /// Commands and replies of this node's clients.
@@ -72,7 +76,9 @@ impl Charges {
             MemoryClass::Subscriptions
             | MemoryClass::Tracking
             | MemoryClass::Watches
-            | MemoryClass::Blocked => self.add_client_state(difference),
+            | MemoryClass::Blocked
+            | MemoryClass::Dictionaries
+            | MemoryClass::Codecs => self.add_client_state(difference),
         }
     }
 
@@ -141,6 +147,10 @@ impl Charge {
     /// The bytes that it counts.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    pub(super) fn charges(&self) -> &Arc<Charges> {
+        &self.charges
     }
 
     /// Changes them, and returns the previous number.

@@ -39,6 +39,7 @@ impl Engine {
             log: self.log.clone(),
             watches: self.watches.clone(),
             listeners: self.listeners.clone(),
+            compression: self.compression.clone(),
         }
     }
 

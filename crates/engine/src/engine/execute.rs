@@ -329,8 +329,15 @@ pub(super) fn write_value<W: ReplyWriter>(value: ItemValue<'_>, out: &mut W) {
     match value {
         ItemValue::Inline(bytes) => out.bulk(bytes),
         ItemValue::Shared(bytes) => out.bulk_shared(bytes),
+        ItemValue::Compressed(value) => write_compressed(value, out),
         ItemValue::Elements(_) => out.error(errors::WRONG_TYPE),
     }
+}
+
+#[cold]
+#[inline(never)]
+fn write_compressed<W: ReplyWriter>(value: super::Compressed<'_>, out: &mut W) {
+    out.bulk(&value.unpack());
 }
 
 /// Replies OK, or an error if memory is full.

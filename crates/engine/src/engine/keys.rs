@@ -7,6 +7,7 @@ mod transfer;
 
 use mset::MsetMode;
 
+use super::ItemValue;
 use super::execute::{Access, Held, Target};
 use super::guards::Guards;
 use super::long::{self, Rest};
@@ -228,16 +229,20 @@ impl<'e, 'k> Locked<'e, 'k> {
 
     /// The string of a key that is not among those of the command, or of a field of its hash;
     /// `None` if its shard is not locked.
-    pub(super) fn look_up(&self, name: &[u8], field: Option<&[u8]>) -> Option<Option<&[u8]>> {
+    pub(super) fn look_up(
+        &self,
+        name: &[u8],
+        field: Option<&[u8]>,
+    ) -> Option<Option<ItemValue<'_>>> {
         let key = self.engine.key(name);
         let shard = self.guards.get(self.engine.shard_of(&key))?;
         let item = shard.store.peek(&key, self.when.now);
         Some(item.and_then(|item| match (field, item.value.elements()) {
-            (None, _) => item.value.string(),
+            (None, None) => Some(item.value),
             (Some(field), Some(view)) if view.kind() == Kind::Hash => {
-                view.field(field).map(|field| field.value)
+                view.field(field).map(|field| ItemValue::Inline(field.value))
             }
-            (Some(_), _) => None,
+            (None | Some(_), _) => None,
         }))
     }
 
@@ -270,10 +275,11 @@ impl<'e, 'k> Locked<'e, 'k> {
     }
 
     /// The string of the `i`-th key, empty if there is no item; `None` for a collection.
-    pub(super) fn string(&self, i: usize) -> Option<&[u8]> {
+    pub(super) fn string(&self, i: usize) -> Option<ItemValue<'_>> {
         let key = &self.keys[i];
         let shard = self.guards.get(self.engine.shard_of(key))?;
-        shard.store.peek(key, self.when.now).map_or(Some(&[]), |item| item.value.string())
+        let value = shard.store.peek(key, self.when.now).map_or(ItemValue::EMPTY, |it| it.value);
+        value.is_string().then_some(value)
     }
 
     /// The `i`-th key in its store.

@@ -122,7 +122,7 @@ pub(super) fn fit(locked: &mut Locked<'_, '_>, room: usize) -> bool {
         return true;
     }
     let bytes = |i| match locked.at(i).peek().map(|item| item.value) {
-        Some(ItemValue::Inline(value)) => value.len(),
+        Some(value @ (ItemValue::Inline(_) | ItemValue::Compressed(_))) => value.string_len(),
         Some(ItemValue::Shared(_) | ItemValue::Elements(_)) | None => 0,
     };
     (0..keys).map(bytes).sum::<usize>() <= room
@@ -136,8 +136,9 @@ pub(super) fn check_repeats<W: ReplyWriter>(
     if out.buffering() != Buffering::Copied {
         return Ok(());
     }
-    let values = (0..locked.len()).map(|i| locked.string(i).unwrap_or_default());
-    Repeats::of_reply(out, locked.len()).check(values)
+    let mut values = (0..locked.len()).map(|i| locked.string(i).unwrap_or(ItemValue::EMPTY));
+    let mut repeats = Repeats::of_reply(out, locked.len());
+    values.try_for_each(|value| repeats.add_at(value.address(), value.string_len()))
 }
 
 /// Writes the value of an item, if there is one.

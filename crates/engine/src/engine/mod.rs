@@ -8,6 +8,7 @@ mod cause;
 mod ceiling;
 mod charges;
 mod compaction;
+mod compression;
 mod databases;
 mod division;
 mod execute;
@@ -49,6 +50,7 @@ mod store;
 mod transaction;
 mod transfers;
 mod types;
+mod unpacked;
 mod walks;
 mod watch;
 mod working;
@@ -80,7 +82,7 @@ pub use room::{Reservation, Room};
 pub use served::{Duty, Unserved};
 pub use standby::{GroupState, StepError};
 pub use store::prefetch;
-pub use store::{Full, Garbage, Item, ItemValue, Role, Store, StoreStats};
+pub use store::{Compressed, Full, Garbage, Item, ItemValue, Role, Store, StoreStats};
 pub use transaction::{
     Growth, Outside, Reach, ReplyLimit, Requirements, Transaction, duplicated_len, padded_len,
 };
@@ -188,6 +190,7 @@ pub struct Engine {
     log: Arc<LogShared>,
     watches: Arc<watch::Watches>,
     listeners: Arc<listen::Listeners>,
+    compression: Arc<compression::Compression>,
 }
 
 /// The node's limits, other than those of the pool.
@@ -228,7 +231,7 @@ impl Engine {
                 ShardCell(Mutex::new(Shard { store }))
             })
             .collect();
-        let SharedParts { arena, extents, listeners, pool } = shared;
+        let SharedParts { arena, compression, extents, listeners, pool } = shared;
         let mut engine = Engine {
             database: Database::SPREAD,
             pinned: Box::default(),
@@ -249,6 +252,7 @@ impl Engine {
             log: Arc::new(LogShared::new(layout.all().len())),
             watches: Arc::new(watch::Watches::new(HashSeed::new(options.hash_seed))),
             listeners,
+            compression,
         };
         engine.pinned = engine.pinned_handles();
         engine.connect_shards();
@@ -545,7 +549,7 @@ impl Shard {
     /// Whether space must be made without a lock before executing `op` on the current value.
     #[inline]
     pub fn needs_room(&self, key: &Key<'_>, op: &KeyOp<'_>, now: Time) -> bool {
-        let len = self.store.peek(key, now).map_or(0, |item| item.value.bytes().len());
+        let len = self.store.peek(key, now).map_or(0, |item| item.value.string_len());
         op.needs_room_with(len as u64)
     }
 

@@ -75,6 +75,8 @@ pub(super) struct Pool {
 pub(super) struct Offer {
     /// Bytes that it can free without evicting.
     pub(super) unused_bytes: u64,
+    /// Bytes of segments that it is overdue to compress.
+    pub(super) compressible_bytes: u64,
     /// Bytes that the policy may evict.
     pub(super) evictable_bytes: u64,
     /// Bytes of replicas of database 0 that their primaries would evict if this node had less room.
@@ -91,6 +93,7 @@ pub(super) struct Offer {
 #[repr(align(64))]
 struct PublishedOffer {
     unused_bytes: AtomicU64,
+    compressible_bytes: AtomicU64,
     evictable_bytes: AtomicU64,
     replica_bytes: AtomicU64,
     state_bytes: AtomicU64,
@@ -400,6 +403,7 @@ impl Pool {
     pub(super) fn publish(&self, shard: usize, offer: Offer) {
         let published = &self.offers[shard];
         published.unused_bytes.store(offer.unused_bytes, Relaxed);
+        published.compressible_bytes.store(offer.compressible_bytes, Relaxed);
         published.evictable_bytes.store(offer.evictable_bytes, Relaxed);
         published.replica_bytes.store(offer.replica_bytes, Relaxed);
         published.state_bytes.store(offer.state_bytes, Relaxed);
@@ -414,6 +418,7 @@ impl Pool {
     ) -> impl Iterator<Item = (usize, Offer)> + Clone {
         let read = |published: &PublishedOffer| Offer {
             unused_bytes: published.unused_bytes.load(Relaxed),
+            compressible_bytes: published.compressible_bytes.load(Relaxed),
             evictable_bytes: published.evictable_bytes.load(Relaxed),
             replica_bytes: published.replica_bytes.load(Relaxed),
             state_bytes: published.state_bytes.load(Relaxed),

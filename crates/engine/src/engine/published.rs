@@ -167,6 +167,11 @@ impl Engine {
         self.pool.charged() + self.extents.loose_bytes()
     }
 
+    /// The size of a database's items as of the last maintenance. Locks no shard.
+    pub(super) fn live_bytes(&self, database: Database) -> u64 {
+        self.published[self.shards_of(database)].iter().map(|it| it.stats.lock().live_bytes).sum()
+    }
+
     /// Memory of search indexes as of the last maintenance. Takes no lock.
     pub fn search_bytes(&self) -> u64 {
         self.published.iter().map(|shard| shard.search_bytes.load(Ordering::Relaxed)).sum()

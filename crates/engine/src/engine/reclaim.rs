@@ -7,6 +7,7 @@ use super::pool::{Offer, signed};
 use super::share::{Share, is_due};
 use super::store::{Debt, Source};
 use super::{Engine, Store};
+use crate::limits::compression::DEBT_BLOCKS_MAX;
 use crate::limits::{OVERDRAFT_PART, ROOM_STEPS_MAX};
 use cluster::database::Database;
 use crabcache_protocol::command::Time;
@@ -16,6 +17,9 @@ use std::cmp::Reverse;
 const ALL_SOURCES: [Source; 3] = [Source::Unused, Source::Eviction, Source::Remains];
 /// Those that are worth trying for every overdraft. Maintenance tries the last one.
 const CHEAP_SOURCES: [Source; 2] = [Source::Unused, Source::Eviction];
+/// Those for a small overdraft, and for any while a log is loaded.
+const SOURCES_WITH_COMPRESSION: [Source; 3] =
+    [Source::Unused, Source::Compression, Source::Eviction];
 
 /// Memory that is to be freed.
 #[derive(Clone, Copy)]
@@ -40,8 +44,7 @@ impl Engine {
     /// holds are left out, so the caller may hold shards itself.
     #[cold]
     pub(super) fn repay(&self, Debt { database, bytes, now }: Debt) {
-        let need =
-            Need { borrower: Some(database), bytes_max: bytes, goal: 0, sources: &CHEAP_SOURCES };
+        let need = self.need_for(database, bytes);
         self.reclaim(&mut Guards::default(), need, now);
     }
 
@@ -63,9 +66,17 @@ impl Engine {
     pub(super) fn repay_within(&self, held: &mut Guards<'_>, now: Time) {
         let debts = held.iter_mut().filter_map(|guard| guard.store().settle());
         let Some(Debt { database, bytes, .. }) = debts.reduce(Debt::join) else { return };
-        let need =
-            Need { borrower: Some(database), bytes_max: bytes, goal: 0, sources: &CHEAP_SOURCES };
+        let need = self.need_for(database, bytes);
         self.reclaim(held, need, now);
+    }
+
+    fn need_for(&self, database: Database, overdrawn: u64) -> Need<'static> {
+        let is_small = overdrawn <= DEBT_BLOCKS_MAX * self.pool.block_bytes();
+        let sources: &[Source] = match is_small || self.pool.is_loading() {
+            true => &SOURCES_WITH_COMPRESSION,
+            false => &CHEAP_SOURCES,
+        };
+        Need { borrower: Some(database), bytes_max: overdrawn, goal: 0, sources }
     }
 
     /// Frees memory without evicting, until the node is within its limit or nothing is left to
@@ -76,7 +87,7 @@ impl Engine {
 
     /// Like [`Engine::compact`], until `goal` bytes are free for `borrower`.
     pub(super) fn compact_for(&self, borrower: Option<Database>, goal: u64, now: Time) {
-        let sources = &[Source::Unused, Source::Remains];
+        let sources = &[Source::Unused, Source::Compression, Source::Remains];
         let need = Need { borrower, bytes_max: u64::MAX, goal, sources };
         self.reclaim(&mut Guards::default(), need, now);
     }
@@ -152,6 +163,7 @@ fn next_payer(
     let candidates = offers.filter_map(|(shard, offer)| {
         let rank = (exhausted[shard]..sources.len()).find(|rank| match sources[*rank] {
             Source::Unused => offer.unused_bytes > 0,
+            Source::Compression => offer.compressible_bytes > 0,
             Source::Eviction => offer.evictable_bytes > 0,
             Source::Remains => true,
         })?;

@@ -39,10 +39,15 @@ impl Repeats {
 
     /// Counts a value, which must be borrowed from the store. A null counts as an empty value.
     pub(super) fn add(&mut self, value: &[u8]) -> Result<(), TooManyRepeats> {
-        let bytes = value.len() + REPEATED_VALUE_OVERHEAD_BYTES;
+        self.add_at(value.as_ptr().addr(), value.len())
+    }
+
+    /// Like [`Repeats::add`], for the value of this length at an address in the store.
+    pub(super) fn add_at(&mut self, address: usize, len: usize) -> Result<(), TooManyRepeats> {
+        let bytes = len + REPEATED_VALUE_OVERHEAD_BYTES;
         if let Some(left) = self.unchecked_bytes.checked_sub(bytes) {
             self.unchecked_bytes = left;
-        } else if !self.seen.get_or_insert_default().insert(value.as_ptr().addr()) {
+        } else if !self.seen.get_or_insert_default().insert(address) {
             self.left_bytes = self.left_bytes.checked_sub(bytes).ok_or(TooManyRepeats)?;
         }
         Ok(())

@@ -269,7 +269,9 @@ impl Engine {
         count.from = store.walk(group, at, DIGEST_ITEMS_PER_LOCK, count.after, |key, item| {
             let deadline = item.deadline.map(|deadline| deadline.0);
             match item.value {
-                ItemValue::Inline(value) => digest.add(by.item(key, value, deadline)),
+                value @ (ItemValue::Inline(_) | ItemValue::Compressed(_)) => {
+                    digest.add(by.item(key, &value.bytes(), deadline))
+                }
                 ItemValue::Shared(value) => large.push((key.to_vec(), value.clone(), deadline)),
                 ItemValue::Elements(view) => match view.as_large() {
                     Some(one) => collections.push((key.to_vec(), one.clone(), deadline)),

@@ -151,6 +151,8 @@ pub struct Usage {
     pub keys: u64,
     /// Their memory, as MEMORY USAGE counts it.
     pub key_bytes: u64,
+    /// The part of that which compression saves.
+    pub saved_bytes: u64,
     /// Keys of the groups that this node leads.
     pub primary_keys: u64,
     /// Their approximate memory, as MEMORY USAGE counts it.

@@ -391,7 +391,8 @@ impl<'a> Share<'a> {
     /// Whether a shard other than `shard` can free memory for this database without evicting.
     pub(super) fn is_unused_elsewhere(self, shard: usize) -> bool {
         let has_unused = |share: Share<'_>| {
-            share.offers().any(|(other, offer)| other != shard && offer.unused_bytes > 0)
+            let can_free = |offer: Offer| offer.unused_bytes + offer.compressible_bytes > 0;
+            share.offers().any(|(other, offer)| other != shard && can_free(offer))
         };
         has_unused(self)
             || self.pool.is_shared() && !self.is_at_cap() && self.rivals().any(has_unused)

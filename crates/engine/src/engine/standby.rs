@@ -148,7 +148,7 @@ impl Engine {
         let (store, mut bytes) = (guard.store(), 0);
         let length = |key: &[u8]| {
             let key = Some(self.key_in(group.database(), key)).filter(|key| key.group() == group);
-            key.and_then(|key| store.peek(&key, Time(0))).map_or(0, |it| it.value.bytes().len())
+            key.and_then(|key| store.peek(&key, Time(0))).map_or(0, |it| it.value.string_len())
         };
         // The source of a copy may be a string that the payload itself has written or renamed.
         let mut longest = 0;

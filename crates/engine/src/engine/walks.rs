@@ -274,10 +274,11 @@ impl Walk {
 /// Writes an item, unless it is a large collection, which is returned.
 fn visit(key: &[u8], item: &Item<'_>, metadata: Metadata, out: &mut WalkChunk) -> Option<Large> {
     let deadline = item.deadline;
-    let set = |value| Effect::of_string(key, value, deadline, metadata.stored());
+    let bytes = item.value.bytes();
+    let set = || Effect::of_string(key, &bytes, deadline, metadata.stored());
     match item.value {
-        ItemValue::Inline(value) => out.push(&set(value), None),
-        ItemValue::Shared(value) => out.push(&set(value), Some(value)),
+        ItemValue::Inline(_) | ItemValue::Compressed(_) => out.push(&set(), None),
+        ItemValue::Shared(value) => out.push(&set(), Some(value)),
         ItemValue::Elements(view) => match view.as_large() {
             Some(large) => return Some(large.clone()),
             None => export_small(view, key, deadline, |effect| out.push(effect, None)),

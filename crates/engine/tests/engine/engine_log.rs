@@ -53,7 +53,7 @@ fn salt() -> Salt {
 
 impl Logged {
     fn new(options: &EngineOptions) -> Logged {
-        let engine = Engine::new(options);
+        let engine = engine_ops::new_engine(options);
         engine.open_log();
         engine.start_log();
         Logged { engine, log: Vec::new(), pieces: Vec::new(), now: START_MS }

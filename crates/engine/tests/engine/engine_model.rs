@@ -28,7 +28,12 @@ struct Pair {
 impl Pair {
     fn new(options: &EngineOptions) -> Pair {
         let bounded = options.max_items.is_some() || options.max_memory.is_some();
-        Pair { engine: Engine::new(options), model: Model::default(), now: START_MS, bounded }
+        Pair {
+            engine: engine_ops::new_engine(options),
+            model: Model::default(),
+            now: START_MS,
+            bounded,
+        }
     }
 
     fn step(&mut self, step: &Step) {

@@ -27,7 +27,7 @@ struct Pair {
 }
 
 pub(crate) fn engine(shards: usize, options: &EngineOptions) -> Engine {
-    let engine = Engine::new(&EngineOptions { shards, ..options.clone() });
+    let engine = engine_ops::new_engine(&EngineOptions { shards, ..options.clone() });
     engine.open_log();
     engine.start_log();
     engine
@@ -57,6 +57,7 @@ impl Pair {
         let primary = engine(4, options);
         let replica = engine(2, &EngineOptions { policy: options.policy, ..Default::default() });
         Group::all().for_each(|group| replica.become_replica(group));
+        _ = (options.hash_seed % 4 >= 2).then(|| replica.compress_everything());
         Pair { primary, replica, now: START_MS }
     }
 

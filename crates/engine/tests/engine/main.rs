@@ -5,6 +5,7 @@ mod data_commands;
 mod engine_budget;
 mod engine_capacity;
 mod engine_clocks;
+mod engine_compression;
 mod engine_databases;
 mod engine_flush;
 mod engine_large;

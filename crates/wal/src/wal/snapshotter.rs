@@ -414,7 +414,8 @@ impl Clerk {
         let options = &*self.options;
         let mut pacer = Pacer { desk: &self.desk, options, due_nanos: 0, is_repeating: false };
         // The data may have grown since the history was last pruned.
-        options.prune_history(options.previous_max, options.engine.used_bytes());
+        let data_bytes = options.engine.used_bytes().max(options.engine.plain_data_bytes());
+        options.prune_history(options.previous_max, data_bytes);
         let written = write(&self.desk, options, Group::with_pinned(), &mut pacer);
         if matches!(&written, Err(SnapshotError::File(_, error)) if is_out_of_space(error)) {
             // Under a quota, the disk may have reported enough space for the history.

@@ -18,7 +18,9 @@ const FILLER_BYTES: usize = 10_000;
 const EVICTED_BYTES_TOLERATED: usize = 12 << 20;
 /// The keys that the cases use. They are never evicted.
 const KEYS: [&str; 3] = ["k", "k2", "knew"];
-const SETTINGS: [&str; 2] = ["memory.keep_prefixes=k", "server.script_time=1h"];
+/// The fillers are copies of one value, and must take the memory that they are counted with.
+const SETTINGS: [&str; 3] =
+    ["memory.keep_prefixes=k", "server.script_time=1h", "memory.compression=false"];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Setup {

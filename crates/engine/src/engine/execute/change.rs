@@ -54,7 +54,7 @@ impl<'a> Change<'a> {
 
     /// Whether the change is applied and logged as a patch of `old`, instead of as a new value.
     pub(in crate::engine) fn is_patch_of(&self, old: ItemValue<'_>) -> bool {
-        let len = old.bytes().len();
+        let len = old.string_len();
         let is_large = matches!(old, ItemValue::Shared(_));
         self.bytes.len() <= len / PATCH_PART && (is_large || self.len(len) < SHARED_VALUE_BYTES_MIN)
     }

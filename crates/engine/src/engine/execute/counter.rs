@@ -10,7 +10,7 @@ use crabcache_protocol::command::{LongDouble, Time, Value};
 pub(super) fn incr_by<W: ReplyWriter>(at: &mut Target<'_>, by: i64, out: &mut W) {
     let (old, deadline) = match at.peek() {
         Some(Item { value: ItemValue::Elements(_), .. }) => return out.error(errors::WRONG_TYPE),
-        Some(item) => (number::parse_integer(item.value.bytes()), item.deadline),
+        Some(item) => (number::parse_integer(&item.value.bytes()), item.deadline),
         None => (Some(0), None),
     };
     let Some(old) = old else { return out.error(errors::NOT_AN_INTEGER) };
@@ -24,7 +24,7 @@ pub(super) fn incr_by<W: ReplyWriter>(at: &mut Target<'_>, by: i64, out: &mut W)
 pub(super) fn incr_by_float<W: ReplyWriter>(at: &mut Target<'_>, by: LongDouble, out: &mut W) {
     let (old, deadline) = match at.peek() {
         Some(Item { value: ItemValue::Elements(_), .. }) => return out.error(errors::WRONG_TYPE),
-        Some(item) => (LongDouble::parse(item.value.bytes()), item.deadline),
+        Some(item) => (LongDouble::parse(&item.value.bytes()), item.deadline),
         None => (Some(LongDouble::ZERO), None),
     };
     let Some(old) = old else { return out.error(errors::NOT_A_FLOAT) };

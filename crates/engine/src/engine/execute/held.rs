@@ -27,6 +27,7 @@ impl Held {
     pub(in crate::engine) fn of(value: ItemValue<'_>) -> Held {
         match value {
             ItemValue::Inline(bytes) => Held::small(|buffer| buffer.extend_from_slice(bytes)),
+            ItemValue::Compressed(value) => Held::Small(Scratch(value.unpack())),
             ItemValue::Shared(bytes) => Held::Shared(bytes.clone()),
             ItemValue::Elements(view) => Held::Elements(Collection::of(view)),
         }

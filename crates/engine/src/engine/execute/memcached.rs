@@ -63,7 +63,7 @@ impl Call<'_> {
     #[inline]
     fn get<W: ReplyWriter>(&self, at: &mut Target<'_>, out: &mut W) -> Outcome {
         let found = at.store.get_with_metadata(at.key, at.now);
-        let Some((item, metadata)) = found.filter(|(item, _)| item.value.string().is_some()) else {
+        let Some((item, metadata)) = found.filter(|(item, _)| item.value.is_string()) else {
             let is_free = found.is_none();
             return match self.options.create {
                 Some(expiry) if is_free => self.create_placeholder(at, expiry, out),
@@ -74,7 +74,7 @@ impl Call<'_> {
         let limit = self.options.recache.and_then(|time| deadline(time, self.now));
         let is_due = expiry.zip(limit).is_some_and(|(expiry, limit)| expiry < limit);
         let wins = self.options.claims && !metadata.is_claimed && (is_due || metadata.is_stale);
-        let mut details = self.details(item.value.bytes(), expiry, &metadata);
+        let mut details = self.details(item.value, expiry, &metadata);
         if !wins && expiry == item.deadline {
             self.reply(&details, item.value, out);
             return Ok(());
@@ -105,7 +105,7 @@ impl Call<'_> {
         let expiry = self.new_deadline(deadline(expiry, self.now));
         let metadata = Metadata { cas: self.new_token(), is_claimed: true, ..Metadata::NONE };
         at.put_with(Value::Slice(b""), expiry, false, &metadata)?;
-        let details = self.details(b"", expiry, &metadata);
+        let details = self.details(ItemValue::EMPTY, expiry, &metadata);
         reply_with(&Details { was_claimed: false, has_won: true, ..details }, b"", out);
         Ok(())
     }
@@ -140,7 +140,11 @@ impl Call<'_> {
         }
         at.put_with(self.op.value, expiry, false, &metadata)?;
         if options.wants_cas {
-            reply_with(&self.details(self.op.value.bytes(), expiry, &metadata), b"", out);
+            reply_with(
+                &self.details(ItemValue::Inline(self.op.value.bytes()), expiry, &metadata),
+                b"",
+                out,
+            );
         } else {
             out.integer(Status::Done as i64);
         }
@@ -156,11 +160,11 @@ impl Call<'_> {
             let (flags, cas) = (self.options.flags, self.new_token());
             let metadata = Metadata { flags, cas, ..Metadata::NONE };
             at.put_with(self.op.value, expiry, false, &metadata)?;
-            reply_with(&self.details(more, expiry, &metadata), b"", out);
+            reply_with(&self.details(ItemValue::Inline(more), expiry, &metadata), b"", out);
             return Ok(());
         };
         self.compare(&item, &old)?;
-        if more.len() + item.value.bytes().len() > at.store.value_bytes_max() {
+        if more.len() + item.value.string_len() > at.store.value_bytes_max() {
             return Err(Failure::Error(errors::TOO_LONG));
         }
         let mut metadata = old.after_change();
@@ -170,13 +174,13 @@ impl Call<'_> {
             text::change(at, Change::append(more)).map_err(Failure::Error)?;
         } else {
             metadata.cas = self.new_token();
-            let old = item.value.bytes();
+            let old = &*item.value.bytes();
             let (head, tail) = if self.op.verb == Verb::Append { (old, more) } else { (more, old) };
             let new = Held::changed(at.store, head, Change::append(tail));
             let kept = text::Kept::of(at, Some(item), head.len() + tail.len());
             text::put_changed(at, new, kept, &metadata)?;
         }
-        let details = |item: Item<'_>| self.details(item.value.bytes(), item.deadline, &metadata);
+        let details = |item: Item<'_>| self.details(item.value, item.deadline, &metadata);
         reply_with(&at.peek().map(details).unwrap_or_default(), b"", out);
         Ok(())
     }
@@ -201,7 +205,7 @@ impl Call<'_> {
     fn touch(&self, at: &mut Target<'_>, out: &mut dyn ReplyWriter) -> Outcome {
         let (item, metadata) = string(at).ok_or(Status::NotFound)?;
         let expiry = self.new_deadline(item.deadline);
-        let details = self.details(item.value.bytes(), expiry, &metadata);
+        let details = self.details(item.value, expiry, &metadata);
         at.count_access();
         at.set_deadline(expiry)?;
         reply_with(&details, b"", out);
@@ -214,7 +218,7 @@ impl Call<'_> {
         let (number, expiry, old) = match (string(at), options.create) {
             (Some((item, old)), _) => {
                 self.compare(&item, &old)?;
-                let number = counter(item.value.bytes()).ok_or(Status::NotNumeric)?;
+                let number = counter(&item.value.bytes()).ok_or(Status::NotNumeric)?;
                 match self.op.verb {
                     Verb::Increment => (number.wrapping_add(options.delta), item.deadline, old),
                     _ => (number.saturating_sub(options.delta), item.deadline, old),
@@ -228,14 +232,14 @@ impl Call<'_> {
         let (value, expiry) = (digits.format(number).as_bytes(), self.new_deadline(expiry));
         let metadata = Metadata { cas: self.new_token(), ..old.after_change() };
         at.put_with(Value::Slice(value), expiry, false, &metadata)?;
-        reply_with(&self.details(value, expiry, &metadata), value, out);
+        reply_with(&self.details(ItemValue::Inline(value), expiry, &metadata), value, out);
         Ok(())
     }
 
     /// Fails if the command names a token that the item does not have, in either form.
     fn compare(&self, item: &Item<'_>, metadata: &Metadata) -> Result<(), Status> {
         let Some(given) = self.options.compare else { return Ok(()) };
-        let token = metadata.token(item.value.bytes());
+        let token = metadata.token(&item.value.bytes());
         if given == token || given == metadata.shorten(token) {
             Ok(())
         } else {
@@ -266,12 +270,17 @@ impl Call<'_> {
     }
 
     #[inline]
-    fn details(&self, value: &[u8], deadline: Option<Time>, metadata: &Metadata) -> Details {
+    fn details(
+        &self,
+        value: ItemValue<'_>,
+        deadline: Option<Time>,
+        metadata: &Metadata,
+    ) -> Details {
         let seconds = |deadline: Time| deadline.0.saturating_sub(self.now.0).div_ceil(1000);
         Details {
             flags: metadata.flags,
-            len: u32::try_from(value.len()).unwrap_or(u32::MAX),
-            cas: if self.options.wants_cas { self.token(value, metadata) } else { 0 },
+            len: u32::try_from(value.string_len()).unwrap_or(u32::MAX),
+            cas: if self.options.wants_cas { self.token(&value.bytes(), metadata) } else { 0 },
             ttl: deadline.map_or(-1, |deadline| seconds(deadline) as i64),
             is_stale: metadata.is_stale,
             was_claimed: metadata.is_claimed,
@@ -283,7 +292,7 @@ impl Call<'_> {
     fn reply<W: ReplyWriter>(&self, details: &Details, value: ItemValue<'_>, out: &mut W) {
         out.array(2);
         out.bulk(&details.encode());
-        write_value(if self.options.wants_value { value } else { ItemValue::Inline(b"") }, out);
+        write_value(if self.options.wants_value { value } else { ItemValue::EMPTY }, out);
     }
 }
 
@@ -295,7 +304,7 @@ fn reply_with(details: &Details, value: &[u8], out: &mut dyn ReplyWriter) {
 
 /// The item, if it is a string.
 fn string<'a>(at: &'a Target<'_>) -> Option<(Item<'a>, Metadata)> {
-    let item = at.peek().filter(|item| item.value.string().is_some())?;
+    let item = at.peek().filter(|item| item.value.is_string())?;
     Some((item, at.metadata()))
 }
 

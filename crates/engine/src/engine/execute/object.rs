@@ -38,7 +38,7 @@ pub(super) fn encoding<W: ReplyWriter>(at: &Target<'_>, out: &mut W) {
     let value = item.value.bytes();
     let name = match value.len() {
         _ if at.is_edited() => "raw",
-        _ if parse_integer(value).is_some() => "int",
+        _ if parse_integer(&value).is_some() => "int",
         0..=EMBEDDED_BYTES_MAX => "embstr",
         _ => "raw",
     };

@@ -37,7 +37,9 @@ pub(super) fn take(
     let same = match (&prepared.old, old) {
         (None, None) => true,
         (Some(Held::Shared(old)), Some(ItemValue::Shared(now))) => std::ptr::eq(&**old, &**now),
-        (Some(Held::Small(old)), Some(ItemValue::Inline(now))) => old.bytes() == now,
+        (Some(Held::Small(old)), Some(now @ (ItemValue::Inline(_) | ItemValue::Compressed(_)))) => {
+            *old.bytes() == *now.bytes()
+        }
         (None | Some(Held::Small(_) | Held::Shared(_) | Held::Elements(_)), _) => false,
     };
     let (at, bytes) = change.identity();

@@ -9,9 +9,9 @@ use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
 
 /// STRLEN.
 pub(super) fn len<W: ReplyWriter>(at: &mut Target<'_>, out: &mut W) {
-    match at.get().map_or(Some(0), |item| item.value.string().map(<[u8]>::len)) {
-        Some(len) => out.integer(len as i64),
-        None => out.error(errors::WRONG_TYPE),
+    match at.get().map_or(ItemValue::EMPTY, |item| item.value) {
+        value if value.is_string() => out.integer(value.string_len() as i64),
+        _ => out.error(errors::WRONG_TYPE),
     }
 }
 
@@ -45,7 +45,8 @@ fn write_changed<W: ReplyWriter>(at: &mut Target<'_>, how: Change<'_>, out: &mut
 /// Changes a value and returns its new length, or the error to reply.
 pub(super) fn change(at: &mut Target<'_>, change: Change<'_>) -> Result<usize, &'static str> {
     let item = at.peek();
-    let old = item.map_or(Some(&[][..]), |item| item.value.string()).ok_or(errors::WRONG_TYPE)?;
+    let old =
+        item.map_or(ItemValue::EMPTY, |item| item.value).string().ok_or(errors::WRONG_TYPE)?;
     if change.is_nothing() {
         return Ok(old.len());
     }
@@ -65,7 +66,7 @@ pub(super) fn change(at: &mut Target<'_>, change: Change<'_>) -> Result<usize, &
         let kept = Kept::of(at, item, len);
         let new = match prepared {
             Some(new) => new.map(|new| Held::Shared(new.value())),
-            None => Held::changed(at.store, old, change),
+            None => Held::changed(at.store, &old, change),
         };
         let metadata = kept.metadata.after_change();
         put_changed(at, new, kept, &metadata)
@@ -114,7 +115,7 @@ pub(super) fn get_range<W: ReplyWriter>(at: &mut Target<'_>, start: i64, end: i6
     if item.value.elements().is_some() {
         return out.error(errors::WRONG_TYPE);
     }
-    let Some((from, to)) = clamp(start, end, item.value.bytes().len()) else {
+    let Some((from, to)) = clamp(start, end, item.value.string_len()) else {
         return out.bulk(b"");
     };
     match item.value {

@@ -2,7 +2,7 @@
 //! without.
 
 use super::{Held, Locked, When};
-use crate::engine::{Engine, Unserved};
+use crate::engine::{Engine, ItemValue, Unserved};
 use crate::limits::LCS_CELLS_MAX;
 use crabcache_protocol::command::LcsOp;
 use crabcache_protocol::command::reply::ReplyWriter;
@@ -54,7 +54,7 @@ fn compare<W: ReplyWriter>(a: &[u8], b: &[u8], op: &LcsOp<'_>, out: &mut W) {
 
 /// Returns the two values, or the error to reply. A missing key counts as empty.
 fn read(locked: &mut Locked<'_, '_>, op: &LcsOp<'_>) -> Result<(Held, Held), &'static str> {
-    let len = |i| locked.string(i).map(<[u8]>::len).ok_or(NOT_STRINGS);
+    let len = |i| locked.string(i).map(ItemValue::string_len).ok_or(NOT_STRINGS);
     let cells = (len(0)? + 1).saturating_mul(len(1)? + 1);
     if op.len && op.idx {
         return Err(LEN_AND_IDX);

@@ -103,7 +103,7 @@ impl Engine {
         let mut locked = self.lock(shard);
         let store = locked.store();
         let old = store.peek(key, now).map(|item| item.value);
-        let len = change.len(old.map_or(0, |old| old.bytes().len()));
+        let len = change.len(old.map_or(0, ItemValue::string_len));
         if change.is_nothing() || len < SHARED_VALUE_BYTES_MIN || len > store.value_bytes_max() {
             return None;
         }
@@ -115,7 +115,7 @@ impl Engine {
             return None;
         }
         if let Some(old) = old.filter(|old| change.is_patch_of(*old)) {
-            let old_len = old.bytes().len();
+            let old_len = old.string_len();
             return self.patch_ahead(coming, locked, change, old_len);
         }
         let bytes = self.extents.value_bytes_of(len);

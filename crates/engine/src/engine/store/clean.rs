@@ -46,6 +46,16 @@ impl Cleaning {
         self.rewritten = Some(now);
     }
 
+    /// Makes a segment the next one to be emptied.
+    pub(super) fn begin(&mut self, segment: SegmentRef) {
+        (self.segment, self.at) = (Some(segment), 0);
+    }
+
+    /// Whether a segment is being emptied.
+    pub(super) fn is_at_work(&self) -> bool {
+        self.segment.is_some()
+    }
+
     /// The time of the last maintenance step.
     pub(super) fn last_step(&self) -> Time {
         self.last
@@ -92,6 +102,7 @@ impl Store {
         more |= self.clean_step(now, self.cleaning.threshold(is_short, now));
         more |= self.shrink_step(now);
         more |= self.segments.is_short_of_addresses() && self.free_addresses_step(now);
+        more |= self.maintain_compression(now);
         self.update_account(now);
         // Shards that only serve reads must know their hot keys before others make them evict.
         if self.has_memory_limit() && self.len() > self.segments.sums(Region::Replica).items {
@@ -216,8 +227,7 @@ impl Store {
             self.cleaning.weighed = now;
             return false;
         };
-        self.cleaning.segment = Some(segment);
-        self.cleaning.at = 0;
+        self.cleaning.begin(segment);
         true
     }
 
@@ -273,8 +283,14 @@ impl Store {
         let metadata = self.metadata_at(offset);
         let metadata = metadata.stored();
         let draft = Draft { key, value, kind, big, edited, deadline, metadata };
-        let moved = self.segments.append(self.region_for(&draft, region), &draft, now);
+        let is_compressed = raw.is_compressed();
+        let is_swept = self.segments.get(self.segments.segment_of(offset)).is_swept;
+        let moved =
+            self.segments.append_to((self.region_for(&draft, region), is_swept), &draft, now);
         if let Some(to) = moved {
+            if is_compressed {
+                self.segments.mark_compressed(to, value, None);
+            }
             let word = self.index.get(at).at(to);
             let references = references.unwrap_or(word.references());
             self.index.set(at, word.with_references(references));
@@ -318,6 +334,7 @@ impl Store {
         self.fields.forget_all();
         self.groups.iter().enumerate().for_each(|(i, group)| self.search.clear_group(group, i));
         self.cleaning = Cleaning::default();
+        self.reset_compression();
         self.evicting = super::evict::Hands::default();
         self.limit_open_segments();
         if self.database().is_pinned() {

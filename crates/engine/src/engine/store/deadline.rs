@@ -44,7 +44,10 @@ impl Store {
         let metadata = metadata.stored();
         let mut value = std::mem::take(&mut self.scratch);
         value.clear();
-        value.extend_from_slice(raw.unpadded());
+        match raw.is_compressed() {
+            true => value.extend_from_slice(&self.view(word.offset()).value.bytes()),
+            false => value.extend_from_slice(raw.unpadded()),
+        }
         let draft =
             Draft { key: key.bytes, value: &value, kind, big: outside, edited, deadline, metadata };
         let result = self.rewrite(key, &draft, now);

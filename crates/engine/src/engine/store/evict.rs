@@ -335,9 +335,12 @@ impl Store {
 
     /// Properties of an item that the policy compares. Sizes count only for the memory limit.
     fn contender(&self, found: &Found) -> Contender {
-        let size = if self.limit_items == u64::MAX { found.bytes as u64 } else { 1 };
+        let raw = self.segments.item(found.offset);
+        // New values are not compressed yet, which must not count against them.
+        let size = raw.plain_len() as u64 + raw.big_bytes();
+        let size = if self.limit_items == u64::MAX { size } else { 1 };
         let references = self.index.get(&found.at).references();
-        let is_collection = self.segments.item(found.offset).kind().is_some();
+        let is_collection = raw.kind().is_some();
         Contender { hash: found.hash, size, references, is_collection }
     }
 

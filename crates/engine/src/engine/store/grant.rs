@@ -443,8 +443,15 @@ impl Store {
         let (turns, next_turn) = self.join_rotation(evictable_bytes > 0);
         let replica_bytes = self.shrinkable_replica_bytes();
         let state_bytes = self.segments.sums(Region::State).total_bytes();
-        let offer =
-            Offer { unused_bytes, evictable_bytes, replica_bytes, state_bytes, turns, next_turn };
+        let offer = Offer {
+            unused_bytes,
+            compressible_bytes: self.compressible_bytes(),
+            evictable_bytes,
+            replica_bytes,
+            state_bytes,
+            turns,
+            next_turn,
+        };
         self.account.pool.publish(self.account.shard, offer);
         if self.account.database.is_pinned() {
             let is_following = self.is_loading() || self.roles.has_replicas();

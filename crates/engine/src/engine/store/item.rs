@@ -1,6 +1,7 @@
 //! The bytes of an item in a segment: `flags | key_len varint | key | value_len varint | value |
 //! [metadata] | [deadline]`, packed. Knows neither segments nor index.
 
+use super::compressed;
 use crate::limits::STATE_STRING_BYTES_MAX;
 use crabcache_protocol::command::metadata::OWNER_MASK;
 use crabcache_protocol::command::{Metadata, Time};
@@ -13,7 +14,9 @@ const KIND_MASK: u8 = 0x70;
 const KIND_SHIFT: u32 = 4;
 /// A string that is followed by zeros to grow into, and by a trailer with their number. It is
 /// never [`BIG`], unlike a Bloom filter, which has the same number.
-const PADDED: u8 = 7 << KIND_SHIFT;
+const PADDED: u8 = COMPRESSED | EDITED;
+/// A compressed string. It shares the number, since a padded string is always [`EDITED`].
+const COMPRESSED: u8 = 7 << KIND_SHIFT;
 /// Size of that trailer.
 pub(super) const TRAILER_BYTES: usize = 2;
 /// A string that is unchanged since the store remembered its count.
@@ -89,6 +92,19 @@ impl<'a> Raw<'a> {
         self.flags & (BIG | KIND_MASK) == 0
     }
 
+    /// Whether the value is a compressed string.
+    #[inline]
+    pub(super) fn is_compressed(&self) -> bool {
+        is_compressed(self.flags)
+    }
+
+    /// The size that the item would have if its value were not compressed.
+    pub(super) fn plain_len(&self) -> usize {
+        let stored = self.value.len();
+        let plain = if self.is_compressed() { compressed::plain_len(self.value) } else { stored };
+        self.len - varint_len(stored) - stored + varint_len(plain) + plain
+    }
+
     /// The value without the spare bytes of a string.
     #[inline]
     pub(super) fn unpadded(&self) -> &'a [u8] {
@@ -115,7 +131,10 @@ impl<'a> Raw<'a> {
 
     #[inline]
     fn trailer(&self) -> Option<u16> {
-        let last = self.value.last_chunk().filter(|_| self.flags & (BIG | KIND_MASK) == PADDED)?;
+        let last = self
+            .value
+            .last_chunk()
+            .filter(|_| self.flags & (BIG | KIND_MASK | EDITED) == PADDED)?;
         Some(u16::from_le_bytes(*last))
     }
 
@@ -123,7 +142,7 @@ impl<'a> Raw<'a> {
     #[inline]
     pub(super) fn kind(&self) -> Option<Kind> {
         match self.flags & (BIG | KIND_MASK) {
-            COUNTED | PADDED => None,
+            COUNTED | COMPRESSED => None,
             SMALL_DOCUMENT | LARGE_DOCUMENT => Some(Kind::Json),
             flags => Kind::from_number(flags >> KIND_SHIFT),
         }
@@ -325,6 +344,18 @@ pub(super) fn has_key(bytes: &[u8], key: &[u8]) -> bool {
 #[inline]
 pub(super) fn kill(bytes: &mut [u8]) {
     bytes[0] |= DEAD;
+}
+
+/// Whether an item with this first byte has a compressed string.
+#[inline]
+pub(super) fn is_compressed(flags: u8) -> bool {
+    flags & (BIG | KIND_MASK | EDITED) == COMPRESSED
+}
+
+/// Declares the value of the plain, unedited string at the start of `bytes` compressed.
+pub(super) fn mark_compressed(bytes: &mut [u8]) {
+    debug_assert_eq!(bytes[0] & !DEADLINE_MASK, 0);
+    bytes[0] |= COMPRESSED;
 }
 
 /// Marks the string at the start of `bytes` as edited, extends it to at least `len` bytes within

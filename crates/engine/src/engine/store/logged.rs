@@ -192,6 +192,7 @@ impl Store {
 
     /// Empties a group because of a command, and records it.
     pub(in crate::engine) fn flush_group(&mut self, group: Group) {
+        self.renew_dictionaries();
         self.sample_emptied(Some(group));
         if self.index.count(self.local(group)) > 0 {
             self.tell_emptied(group);

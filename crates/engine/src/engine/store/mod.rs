@@ -6,6 +6,8 @@ mod admission;
 mod arena;
 mod big;
 mod clean;
+mod compress;
+mod compressed;
 mod counts;
 mod deadline;
 mod elements;
@@ -46,6 +48,7 @@ mod steps_tests;
 #[cfg(test)]
 mod tests;
 
+pub use compressed::Compressed;
 pub use garbage::Garbage;
 pub use roles::Role;
 pub use simulation::{Outcome, Simulation};
@@ -53,6 +56,8 @@ pub use stats::StoreStats;
 pub use view::{Item, ItemValue};
 
 pub(super) use arena::Arena;
+pub(super) use compress::Pick;
+pub(super) use compressed::HEADER_BYTES;
 pub(super) use elements::{Origin, added_bytes};
 pub(super) use grant::{Debt, Unit};
 pub(super) use larges::{CompactionCursor, LentLarge};
@@ -61,6 +66,7 @@ pub(super) use roles::Led;
 pub(super) use several::{Needs, SeveralRoom};
 
 use super::compaction::TurnoverMeter;
+use super::compression::Compression;
 use super::extents::Extents;
 use super::journal::Journal;
 use super::layout::{Layout, ShardGroups};
@@ -102,6 +108,7 @@ pub struct Full;
 #[derive(Clone)]
 pub(super) struct SharedParts {
     pub(super) arena: Arc<Arena>,
+    pub(super) compression: Arc<Compression>,
     pub(super) extents: Arc<Extents>,
     pub(super) listeners: Arc<Listeners>,
     pub(super) pool: Arc<Pool>,
@@ -111,7 +118,7 @@ impl SharedParts {
     pub(super) fn new(shards: usize, block_bytes: usize) -> SharedParts {
         let (arena, extents) = (Arc::new(Arena::new(block_bytes)), Extents::new());
         let pool = Arc::new(Pool::new(shards, block_bytes, extents.clone()));
-        SharedParts { arena, extents, listeners: Arc::default(), pool }
+        SharedParts { arena, compression: Arc::default(), extents, listeners: Arc::default(), pool }
     }
 }
 
@@ -159,6 +166,7 @@ pub struct Store {
     evicting: evict::Hands,
     roles: Roles,
     cleaning: Cleaning,
+    compressor: compress::Compressor,
     /// Large values and tables to be dropped without the lock.
     garbage: Vec<Bytes>,
     /// Blocks left by `clear`, which are freed in steps.
@@ -188,7 +196,7 @@ pub struct Store {
 impl Store {
     /// Creates an empty store without limits: the shard with this index.
     pub(super) fn new(options: &EngineOptions, shard: usize, shared: SharedParts) -> Store {
-        let SharedParts { arena, extents, listeners, pool } = shared;
+        let SharedParts { arena, compression, extents, listeners, pool } = shared;
         let groups = Layout::new(options.shards).groups(shard);
         let collections_meter = TurnoverMeter::new(pool.turnover.clone());
         let indexes_meter = TurnoverMeter::new(pool.turnover.clone());
@@ -219,6 +227,7 @@ impl Store {
             evicting: evict::Hands::default(),
             roles: Roles::new(groups.len()),
             cleaning: Cleaning::default(),
+            compressor: compress::Compressor::new(compression),
             counters: Counters::default(),
             garbage: Vec::new(),
             graveyard: Vec::new(),
@@ -338,6 +347,11 @@ impl Store {
         if self.tracking {
             self.touch(&at, word, key.hash, true);
             self.note_replica_read(key);
+            if word.references() == index::REFERENCES_MAX
+                && item::is_compressed(self.segments.bytes(word.offset())[0])
+            {
+                return Some(self.warm(&at, key, now));
+            }
         }
         Some(word.offset())
     }

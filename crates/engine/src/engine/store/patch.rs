@@ -38,6 +38,10 @@ impl Store {
         match raw.big() {
             Some(id) => self.patch_big(key, id, (patches, patched), kept, now)?,
             None if raw.kind().is_some() => return Ok(()),
+            None if raw.is_compressed() => {
+                let old = self.view(word.offset()).value.bytes().into_owned();
+                return self.set_patched(key, old, patches, kept, now);
+            }
             None if end <= raw.capacity() => {
                 patches.write(item::edit(self.segments.bytes_mut(word.offset()), end));
             }
@@ -102,7 +106,7 @@ impl Store {
         Ok(())
     }
 
-    /// Stores what patches make of a string that ends before them.
+    /// Stores what patches make of a string, as a new value.
     ///
     /// # Errors
     /// [`Full`] when there is no room.
@@ -114,7 +118,7 @@ impl Store {
         (deadline, metadata): (Option<Time>, Metadata),
         now: Time,
     ) -> Result<(), Full> {
-        let len = patches.end();
+        let len = patches.end().max(old.len());
         if len <= self.inline_max() {
             old.resize(len, 0);
             patches.write(&mut old);
@@ -172,7 +176,8 @@ impl Store {
         let Some(mut journal) = self.journal.take() else { return };
         let (item, position) = (self.view(self.index.get(&at).offset()), key.position());
         let metadata = self.metadata_at(self.index.get(&at).offset());
-        let whole = Effect::of_string(key.bytes, item.value.bytes(), deadline, metadata.stored());
+        let bytes = item.value.bytes();
+        let whole = Effect::of_string(key.bytes, &bytes, deadline, metadata.stored());
         let (effect, scope) = match (may_be_missing, item.value) {
             (false, _) => (Effect::Patch { key: key.bytes, patches }, Scope::Item(position)),
             (true, ItemValue::Shared(value)) => (whole, Scope::Shared(position, value)),

@@ -10,6 +10,8 @@ use crabcache_protocol::command::Time;
 pub(in crate::engine) enum Source {
     /// It frees deleted, expired and dead items.
     Unused,
+    /// It compresses cold strings.
+    Compression,
     /// It evicts.
     Eviction,
     /// It cleans nearly full segments, and gives up its spare blocks.
@@ -93,6 +95,7 @@ impl Store {
             }
             let did_work = match source {
                 Source::Unused => self.free_unused(now),
+                Source::Compression => self.compress_step(now),
                 Source::Eviction => self.relieve(eviction, now),
                 Source::Remains => self.free_unused(now) || self.free_remains(now),
             };

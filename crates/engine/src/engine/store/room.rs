@@ -317,10 +317,12 @@ impl Store {
         self.dead_bytes().saturating_sub(self.segments.len_sum() * share / 100)
     }
 
-    /// Performs a step towards more space: removes dead items first, then lets the policy evict.
+    /// Performs a step towards more space: removes dead items, compresses, and then evicts.
     /// Returns whether anything was done.
     pub(super) fn relieve(&mut self, eviction: Eviction, now: Time) -> bool {
-        if self.free_unused(now) {
+        // The choice of a shard has considered compression, and other causes gain nothing from it.
+        let may_compress = matches!(eviction, Eviction::Never | Eviction::InTurn);
+        if self.free_unused(now) || may_compress && self.compress_step(now) {
             return true;
         }
         let is_due = match eviction {
@@ -371,6 +373,7 @@ impl Store {
     pub(super) fn free_remains(&mut self, now: Time) -> bool {
         self.evicting.debt -= CLEAN_DEBT;
         self.promote_step(now)
+            || self.compress_step(now)
             || self.clean_step(now, 0)
             || self.segments.close_empty()
             || self.compact_step()

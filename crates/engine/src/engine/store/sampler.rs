@@ -216,12 +216,17 @@ impl Store {
             keys => (stats.live_bytes.saturating_sub(replicas.bytes + replicas.big_bytes), keys),
         };
         let primary_bytes = u128::from(bytes) * u128::from(primary_keys) / u128::from(keys.max(1));
+        // The miniature caches weigh keys as MEMORY USAGE does, without compression.
+        let plain_bytes = stats.live_bytes + stats.saved_bytes;
+        let primary_bytes =
+            primary_bytes * u128::from(plain_bytes) / u128::from(stats.live_bytes.max(1));
         let slot_bytes = size_of::<Word>() as u64;
         usage.policy = Some(self.policy);
         usage.keys += stats.items;
         usage.primary_keys += primary_keys;
         usage.primary_bytes += primary_bytes as u64 + primary_keys * slot_bytes;
-        usage.key_bytes += stats.live_bytes + stats.items * slot_bytes;
+        usage.key_bytes += plain_bytes + stats.items * slot_bytes;
+        usage.saved_bytes += stats.saved_bytes;
         usage.occupied_bytes += stats.live_bytes + stats.dead_bytes + stats.index_bytes;
         usage.used_bytes += stats.used_bytes;
         if self.limit_items != u64::MAX {

@@ -70,7 +70,7 @@ impl Store {
         let Some(old) = item.and_then(|item| item.value.string()).filter(|_| may_refer) else {
             return self.set_as(key, Value::Slice(value), deadline, true, now);
         };
-        let splices = Splices::between(old, value, &mut buffer);
+        let splices = Splices::between(&old, value, &mut buffer);
         let (kind, big, edited, metadata) = (None, false, true, None);
         let draft = Draft { key: key.bytes, value, kind, big, edited, deadline, metadata };
         // The record relies on the old string, so that must not be evicted.
@@ -168,7 +168,7 @@ impl Store {
         now: Time,
     ) -> Result<(), Full> {
         let Some((old, deadline)) = self.stored_string(key, now) else { return Ok(()) };
-        let Some(new) = splices.apply(old.bytes()) else { return Ok(()) };
+        let Some(new) = splices.apply(&old.bytes()) else { return Ok(()) };
         self.set_as(key, Value::Slice(&new), deadline, true, now)
     }
 
@@ -197,6 +197,6 @@ impl Store {
     fn stored_string(&mut self, key: &Key<'_>, now: Time) -> Option<(ItemValue<'_>, Option<Time>)> {
         let (_, word) = self.find_live(key, now)?;
         let item = self.view(word.offset());
-        item.value.string().map(|_| (item.value, item.deadline))
+        item.value.is_string().then_some((item.value, item.deadline))
     }
 }

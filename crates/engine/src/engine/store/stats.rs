@@ -7,6 +7,7 @@ use crate::engine::ByCause;
 use crate::engine::division::Demand;
 use crate::engine::item_shares::Use;
 use crate::engine::quotas::Demands;
+use crate::limits::compression::REPORTED_STEP_BYTES;
 use crate::limits::scale::LOAD_SAMPLE_ITEMS;
 use cluster::slot::Group;
 use crabcache_protocol::command::Time;
@@ -45,6 +46,10 @@ pub struct StoreStats {
     pub big_bytes: u64,
     /// Bytes in segments that hold nothing any more now.
     pub dead_bytes: u64,
+    /// Current number of compressed strings, …
+    pub compressed_items: u64,
+    /// … and how much more memory they would take uncompressed.
+    pub saved_bytes: u64,
     /// Current number of the items that the policy `auto` keeps as state, …
     pub state_items: u64,
     /// … and their part of `live_bytes`.
@@ -98,7 +103,10 @@ impl Store {
             (seen, sum, largest) = (seen + 1, sum + bytes, largest.max(bytes));
         });
         let mean = (sum - largest) / seen.saturating_sub(1).max(1);
-        sum + mean * self.group_len(group).saturating_sub(seen)
+        let plain = sum + mean * self.group_len(group).saturating_sub(seen);
+        let live = u128::from(self.segments.live_bytes() + self.bigs.bytes() + self.larges.bytes());
+        let saved = u128::from(self.saved_bytes());
+        plain - (u128::from(plain) * saved / (live + saved).max(1)) as u64
     }
 
     /// Use of the limit on items.
@@ -176,6 +184,11 @@ impl Store {
         };
         // This belongs to no database, and is shown with database 0.
         let beside = if self.database().is_pinned() { 0 } else { pool.budget().used_beside_data() };
+        // These bytes count as not saved, so that no figure changes by one compressed size.
+        let hidden = self.saved_bytes() % REPORTED_STEP_BYTES;
+        let dead_bytes =
+            self.segments.len_sum().saturating_sub(self.segments.live_bytes() + hidden);
+        let step = if self.segments.dictionaries.items() > 0 { REPORTED_STEP_BYTES } else { 1 };
         StoreStats {
             items: self.len(),
             items_with_deadline,
@@ -188,10 +201,15 @@ impl Store {
             rejections: admission.1,
             expiries: self.counters.expiries,
             used_bytes: self.used_bytes() + beside / pool.shard_count() as u64,
-            live_bytes: self.segments.live_bytes() + self.bigs.bytes() + self.larges.bytes(),
+            live_bytes: self.segments.live_bytes()
+                + hidden
+                + self.bigs.bytes()
+                + self.larges.bytes(),
             index_bytes: index_bytes as u64,
             big_bytes: self.bigs.bytes(),
-            dead_bytes: self.segments.len_sum() - self.segments.live_bytes(),
+            dead_bytes: dead_bytes - dead_bytes % step,
+            compressed_items: self.segments.dictionaries.items(),
+            saved_bytes: self.saved_bytes() - hidden,
             state_items: self.segments.sums(Region::State).items,
             state_bytes: self.segments.sums(Region::State).total_bytes(),
         }

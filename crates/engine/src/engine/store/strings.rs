@@ -55,6 +55,9 @@ impl Store {
         self.write(key, &draft, now)?;
         self.log_set(key, bytes, deadline, metadata);
         self.sample(key, Operation::Write, now);
+        if cfg!(debug_assertions) {
+            self.compress_for_test(key, now);
+        }
         Ok(())
     }
 

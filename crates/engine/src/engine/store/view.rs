@@ -1,5 +1,6 @@
 //! Reads items under the lock, with their properties, and prefetches them. Changes nothing.
 
+use super::compressed::Compressed;
 use super::index::Word;
 use super::item::{Outside, Raw};
 use super::padding::run_of;
@@ -7,6 +8,7 @@ use super::{Key, Store};
 use bytes::Bytes;
 use cluster::database::Database;
 use crabcache_protocol::command::Time;
+use std::borrow::Cow;
 use values::View;
 
 /// An item under the lock. Dead and expired ones are never returned.
@@ -23,6 +25,8 @@ pub struct Item<'a> {
 pub enum ItemValue<'a> {
     /// A value in a segment, valid only under the lock.
     Inline(&'a [u8]),
+    /// A compressed value in a segment.
+    Compressed(Compressed<'a>),
     /// A value with a buffer of its own.
     Shared(&'a Bytes),
     /// A collection.
@@ -30,20 +34,46 @@ pub enum ItemValue<'a> {
 }
 
 impl<'a> ItemValue<'a> {
-    /// The bytes of a string; `None` for a collection.
+    /// An empty string.
+    pub const EMPTY: ItemValue<'static> = ItemValue::Inline(b"");
+
+    /// Whether it is a string.
     #[inline]
-    pub fn string(self) -> Option<&'a [u8]> {
+    pub fn is_string(self) -> bool {
+        self.elements().is_none()
+    }
+
+    /// The bytes of a string; `None` for a collection. Each call decompresses a compressed one.
+    #[inline]
+    pub fn string(self) -> Option<Cow<'a, [u8]>> {
+        self.is_string().then(|| self.bytes())
+    }
+
+    /// Like [`ItemValue::string`], with no bytes for a collection.
+    #[inline]
+    pub fn bytes(self) -> Cow<'a, [u8]> {
         match self {
-            ItemValue::Inline(s) => Some(s),
-            ItemValue::Shared(b) => Some(b),
-            ItemValue::Elements(_) => None,
+            ItemValue::Inline(bytes) => Cow::Borrowed(bytes),
+            ItemValue::Compressed(value) => Cow::Owned(value.unpack()),
+            ItemValue::Shared(bytes) => Cow::Borrowed(bytes),
+            ItemValue::Elements(_) => Cow::Borrowed(&[]),
         }
     }
 
-    /// The bytes of a string; none for a collection.
+    /// The length of a string; 0 for a collection.
     #[inline]
-    pub fn bytes(self) -> &'a [u8] {
-        self.string().unwrap_or_default()
+    pub fn string_len(self) -> usize {
+        if let ItemValue::Compressed(value) = self { value.len() } else { self.bytes().len() }
+    }
+
+    /// Identifies a string while its shard is locked.
+    pub(in crate::engine) fn address(self) -> usize {
+        match self {
+            ItemValue::Compressed(value) => value.address(),
+            ItemValue::Inline(_) | ItemValue::Shared(_) | ItemValue::Elements(_) => {
+                self.bytes().as_ptr().addr()
+            }
+        }
     }
 
     /// The collection; `None` for a string.
@@ -51,7 +81,7 @@ impl<'a> ItemValue<'a> {
     pub fn elements(self) -> Option<View<'a>> {
         match self {
             ItemValue::Elements(view) => Some(view),
-            ItemValue::Inline(_) | ItemValue::Shared(_) => None,
+            ItemValue::Inline(_) | ItemValue::Compressed(_) | ItemValue::Shared(_) => None,
         }
     }
 }
@@ -102,12 +132,15 @@ impl Store {
         self.view_rare(&raw)
     }
 
-    /// A large string or a collection.
+    /// A large, padded or compressed string, or a collection.
     fn view_rare<'a>(&'a self, raw: &Raw<'a>) -> Item<'a> {
         let value = match (raw.outside(), raw.kind()) {
             (Some(Outside::String(id)), _) => ItemValue::Shared(self.bigs.get(id)),
             (Some(Outside::Large(id)), _) => ItemValue::Elements(self.larges.get(id).view()),
             (None, Some(kind)) => ItemValue::Elements(View::packed(kind, run_of(raw.value))),
+            (None, None) if raw.is_compressed() => {
+                ItemValue::Compressed(self.segments.dictionaries.view(raw.value))
+            }
             (None, None) => ItemValue::Inline(raw.unpadded()),
         };
         Item { value, deadline: raw.deadline }
@@ -147,7 +180,8 @@ impl Store {
         now.0.saturating_sub(self.segments.get(segment).opened.0)
     }
 
-    /// Memory used by an item: index slot, header, key, value and deadline.
+    /// Memory used by an item: index slot, header, key, value and deadline. A compressed value
+    /// counts as plain, since its size would reveal how much it resembles those of other keys.
     pub fn item_bytes(&self, key: &Key<'_>, now: Time) -> Option<u64> {
         self.peek(key, now)?;
         Some(self.bytes_at(self.index.get(&self.find(key)?).offset()))
@@ -157,10 +191,12 @@ impl Store {
     pub(super) fn bytes_at(&self, offset: u64) -> u64 {
         let raw = self.segments.item(offset);
         let big = match self.view(offset).value {
-            ItemValue::Inline(_) | ItemValue::Elements(_) => raw.big_bytes() as usize,
+            ItemValue::Inline(_) | ItemValue::Compressed(_) | ItemValue::Elements(_) => {
+                raw.big_bytes() as usize
+            }
             ItemValue::Shared(b) => self.bigs.bytes_of(b.len()) as usize + size_of::<Bytes>(),
         };
-        (raw.len + big + size_of::<Word>()) as u64
+        (raw.plain_len() + big + size_of::<Word>()) as u64
     }
 }
 

@@ -1,8 +1,9 @@
 //! Reads many items: walks a group in hash order, or selects random items.
 
 use super::index::Word;
-use super::{Item, Key, Store, item, prefetch};
+use super::{Item, ItemValue, Key, Store, item, prefetch};
 use crate::engine::key;
+use crate::limits::compression::WALK_BYTES_PER_ITEM;
 use cluster::slot::Group;
 use crabcache_protocol::command::{Metadata, Time};
 use smallvec::SmallVec;
@@ -133,6 +134,9 @@ impl Store {
                 last = Some(at);
                 seen += 1;
                 let item = self.view(offset);
+                if let ItemValue::Compressed(value) = item.value {
+                    seen += value.len() / WALK_BYTES_PER_ITEM;
+                }
                 if item.deadline.is_none_or(|d| d > now) {
                     visit(self.segments.item(offset).key, item, offset);
                 }

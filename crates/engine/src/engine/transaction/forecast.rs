@@ -292,7 +292,7 @@ impl<'c> Forecaster<'_, '_, 'c> {
         let view = match self.value(name) {
             Some(ItemValue::Elements(view)) => view,
             Some(ItemValue::Shared(_)) if !limit.copies_values => return 0,
-            string => return string.map_or(0, |string| string.bytes().len() as u64),
+            string => return string.map_or(0, |string| string.string_len() as u64),
         };
         let large = view.as_large();
         let len = large.and_then(Large::as_stream).map_or(view.len() as u64, |stream| stream.len());

@@ -4,7 +4,8 @@ use super::vector::vectorised;
 use super::{Done, Refusal, bitwise};
 use crate::engine::execute::{Held, Target};
 use crate::engine::keys::Locked;
-use crate::engine::{Full, Item, Working};
+use crate::engine::unpacked::Unpacked;
+use crate::engine::{Full, Item, ItemValue, Working};
 use crate::limits::WORKING_STEP_BYTES;
 use crate::limits::commands::{BIT_FIELD_CHANGE_BYTES, BIT_FIELD_RESULT_BYTES};
 use crabcache_protocol::command::Args;
@@ -12,6 +13,7 @@ use crabcache_protocol::command::reply::{ReplyWriter, errors};
 use crabcache_protocol::command::types::{
     BitRange, BitsOp, BitwiseOp, FieldAt, FieldOp, Overflow, field_op,
 };
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -29,13 +31,13 @@ pub(super) fn execute(at: &mut Target<'_>, op: &BitsOp<'_>, out: &mut dyn ReplyW
             let is_reversed =
                 range.start.zip(range.end).is_some_and(|(start, end)| end < start && start < 0);
             let bits = if is_reversed { 0..0 } else { bits_of(&range, value.len()) };
-            out.integer(count(value, bits) as i64);
+            out.integer(count(&value, bits) as i64);
         }
         BitsOp::Find(bit, range) => {
             let item = at.get();
             let is_missing = item.is_none();
             let value = string(item)?;
-            out.integer(if is_missing { -i64::from(bit) } else { find(value, bit, &range) });
+            out.integer(if is_missing { -i64::from(bit) } else { find(&value, bit, &range) });
         }
         BitsOp::Fields(words) => fields(at, words, out)?,
     }
@@ -44,7 +46,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &BitsOp<'_>, out: &mut dyn ReplyW
 
 /// A string with the bytes that a command has changed so far.
 struct Changed<'a> {
-    old: &'a [u8],
+    old: Cow<'a, [u8]>,
     new: BTreeMap<usize, u8>,
 }
 
@@ -164,8 +166,8 @@ fn written_end(words: Args<'_>) -> Option<usize> {
     end
 }
 
-fn string(item: Option<Item<'_>>) -> Result<&[u8], Refusal> {
-    item.map_or(Some(&[][..]), |item| item.value.string()).ok_or(Refusal::WrongType)
+fn string(item: Option<Item<'_>>) -> Result<Cow<'_, [u8]>, Refusal> {
+    item.map_or(ItemValue::EMPTY, |item| item.value).string().ok_or(Refusal::WrongType)
 }
 
 /// A range as bits, empty if the bounds are.
@@ -286,15 +288,17 @@ pub(super) fn execute_several(
     op: BitwiseOp,
     out: &mut dyn ReplyWriter,
 ) -> Done {
+    let (unpacked, mut for_sources) = (Unpacked::default(), locked.working(0)?);
     let mut sources = Vec::with_capacity(locked.len());
     for i in 1..locked.len() {
-        sources.push(locked.string(i).ok_or(Refusal::WrongType)?);
+        let value = locked.string(i).ok_or(Refusal::WrongType)?;
+        sources.push(unpacked.bytes(value, &mut for_sources)?);
     }
     let len = sources.iter().map(|source| source.len()).max().unwrap_or(0);
     // Once it is filled, the result counts by itself.
     let working = locked.reserve(len)?;
     let result = Held::filled(locked.engine, len, |bytes| bitwise::combine(&sources, op, bytes))?;
-    drop(working);
+    drop((working, unpacked, for_sources));
     let mut to = locked.at(0);
     match len {
         0 => drop(to.remove()),

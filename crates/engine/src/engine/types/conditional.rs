@@ -5,6 +5,7 @@ use crate::engine::execute::{Held, Target};
 use crabcache_protocol::command::reply::ReplyWriter;
 use crabcache_protocol::command::types::{Compare, ConditionalOp};
 use crabcache_protocol::command::{SetCondition, SetExpiry, Value};
+use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Executes `op` and writes its reply.
@@ -21,15 +22,15 @@ pub(super) fn execute(
         ConditionalOp::Delete(Some(how), other) => {
             let text = "ERR Key should be of string type if conditions are specified";
             let old = string(at).or(Err(Refusal::Other(text)))?;
-            let is_gone = old.is_some() && fits(old, how, other) && at.remove();
+            let is_gone = old.is_some() && fits(old.as_deref(), how, other) && at.remove();
             out.integer(is_gone.into());
         }
         ConditionalOp::DeleteIfEqual(other) => {
-            let is_gone = string(at)? == Some(other) && at.remove();
+            let is_gone = string(at)?.as_deref() == Some(other) && at.remove();
             out.integer(is_gone.into());
         }
         ConditionalOp::Digest => match string(at)? {
-            Some(value) => out.bulk(&digest(value)),
+            Some(value) => out.bulk(&digest(&value)),
             None => out.null(),
         },
     }
@@ -44,8 +45,8 @@ fn set(
     out: &mut dyn ReplyWriter,
 ) -> Done {
     let old = string(at)?;
-    let is_wanted = fits(old, how, other);
-    let held = old.filter(|_| get).map(|old| Held::small(|buffer| buffer.extend_from_slice(old)));
+    let is_wanted = fits(old.as_deref(), how, other);
+    let held = old.filter(|_| get).map(|old| Held::small(|buffer| buffer.extend_from_slice(&old)));
     if is_wanted {
         let deadline = match expiry {
             SetExpiry::Clear => None,
@@ -62,7 +63,7 @@ fn set(
     Ok(())
 }
 
-fn string<'a>(at: &'a Target<'_>) -> Result<Option<&'a [u8]>, Refusal> {
+fn string<'a>(at: &'a Target<'_>) -> Result<Option<Cow<'a, [u8]>>, Refusal> {
     at.peek().map(|item| item.value.string().ok_or(Refusal::WrongType)).transpose()
 }
 

@@ -29,6 +29,7 @@ pub(super) fn add(
     let item = at.peek();
     let is_new = item.is_none();
     let old = item.map(|item| item.value.string().ok_or(Refusal::WrongType)).transpose()?;
+    let old = old.as_deref();
     old.map(check).transpose()?;
     if let Some(dense) = old.filter(|bytes| is_dense(bytes)) {
         let changed = add_dense(dense, elements.iter());
@@ -62,16 +63,16 @@ pub(super) fn execute_several(
     if op == SketchesOp::Count && locked.len() == 1 {
         let Target { store, key, now, .. } = locked.at(0);
         let count = store.count_once::<Refusal>(key, now, |item| {
-            Ok(Sketch::read(item.value.string().ok_or(Refusal::WrongType)?)?.count())
+            Ok(Sketch::read(&item.value.string().ok_or(Refusal::WrongType)?)?.count())
         })?;
         out.integer(count.unwrap_or(0) as i64);
         return Ok(());
     }
     let mut union = Sketch::default();
     for i in 0..locked.len() {
-        let bytes = locked.string(i).ok_or(Refusal::WrongType)?;
+        let value = locked.string(i).ok_or(Refusal::WrongType)?;
         if locked.elements(i).is_some() {
-            union.merge(bytes)?;
+            union.merge(&value.bytes())?;
         }
     }
     if op == SketchesOp::Count {

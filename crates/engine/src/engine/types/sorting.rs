@@ -5,9 +5,10 @@ use super::reply::reply_bytes;
 use super::results::built;
 use super::selection::{self, Extent};
 use super::{Done, Refusal};
-use crate::engine::Working;
 use crate::engine::keys::Locked;
 use crate::engine::repeats::{Repeats, TooManyRepeats};
+use crate::engine::unpacked::Unpacked;
+use crate::engine::{ItemValue, Working};
 use crate::limits::commands::REPEATED_BYTES_STORED_MAX;
 use crabcache_protocol::command::parse::number::float;
 use crabcache_protocol::command::reply::ReplyWriter;
@@ -44,9 +45,9 @@ pub(super) fn sort(
         true => locked.at(1).store.memory_max().min(REPEATED_BYTES_STORED_MAX) as usize,
         false => out.repeated_bytes_max(),
     };
-    let mut working = locked.working(0)?;
-    let elements = selected(locked, op, &mut working)?;
-    let rows = rows(locked, op, elements, repeated_max, &mut working)?;
+    let (mut working, unpacked) = (locked.working(0)?, Unpacked::default());
+    let elements = selected((locked, &unpacked), op, &mut working)?;
+    let rows = rows((locked, &unpacked), op, elements, repeated_max, &mut working)?;
     if !op.is_stored {
         working.add(reply_bytes(rows.iter().map(|row| row.unwrap_or_default()), 0))?;
         out.array(rows.len());
@@ -60,6 +61,7 @@ pub(super) fn sort(
     let values: Vec<&[u8]> = rows.into_iter().map(Option::unwrap_or_default).collect();
     let len = values.len();
     let result = built(Kind::List, values, locked.seed(), working)?;
+    drop(unpacked);
     locked.at(1).replace(result)?;
     out.integer(len as i64);
     Ok(())
@@ -67,7 +69,7 @@ pub(super) fn sort(
 
 /// The elements within LIMIT, in the order of the result.
 fn selected<'l>(
-    locked: &'l Locked<'_, '_>,
+    (locked, unpacked): (&'l Locked<'_, '_>, &'l Unpacked),
     op: &SortOp<'_>,
     working: &mut Working,
 ) -> Result<Vec<&'l [u8]>, Refusal> {
@@ -96,7 +98,7 @@ fn selected<'l>(
     let mut list = Vec::with_capacity(view.len());
     list.extend(view.iter().map(new));
     if is_sorted {
-        weigh(locked, op, &mut list)?;
+        weigh((locked, unpacked), op, &mut list, working)?;
     }
     list.sort_by(|a, b| {
         // A set has no order of its own that scripts and STORE could keep.
@@ -142,7 +144,7 @@ fn check_result(
     for element in view.iter().map(|element| name(view, element)) {
         values.bytes += if patterns.is_empty() { element.len() } else { 0 };
         for pattern in &patterns {
-            values.bytes += look_up(locked, pattern, element)?.map_or(0, <[u8]>::len);
+            values.bytes += look_up(locked, pattern, element)?.map_or(0, ItemValue::string_len);
         }
     }
     values.bytes = Extent { len: view.len(), ..values }.scaled_to(count).bytes;
@@ -164,7 +166,7 @@ fn in_stored_order(view: View<'_>, places: Range<usize>, is_back: bool) -> Vec<&
 
 /// The values of the result: the elements, or what the patterns of GET name for each.
 fn rows<'l>(
-    locked: &'l Locked<'_, '_>,
+    (locked, unpacked): (&'l Locked<'_, '_>, &'l Unpacked),
     op: &SortOp<'_>,
     elements: Vec<&'l [u8]>,
     repeated_max: usize,
@@ -178,6 +180,7 @@ fn rows<'l>(
     for element in elements {
         for pattern in &patterns {
             let row = look_up(locked, pattern, element)?;
+            let row = row.map(|value| unpacked.bytes(value, working)).transpose()?;
             working.add(Repeats::VALUE_BYTES)?;
             repeats.add(row.unwrap_or_default())?;
             working.push(&mut rows, row)?;
@@ -187,12 +190,18 @@ fn rows<'l>(
 }
 
 /// Finds what the elements are sorted by.
-fn weigh<'l>(locked: &'l Locked<'_, '_>, op: &SortOp<'_>, list: &mut [Sorted<'l>]) -> Done {
+fn weigh<'l>(
+    (locked, unpacked): (&'l Locked<'_, '_>, &'l Unpacked),
+    op: &SortOp<'_>,
+    list: &mut [Sorted<'l>],
+    working: &mut Working,
+) -> Done {
     for one in list {
         let weight = match op.by {
             Some(by) => look_up(locked, by, one.element)?,
-            None => Some(one.element),
+            None => Some(ItemValue::Inline(one.element)),
         };
+        let weight = weight.map(|value| unpacked.bytes(value, working)).transpose()?;
         match (op.is_alpha, weight) {
             (true, weight) => one.text = weight,
             (false, None) => {}
@@ -218,9 +227,9 @@ fn look_up<'l>(
     locked: &'l Locked<'_, '_>,
     pattern: &[u8],
     element: &'l [u8],
-) -> Result<Option<&'l [u8]>, Refusal> {
+) -> Result<Option<ItemValue<'l>>, Refusal> {
     if pattern == b"#" {
-        return Ok(Some(element));
+        return Ok(Some(ItemValue::Inline(element)));
     }
     let Some(star) = pattern.iter().position(|byte| *byte == b'*') else { return Ok(None) };
     let arrow = pattern[star..].windows(2).position(|two| two == b"->").map(|at| star + at);

@@ -6,7 +6,7 @@ pub mod generate;
 pub mod model;
 
 use bytes::Bytes;
-use crabcache_engine::engine::{Engine, Item, Store};
+use crabcache_engine::engine::{Engine, EngineOptions, Item, Store};
 use crabcache_protocol::command::parse::{self, Action, Request};
 use crabcache_protocol::command::reply::{Reply, ReplyBuilder, ReplyWriter};
 use crabcache_protocol::command::{Arg, Args, Command, Time};
@@ -33,7 +33,16 @@ pub fn show(words: &[Vec<u8>]) -> String {
 /// The value of an item, followed by its metadata if it has any.
 pub fn stored(engine: &Engine, store: &Store, key: &[u8], item: &Item<'_>) -> Vec<u8> {
     let metadata = store.find_metadata(&engine.key(key)).stored().map(|it| format!("{it:?}"));
-    [item.value.bytes(), metadata.unwrap_or_default().as_bytes()].concat()
+    [&*item.value.bytes(), metadata.unwrap_or_default().as_bytes()].concat()
+}
+
+/// An engine for a property test. With an odd seed, it compresses every string.
+pub fn new_engine(options: &EngineOptions) -> Engine {
+    let engine = Engine::new(options);
+    if options.hash_seed % 2 == 1 {
+        engine.compress_everything();
+    }
+    engine
 }
 
 /// Executes a command on the engine and returns its one reply.

@@ -122,6 +122,7 @@ fn other_memory(memory: &OtherMemory) -> Option<String> {
         ("unread messages", memory.messages_bytes),
         ("client buffers", memory.buffers_bytes),
         ("search indexes", memory.search_bytes),
+        ("compression dictionaries", memory.dictionary_bytes),
         ("fragmentation", memory.fragmented_bytes),
         ("process overhead charged to the limit", memory.counted_overhead_bytes),
     ];
@@ -138,6 +139,10 @@ fn notes(document: &Document) -> Vec<String> {
         0 => format!("Overhead takes another {overhead}."),
         bytes => format!("Replicas take another {}, and overhead {overhead}.", size(bytes)),
     }];
+    if document.compression_saved_bytes > 0 {
+        let saved = size(document.compression_saved_bytes);
+        notes.push(format!("These sizes are before compression, which saves {saved}."));
+    }
     notes.extend(other_memory(&document.other_memory));
     let next = if document.scanning { "a new scan is running" } else { "--refresh scans again" };
     notes.push(match document.age_ms.map(|age| age / 1000) {

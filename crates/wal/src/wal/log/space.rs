@@ -34,7 +34,7 @@ impl Space {
     /// Records that a snapshot has freed the log. If other files had used up the quota, the log
     /// was short, and would be too short for good without this minimum.
     pub(super) fn note_snapshot(&mut self, log: &Log) {
-        let least = || log.engine.data_bytes() + 2 * log.options.segment_bytes;
+        let least = || log.engine.plain_data_bytes() + 2 * log.options.segment_bytes;
         self.quota = self.quota.map(|quota| quota.max(least()));
     }
 
@@ -67,7 +67,7 @@ impl Space {
             free: free + spare_bytes,
             saved: saved.unwrap_or(0),
             log: log_bytes,
-            data: log.engine.data_bytes(),
+            data: log.engine.plain_data_bytes(),
             buffer: log.options.buffer_bytes,
         };
         lane.resize(budget.segment_bytes(log.options.segment_bytes));

@@ -298,7 +298,7 @@ impl LogThread {
             return;
         }
         self.weigh_at_nanos = nanos + limits::WAL_WEIGH_MS * 1_000_000;
-        let data_bytes = self.log.engine.data_bytes();
+        let data_bytes = self.log.engine.plain_data_bytes();
         let need = writer.collector.need(clock::now().0, log_bytes, data_bytes);
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let Wal { wal_ttl, snapshot_ttl, .. } = self.log.options;

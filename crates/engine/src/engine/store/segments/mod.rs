@@ -2,6 +2,7 @@
 //! of their live items. Knows no index.
 
 mod class;
+mod fresh;
 mod regions;
 mod segment;
 mod work;
@@ -11,15 +12,17 @@ pub(super) use segment::SegmentRef;
 pub(super) use work::Work;
 
 use super::arena::{Arena, Block};
+use super::compressed::DictionaryTable;
 use super::index::OFFSET_MAX;
 use super::item::{self, Draft, Raw};
 use crate::limits::ADDRESSES_FREE_PART;
 use class::{CLASSES, Class, class_from_ms, class_ms, class_of};
 use crabcache_protocol::command::Time;
+use fresh::{Lane, index_of};
 use regions::{List, NONE, REGIONS, Sums};
 use segment::{BINS, Segment, bin_ms};
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ptr::NonNull;
 use std::sync::Arc;
 
@@ -34,7 +37,7 @@ pub(super) struct Segments {
     list: Vec<Segment>,
     free: Vec<u32>,
     lists: [List; REGIONS],
-    open: [[u32; CLASSES]; REGIONS],
+    open: [[u32; CLASSES]; 2 * REGIONS],
     open_count: usize,
     open_max: usize,
     sums: [Sums; REGIONS],
@@ -51,6 +54,10 @@ pub(super) struct Segments {
     deadlines: BTreeSet<(Time, u32)>,
     /// Segments with deadlines, except those of replicas.
     mortal: BTreeSet<u32>,
+    /// The fresh segments by their serial numbers.
+    fresh: BTreeMap<u64, u32>,
+    fresh_opened: u64,
+    pub(super) dictionaries: DictionaryTable,
     /// Items with a deadline that this node decides about, and those of copies.
     pub(super) with_deadline: [u64; 2],
     /// Their sizes, with their large values.
@@ -68,7 +75,7 @@ impl Segments {
             list: Vec::new(),
             free: Vec::new(),
             lists: [List { head: NONE, tail: NONE }; REGIONS],
-            open: [[NONE; CLASSES]; REGIONS],
+            open: [[NONE; CLASSES]; 2 * REGIONS],
             open_count: 0,
             open_max: usize::MAX,
             sums: [Sums::default(); REGIONS],
@@ -80,6 +87,9 @@ impl Segments {
             work: Cell::default(),
             deadlines: BTreeSet::new(),
             mortal: BTreeSet::new(),
+            fresh: BTreeMap::new(),
+            fresh_opened: 0,
+            dictionaries: DictionaryTable::default(),
             with_deadline: [0; 2],
             volatile_bytes: [0; 2],
             deadline_sum_ms: 0,
@@ -228,14 +238,8 @@ impl Segments {
 
     /// The open segment for an item of this size and class, if it fits.
     #[inline]
-    fn target(
-        &self,
-        region: Region,
-        class: Class,
-        len: usize,
-        deadline: Option<Time>,
-    ) -> Option<u32> {
-        let id = self.open[region as usize][class as usize];
+    fn target(&self, lane: Lane, class: Class, len: usize, deadline: Option<Time>) -> Option<u32> {
+        let id = self.open[index_of(lane)][class as usize];
         if id == NONE {
             return None;
         }
@@ -250,17 +254,23 @@ impl Segments {
     #[inline]
     pub(super) fn needs_block(&self, region: Region, draft: &Draft<'_>, now: Time) -> bool {
         let class = class_of(draft.deadline, now);
-        self.target(region, class, draft.len(), draft.deadline).is_none()
+        self.target((region, false), class, draft.len(), draft.deadline).is_none()
     }
 
     /// Appends an item, allocating another block if necessary. `None` if there is none.
     #[inline]
     pub(super) fn append(&mut self, region: Region, draft: &Draft<'_>, now: Time) -> Option<u64> {
+        self.append_to((region, false), draft, now)
+    }
+
+    /// Like [`Segments::append`], for fresh or swept segments.
+    #[inline]
+    pub(super) fn append_to(&mut self, lane: Lane, draft: &Draft<'_>, now: Time) -> Option<u64> {
         let len = draft.len();
         let class = class_of(draft.deadline, now);
-        let id = match self.target(region, class, len, draft.deadline) {
+        let id = match self.target(lane, class, len, draft.deadline) {
             Some(id) => id,
-            None => self.open(region, class, len, now)?,
+            None => self.open(lane, class, len, now)?,
         };
         let at = self.list[id as usize].len;
         let segment = &mut self.list[id as usize];
@@ -305,30 +315,31 @@ impl Segments {
     }
 
     #[cold]
-    fn open(&mut self, region: Region, class: Class, len: usize, now: Time) -> Option<u32> {
-        let r = region as usize;
+    fn open(&mut self, lane: Lane, class: Class, len: usize, now: Time) -> Option<u32> {
+        let r = index_of(lane);
         if self.open[r][class as usize] == NONE && self.open_count >= self.open_max && class > 0 {
             let near = (1..CLASSES)
                 .filter(|&c| self.open[r][c] != NONE)
                 .min_by_key(|&c| c.abs_diff(class.into()));
             if let Some(near) = near {
-                return match self.target(region, near as Class, len, None) {
+                return match self.target(lane, near as Class, len, None) {
                     Some(id) => Some(id),
-                    None => self.open_new(region, near as Class, now),
+                    None => self.open_new(lane, near as Class, now),
                 };
             }
         }
-        self.open_new(region, class, now)
+        self.open_new(lane, class, now)
     }
 
-    fn open_new(&mut self, region: Region, class: Class, now: Time) -> Option<u32> {
+    fn open_new(&mut self, lane: Lane, class: Class, now: Time) -> Option<u32> {
+        let (region, is_swept) = lane;
         // A shard with more segments than offsets can address is full, whatever its limit is.
         if self.free.is_empty() && self.list.len() >= self.blocks_max {
             return None;
         }
         let block = self.arena.take()?;
         self.blocks += 1;
-        self.seal(region, class);
+        self.seal(lane, class);
         self.serial += 1;
         let segment = Segment {
             block: Some(block),
@@ -340,6 +351,7 @@ impl Segments {
             region,
             class,
             open: true,
+            is_swept,
             previous: NONE,
             next: NONE,
             opened: now,
@@ -363,16 +375,20 @@ impl Segments {
         if class > 0 && region != Region::Replica {
             self.mortal.insert(id);
         }
-        self.open[region as usize][class as usize] = id;
+        if !is_swept {
+            self.fresh.insert(self.serial, id);
+            self.fresh_opened += 1;
+        }
+        self.open[index_of(lane)][class as usize] = id;
         self.open_count += 1;
         let tail = self.lists[region as usize].tail;
         self.link(id, region, tail);
         Some(id)
     }
 
-    /// Seals the open segment of a region and class.
-    fn seal(&mut self, region: Region, class: Class) {
-        let id = std::mem::replace(&mut self.open[region as usize][class as usize], NONE);
+    /// Seals the open segment of a lane and class.
+    fn seal(&mut self, lane: Lane, class: Class) {
+        let id = std::mem::replace(&mut self.open[index_of(lane)][class as usize], NONE);
         if id == NONE {
             return;
         }
@@ -399,6 +415,10 @@ impl Segments {
         let raw = self.item(offset);
         let (len, deadline, big_bytes) = (raw.len as u32, raw.deadline, raw.big_bytes());
         debug_assert!(!raw.is_dead());
+        if let Some(header) = raw.value.first_chunk().filter(|_| raw.is_compressed()) {
+            let (header, stored) = (*header, raw.value.len());
+            self.dictionaries.remove(header, stored);
+        }
         item::kill(self.bytes_mut(offset));
         let segment = &mut self.list[id as usize];
         segment.live_bytes -= len;
@@ -471,6 +491,7 @@ impl Segments {
             self.mortal.remove(&id);
         }
         segment.len = 0;
+        self.fresh.remove(&segment.serial);
         if let Some(block) = segment.block.take() {
             self.arena.give(block);
             self.blocks -= 1;
@@ -501,8 +522,8 @@ impl Segments {
     /// Seals a segment even if it is not full, and frees it if it has no live items.
     pub(super) fn close(&mut self, id: u32) {
         if self.get(id).open {
-            let (region, class) = (self.get(id).region, self.get(id).class);
-            self.seal(region, class);
+            let Segment { region, is_swept, class, .. } = *self.get(id);
+            self.seal((region, is_swept), class);
         }
         if self.get(id).block.is_some() && self.get(id).live_items == 0 {
             self.give(id);
@@ -517,7 +538,8 @@ impl Segments {
                 |s: u32| s != NONE && self.get(s).live_items > 0 && self.get(s).deadline_max <= now;
             // Most regions have no open segment with a TTL, which a branch-free pass finds out.
             let has_any = |ids: &&[u32]| ids.iter().fold(false, |any, &s| any | (s != NONE));
-            let mut regions = self.open.iter().map(|ids| &ids[1..]).filter(has_any);
+            let lanes = if self.fresh.len() == self.blocks { REGIONS } else { 2 * REGIONS };
+            let mut regions = self.open[..lanes].iter().map(|ids| &ids[1..]).filter(has_any);
             regions.find_map(|ids| ids.iter().copied().find(|&s| is_expired(s)))
         })
     }

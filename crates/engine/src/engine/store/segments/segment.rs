@@ -42,6 +42,8 @@ pub(in crate::engine::store) struct Segment {
     pub(in crate::engine::store) region: Region,
     pub(super) class: Class,
     pub(super) open: bool,
+    /// Whether the hand of compression has examined its items.
+    pub(in crate::engine::store) is_swept: bool,
     pub(super) previous: u32,
     pub(super) next: u32,
     /// When the segment was opened.
@@ -168,6 +170,7 @@ mod tests {
             region: Region::Window,
             class: 7,
             open: true,
+            is_swept: false,
             previous: 0,
             next: 0,
             opened: Time(1_000_000),

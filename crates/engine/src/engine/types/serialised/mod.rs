@@ -41,8 +41,8 @@ fn dump(at: &mut Target<'_>, out: &mut dyn ReplyWriter) -> Done {
         None => None,
         Some(ItemValue::Elements(view)) => payload_of(view, now, &mut working)?,
         Some(string) => {
-            let mut dumper = begin(Shape::String, string.bytes().len(), &mut working)?;
-            dumper.string(string.bytes());
+            let mut dumper = begin(Shape::String, string.string_len(), &mut working)?;
+            dumper.string(&string.bytes());
             Some(dumper.finish())
         }
     };
