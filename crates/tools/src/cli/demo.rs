@@ -3,6 +3,7 @@
 
 mod add;
 mod certificates;
+mod folder;
 mod login;
 mod nodes;
 mod standby;
@@ -16,11 +17,11 @@ use crate::limits::operators::{DEMO_NODES_MAX, DEMO_START_MS_MAX};
 use ::cluster::node::NodeId;
 use clap::{Args, Subcommand};
 use crabcache_common::security::Authority;
+use folder::{Folder, was_kept};
 use login::{Login, Observer};
 use nodes::{Ending, Nodes};
 use std::fs;
 use std::net::Ipv4Addr;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -200,8 +201,7 @@ impl Prepared {
             let ports = nodes::check_ports(number, place.ports(number, has_tls)?, OTHER_PORTS)?;
             ids.push((number, ports));
         }
-        prepare(&dir, keep)?;
-        let folder = Folder { dir: dir.clone(), keep };
+        let folder = Folder::take(&dir, keep)?;
         if let Some(reason) = differs(&dir, options) {
             return Err(CallError::Other(reason));
         }
@@ -324,61 +324,6 @@ fn added(
     Ok(found)
 }
 
-/// The demo's folder, removed on drop unless it is to be kept.
-struct Folder {
-    dir: PathBuf,
-    keep: bool,
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        if !self.keep && fs::remove_dir_all(&self.dir).is_err() {
-            eprintln!("crabcache: could not remove {}", self.dir.display());
-        }
-    }
-}
-
-/// Creates the folder, after removing one that an earlier demo left and nobody asked to keep.
-fn prepare(dir: &Path, keep: bool) -> Result<(), CallError> {
-    let found = fs::symlink_metadata(dir);
-    // SAFETY: the call takes nothing and cannot fail.
-    let me = unsafe { libc::geteuid() };
-    if let Ok(found) = &found {
-        if !found.is_dir() || found.uid() != me {
-            let reason = format!(
-                "{} is owned by another user: choose another directory with --dir",
-                dir.display()
-            );
-            return Err(CallError::Other(reason));
-        }
-        if !keep && dir.join(MARK).exists() {
-            fs::remove_dir_all(dir).map_err(|error| failed(dir, &error))?;
-        } else if !keep {
-            let reason = format!(
-                "{} exists and was not created by a demo: choose another directory with --dir",
-                dir.display()
-            );
-            return Err(CallError::Other(reason));
-        }
-    }
-    let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    made.map_err(|error| failed(dir, &error))?;
-    if was_kept(dir) {
-        return Ok(());
-    }
-    let (mark, text) = (dir.join(MARK), if keep { KEPT } else { "a folder of crabcache demo\n" });
-    fs::write(&mark, text).map_err(|error| failed(&mark, &error))
-}
-
-/// File that marks a folder as a demo's.
-const MARK: &str = "demo";
-/// Content of the mark if the folder is to be kept.
-const KEPT: &str = "a folder of crabcache demo, kept\n";
-
-fn was_kept(dir: &Path) -> bool {
-    fs::read_to_string(dir.join(MARK)).is_ok_and(|text| text == KEPT)
-}
-
 /// Creates the authority, the certificates and the settings, except those that exist.
 fn make(
     options: &DemoOptions,
@@ -410,7 +355,7 @@ fn start_ms_max() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{DemoOptions, DemoSite, Folder, Login, NODE_FILE, differs, prepare, was_kept};
+    use super::{DemoOptions, DemoSite, Login, NODE_FILE, differs};
     use std::fs;
 
     fn options() -> DemoOptions {
@@ -427,30 +372,6 @@ mod tests {
             standby: false,
             login: Login::default(),
         }
-    }
-
-    #[test]
-    fn what_somebody_keeps_stays_and_the_rest_goes() {
-        let all = tempfile::tempdir().expect("a folder");
-        let dir = all.path().join("demo");
-        // As two demos do one after the other, in a folder with something of an earlier one.
-        for (wanted, stays) in [(false, false), (true, true), (false, true)] {
-            let keep = wanted || was_kept(&dir);
-            prepare(&dir, keep).expect("prepared");
-            let folder = Folder { dir: dir.clone(), keep };
-            if wanted {
-                fs::write(dir.join("data"), "of the user").expect("written");
-            }
-            drop(folder);
-            assert_eq!(dir.exists(), stays);
-        }
-        assert_eq!(fs::read_to_string(dir.join("data")).expect("kept"), "of the user");
-        // The leftovers of a killed demo are not worth keeping.
-        let killed = all.path().join("killed");
-        prepare(&killed, false).expect("prepared");
-        fs::write(killed.join("data"), "").expect("written");
-        prepare(&killed, was_kept(&killed)).expect("prepared");
-        assert!(!killed.join("data").exists());
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! `crabcache demo add`: adds a node to a running demo, in the foreground.
 
+use super::folder::MARK;
 use super::login::{Login, Observer};
 use super::nodes::{Ending, Nodes, check_ports, outside};
-use super::{DemoSite, MARK, standby, start_ms_max, uses_tls};
+use super::{DemoSite, standby, start_ms_max, uses_tls};
 use crate::cli::client::CallError;
 use crate::cli::cluster::add::token;
 use crate::cli::cluster::document::Status;
