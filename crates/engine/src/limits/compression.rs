@@ -33,6 +33,9 @@ pub const STEP_BYTES: usize = 8 * 1024;
 pub const STEP_ITEMS: usize = 128;
 /// Compressing a byte counts like moving this many.
 pub const COST_FACTOR: usize = 8;
+/// While space is short, a write compresses this many times its size. Compressing is slow, so
+/// unlike eviction it does not hurry when the last spare block is gone.
+pub const BYTES_PER_WRITTEN_BYTE: i64 = 3;
 /// A write that has overdrawn more blocks than this evicts, since compressing for it would delay
 /// other clients.
 pub const DEBT_BLOCKS_MAX: u64 = 4;

@@ -58,7 +58,8 @@ impl Cache {
             assert!(self.set(&name(number), &shape(number), None));
             if number % 1000 == 0 {
                 self.step();
-                assert!(self.engine.used_bytes() <= LIMIT + LIMIT / 32);
+                let limit = self.engine.max_memory().expect("a limit");
+                assert!(self.engine.used_bytes() <= limit + limit / 32);
             }
         }
     }
@@ -133,6 +134,24 @@ fn twice_as_many_rows_fit_before_anything_is_evicted() {
         let held = cache.held(0..MANY, row).len() as u64;
         assert!(held >= 2 * plain && held < MANY, "{policy:?}: {held} against {plain}");
     }
+}
+
+#[test]
+fn writes_share_the_work_of_compressing_evenly() {
+    // A shard of this size has the largest segments.
+    let options = EngineOptions { shards: 1, max_memory: Some(4 * LIMIT), ..Default::default() };
+    let cache = Cache { engine: Engine::new(&options), clock_ms: 1 };
+    cache.engine.set_compression(true);
+    let (mut counts, mut before) = (Vec::new(), 0);
+    for from in (0..4 * MANY).step_by(16) {
+        cache.write(from..from + 16, row);
+        let after = cache.sum(|it| it.compressed_items);
+        counts.push(after.saturating_sub(std::mem::replace(&mut before, after)));
+    }
+    assert!(before > 2 * MANY && cache.sum(|it| it.items) < 4 * MANY, "{before}");
+    counts.sort_unstable();
+    let [p99, p999, max] = [990, 999, 1000].map(|it| counts[(counts.len() - 1) * it / 1000]);
+    assert!(p999 <= 100, "16 writes compress {p99}, {p999} and at most {max} rows");
 }
 
 #[test]

@@ -13,9 +13,9 @@ use super::segments::Region;
 use super::{ItemValue, Key, Store};
 use crate::engine::compression::{Compression, Dictionaries, Encoder};
 use crate::limits::compression::{
-    COST_FACTOR, FREE_PART, FRESH_PART, FRESH_SEGMENTS_MIN, PICK_ITEMS_MAX, READS_PER_UNPACKING,
-    RETIRING_MS_MIN, SAVING_PART_MIN, SKIPPED_PART, STANDBY_FRESH_PART, STEP_BYTES, STEP_ITEMS,
-    SURVEY_SEGMENTS_MAX, TRAINING_FREE_PART, VALUE_BYTES_MIN,
+    BYTES_PER_WRITTEN_BYTE, COST_FACTOR, FREE_PART, FRESH_PART, FRESH_SEGMENTS_MIN, PICK_ITEMS_MAX,
+    READS_PER_UNPACKING, RETIRING_MS_MIN, SAVING_PART_MIN, SKIPPED_PART, STANDBY_FRESH_PART,
+    STEP_BYTES, STEP_ITEMS, SURVEY_SEGMENTS_MAX, TRAINING_FREE_PART, VALUE_BYTES_MIN,
 };
 use crabcache_protocol::command::{Metadata, Time};
 use std::sync::Arc;
@@ -304,7 +304,9 @@ impl Store {
             }
         }
         self.segments.count(|work| work.bytes += bytes * COST_FACTOR);
-        self.evicting.debt -= bytes as i64;
+        // Later writes get credit for this step only, not for all that maintenance has done.
+        let repaid = bytes as i64 * self.debt_factor() / BYTES_PER_WRITTEN_BYTE;
+        self.evicting.debt = self.evicting.debt.max(0) - repaid;
         self.compressor.hand = Some(hand);
         self.publish_savings();
         true

@@ -182,10 +182,9 @@ impl Store {
             self.evicting.debt = 0;
             return false;
         }
-        let factor = if self.room_left(1) { DEBT_FACTOR } else { DEBT_FACTOR_URGENT };
         // At most a segment is needed next, so large items do not repay more than that.
         let block = self.block_bytes();
-        let added = signed(bytes.min(block)) * factor;
+        let added = signed(bytes.min(block)) * self.debt_factor();
         self.evicting.debt = (self.evicting.debt + added).min(signed(block));
         if self.eviction() == Eviction::Never {
             self.settle_later(now);
@@ -193,6 +192,11 @@ impl Store {
         }
         self.work_off_debt(STEPS_MAX, now);
         true
+    }
+
+    /// The debt that a write incurs for each of its bytes.
+    pub(super) fn debt_factor(&self) -> i64 {
+        if self.room_left(1) { DEBT_FACTOR } else { DEBT_FACTOR_URGENT }
     }
 
     /// Does the work that [`Store::pay`] has deferred.
