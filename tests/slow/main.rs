@@ -24,6 +24,7 @@ mod follow;
 mod follow_cost;
 mod follow_source;
 mod full_cluster;
+mod growing;
 mod half_dead;
 mod half_sent;
 mod http_clients;

@@ -1,5 +1,6 @@
 //! Rolling upgrades under load. `CRABCACHE_PREVIOUS` is the binary of the previous release.
 
+mod full_cache;
 #[cfg(feature = "scripts")]
 mod jobs;
 
@@ -149,7 +150,11 @@ fn previous_release() -> Option<PathBuf> {
 
 /// Three nodes of an earlier release.
 fn start_release(program: &Path) -> Nodes {
-    let mut nodes = Nodes::prepare(3, &["cluster.leave_wait=1m"], (0, ""));
+    start_release_with(program, &[])
+}
+
+fn start_release_with(program: &Path, settings: &[&str]) -> Nodes {
+    let mut nodes = Nodes::prepare(3, &[settings, &["cluster.leave_wait=1m"]].concat(), (0, ""));
     (1..=3).for_each(|number| nodes.start_program(number, program, &[]));
     // The cluster may form with the default timeouts, and fail over before they are changed.
     eventually("steady timeouts", || nodes.try_operate(1, STEADY).status.success());
