@@ -184,13 +184,16 @@ pub(super) fn next_targets(
     differ.into_iter().map(begin).collect()
 }
 
-/// The part of the group's target from which placement starts. If the group must leave a node and
-/// its new node refuses the replica, another node may take it instead.
+/// The nodes from which placement starts. If the group must leave a node and its new node refuses
+/// the replica, another node may take it instead. A complete replica that was about to be removed
+/// fills a place that has become free, which saves a copy.
 fn kept_target(config: &GroupConfig, candidates: &[Candidate], health: &Health) -> Vec<NodeId> {
     let refuses =
         |node: &NodeId| health.refuses_replicas.contains(node) && config.in_sync(*node).is_none();
     let must_leave = || config.nodes().any(|node| candidates.iter().all(|one| one.id != node));
-    config.target.iter().copied().filter(|node| !(refuses(node) && must_leave())).collect()
+    let kept = config.target.iter().copied().filter(|node| !(refuses(node) && must_leave()));
+    let complete = config.in_sync.iter().map(|member| member.node).filter(|it| health.is_up(*it));
+    kept.chain(complete.filter(|node| !config.target.contains(node))).collect()
 }
 
 /// Whether a target that is too short would drop a live node only because other nodes refuse

@@ -432,6 +432,34 @@ fn a_lost_node_is_rebuilt_elsewhere_and_few_groups_move_at_a_time() {
     world.check_rest();
 }
 
+/// A full cache evicts for each group that it holds beyond its share, however briefly.
+#[test]
+fn replacing_a_dead_node_does_not_overfill_the_others() {
+    for (count, rounds_before_removal) in [(3, 0), (3, 3), (3, 8), (3, 16), (3, 60), (5, 8)] {
+        let mut world = World::form(count, 5, 1);
+        let held = |world: &World, number| {
+            world.state.groups().filter(|(_, config)| config.is_holder(node(number))).count()
+        };
+        let (share, mut most) = (held(&world, 2), 0);
+        world.kill(node(1));
+        world.converge();
+        world.join(count + 1, 1);
+        for round in 0..5000 {
+            if round == rounds_before_removal {
+                let phase = Phase::Gone;
+                world.apply(&ControlCommand::SetPhase { node: node(1), phase, at: None });
+            }
+            let has_planned = world.lead();
+            most = (2..=count).map(|number| held(&world, number)).fold(most, usize::max);
+            if !world.primaries_act() && !has_planned && round >= rounds_before_removal {
+                break;
+            }
+        }
+        world.check_rest();
+        assert!(most <= share + 1, "{most} of {share} after {rounds_before_removal}");
+    }
+}
+
 #[test]
 fn what_every_holder_lost_begins_anew_at_once_and_what_one_kept_does_not() {
     let mut world = World::form(2, 3, 1);
