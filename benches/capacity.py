@@ -13,7 +13,6 @@ import socket
 import statistics
 import struct
 import subprocess
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from functools import cache
@@ -29,6 +28,7 @@ from compare_servers import (
     process_cpu_seconds,
     redis,
 )
+from one_core import take_precedence, use_one_core, worker_clock
 
 Start = Callable[[ExitStack, int], Server]
 LIMIT_MIB = 64
@@ -173,14 +173,16 @@ def timed(client: Cache, keys: list[int], depth: int) -> float:
 def delay(start: Start, shape: str, depth: int) -> str:
     """The median, 99.9th percentile and maximum of the delay of a read that follows another client's writes."""
     with ExitStack() as stack:
+        use_one_core(stack)
         server, delays = start(stack, LIMIT_MIB), []
         writer, reader = Cache(stack, server, shape), Cache(stack, server, shape)
+        clock = worker_clock(server.pids[0])
+        take_precedence(stack)
 
         def probe() -> None:
-            began = time.perf_counter()
-            cpu_micros = reader.micros(1, lambda: reader.missing([0]))
-            # The CPU time includes other threads, and the elapsed time other processes.
-            delays.append(min(cpu_micros / 1e3, (time.perf_counter() - began) * 1e3))
+            began = clock()
+            reader.missing([0])
+            delays.append((clock() - began) / 1e6)
 
         # Probes follow every tenth part of the fill, so they also see compression begin.
         for part, keys in enumerate(batched(range(overflow(shape) // 2), FILL_DEPTH)):
@@ -227,6 +229,8 @@ def main() -> None:
             print_row(f"{name}, {shape}, {trace_limit_mib(shape, trace)} MiB", cells)
     for shape in options.shapes if "cpu" in parts else []:
         cpu(starts, shape)
+    # The main thread of memcached executes nothing.
+    starts.pop("memcached", None)
     for shape, depth in itertools.product(options.shapes if "delay" in parts else [], (1, 16)):
         print_row(f"{shape}: delay beside pipeline {depth}", (delay(start, shape, depth) for start in starts.values()))
 

@@ -8,11 +8,9 @@ The parts named `delay` run only on CrabCache.
 
 import argparse
 import json
-import os
 import random
 import select
 import struct
-import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing
@@ -25,6 +23,7 @@ from commands_client import PING, PONG, SCRATCH, TIMEOUT, Client
 from commands_servers import Server, load, settle
 from compare_load import encode
 from demo_cluster import demo
+from one_core import take_precedence, use_one_core, worker_clock
 
 DIMENSIONS = 384
 WORDS = [f"word{number}" for number in range(2000)]
@@ -195,13 +194,12 @@ def vectors(count: int, server: Server) -> Figures:
 def longest_delay(client: Client, query: str, port: int) -> float:
     """The most CPU time, in ms, that the worker at `port` uses between two replies to another client."""
     with closing(Client(port)) as probe:
-        threads = Path(f"/proc/{probe.number('server', 'process_id')}/task").iterdir()
-        [worker] = (it for it in threads if (it / "comm").read_text().startswith("worker"))
+        clock = worker_clock(probe.number("server", "process_id"))
         times: list[int] = []
         head, tail, end = b"", b"", time.monotonic() + TIMEOUT
         client.socket.sendall(encode(*query.split(), "TIMEOUT", "9000") + PING)
         while time.monotonic() < end:
-            times.append(int((worker / "schedstat").read_text().split()[0]))
+            times.append(clock())
             if select.select([client.socket], [], [], 0.0005)[0]:
                 size = client.socket.recv_into(SCRATCH)
                 head, tail = head or bytes(SCRATCH[:100]), tail[-8:] + SCRATCH[max(0, size - 8) : size]
@@ -215,10 +213,8 @@ def longest_delay(client: Client, query: str, port: int) -> float:
 
 
 def delays(count: int, nodes: int, program: str) -> Iterator[tuple[str, str]]:
-    """Everything shares one core, so each node has one worker, whose CPU time is exact whenever the probe runs."""
     with ExitStack() as stack:
-        stack.callback(os.sched_setaffinity, 0, os.sched_getaffinity(0))
-        os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
+        use_one_core(stack)
         if nodes == 1:
             ports = {"": start(stack, program).port}
         else:
@@ -230,11 +226,7 @@ def delays(count: int, nodes: int, program: str) -> Iterator[tuple[str, str]]:
         commands = [create_index(), long_index, long_text, *json_sets("doc", record, count)]
         for at in range(0, len(commands), 1000):
             client.parse(b"".join(commands[at : at + 1000]) + PING)
-        try:
-            os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
-            stack.callback(os.sched_setscheduler, 0, os.SCHED_OTHER, os.sched_param(0))
-        except PermissionError:
-            print("Without real-time priority, delays include the probe's own wait for the core.", file=sys.stderr)
+        take_precedence(stack)
         for name, query in LARGE_QUERIES.items():
             for place, port in ports.items():
                 rounds = [longest_delay(client, query, port) for _ in range(2)]
