@@ -4,6 +4,7 @@ Each sample uses a new demo cluster. Several binaries take turns, in reverse ord
 """
 
 import argparse
+import itertools
 import json
 import signal
 import socket
@@ -107,6 +108,26 @@ def bulk(program: str, directory: str, args: argparse.Namespace) -> Figures:
             return {f"copying {args.mb} MB, s": finish(cluster, "rebalance", began, args.timeout)}
 
 
+def busy(program: str, directory: str, args: argparse.Namespace) -> Figures:
+    with demo(program, 1, more_options=f"--dir {directory} --memory 1GiB") as cluster, ThreadPoolExecutor() as pool:
+        data, stopped = "--keys 100000 --value-size 1000", threading.Event()
+        fill(cluster, data)
+
+        def read(seconds: int) -> list[float]:
+            turns = itertools.takewhile(lambda _: not stopped.is_set(), range(seconds))
+            return [bench(cluster, f"{data} --reads 1 --rate {args.rate} --seconds 1")["p99_us"] for _ in turns]
+
+        steady, moving, began = read(3), pool.submit(read, args.timeout), time.monotonic()
+        with added_node(cluster, directory):
+            took = finish(cluster, "rebalance", began, args.timeout)
+            stopped.set()
+            return {
+                "adding a busy node, s": took,
+                "before it, p99 in µs": median(steady),
+                "meanwhile, p99 in µs": median(moving.result()),
+            }
+
+
 def latency(program: str, directory: str, args: argparse.Namespace) -> Figures:
     with demo(program, more_options=f"--dir {directory} --memory 1GiB") as cluster:
         fill(cluster, f"--keys {args.keys}")
@@ -124,7 +145,7 @@ def latency(program: str, directory: str, args: argparse.Namespace) -> Figures:
 
 
 def main() -> None:
-    parts = {"resize": resize, "bulk": bulk, "latency": latency}
+    parts = {"resize": resize, "bulk": bulk, "busy": busy, "latency": latency}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binaries", nargs="+")
     parser.add_argument("--only", choices=parts, help="run one part")
@@ -132,7 +153,7 @@ def main() -> None:
     parser.add_argument("--timeout", type=int, default=120, help="seconds until a move counts as inf")
     parser.add_argument("--mb", type=int, default=1000, help="megabytes of values in `bulk`")
     parser.add_argument("--keys", type=int, default=500_000, help="keys in `latency`")
-    parser.add_argument("--rate", type=int, default=5000, help="requests per second in `latency`")
+    parser.add_argument("--rate", type=int, default=5000, help="requests per second in `busy` and `latency`")
     parser.add_argument("--seconds", type=float, default=3, help="length of a sample in `latency`")
     args = parser.parse_args()
     for part in [args.only] if args.only else parts:

@@ -16,7 +16,7 @@ pub const RESYNC_TURN_NANOS_MAX: u64 = 500_000;
 /// node can pass in between.
 pub const RESYNC_PIECE_BYTES: usize = 256 * 1024;
 /// Large values are sent by reference, so walking them takes no time. This many of their bytes
-/// count as one nanosecond of walking, which allows a busy node about 30 MiB/s per core.
+/// count as one nanosecond of walking, which allows a busy node about 120 MiB/s per core.
 pub const RESYNC_BYTES_PER_NS: u64 = 8;
 /// Interval at which a paused copy checks whether it must still wait, in milliseconds.
 pub const RESYNC_LOOK_MS: u64 = 1000;

@@ -31,7 +31,9 @@ pub const RESYNC_CHUNK_BYTES: usize = 16 * 1024;
 pub const RESYNC_BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// On a busy node, walking groups for full syncs takes one part in this many of the machine's
 /// processors. Sending and receiving them takes several times as much.
-pub const RESYNC_PART: u64 = 256;
+pub const RESYNC_PART: u64 = 64;
+/// The same for a group that has too few replicas.
+pub const REPAIR_PART: u64 = 16;
 /// Commands per second and core from which a node counts as busy.
 pub const RESYNC_BUSY_COMMANDS: u64 = 500;
 /// Bytes of client traffic per second and core from which a node counts as busy.

@@ -1,7 +1,7 @@
 //! Paces the resyncs that this node sends. Writers are slowed while the changes of a group pile up
 //! behind one, so that it ends however fast they write.
 
-use super::pace::Conditions;
+use super::pace::{Conditions, Urgency};
 use super::{Core, Driver, Host, ResyncId, Task};
 use cluster::node::NodeId;
 use cluster::replication::{Input, PRESSED_MS_MAX, Pressure, RECEIVER_BYTES_PER_MS_MIN};
@@ -84,25 +84,26 @@ impl<H: Host> Driver<H> {
         Conditions {
             rate: world.map_or(0, |world| world.state.settings.resync_bytes_per_second),
             traffic: (self.options.traffic)(),
-            is_urgent: self.is_urgent(resync),
+            urgency: self.urgency(resync),
         }
     }
 
-    /// Whether a resync may use any share of the CPU. That applies to a pinned database without
-    /// another replica, which is lost if this node fails first, and to one whose last resync
-    /// failed, because its writes may outpace a slow copy for ever. It also applies to a
-    /// synchronous group that cannot serve meanwhile.
-    fn is_urgent(&self, (to, group, _): ResyncId) -> bool {
-        let Some(world) = &self.world else { return false };
-        if world.state.is_sync(group) && self.host.commit(group).lease <= self.host.now() {
-            return true;
+    /// A resync is urgent for a pinned database without another replica, which is lost if this node
+    /// fails first, and for one whose last resync failed, because its writes may outpace a slow
+    /// copy for ever. It is also urgent for a synchronous group that cannot serve meanwhile.
+    fn urgency(&self, (to, group, _): ResyncId) -> Urgency {
+        let Some(world) = &self.world else { return Urgency::Move };
+        let in_sync = world.state.group(group).in_sync.iter();
+        let others = in_sync.filter(|member| **member != world.me && member.node != to).count();
+        if world.state.is_sync(group) && self.host.commit(group).lease <= self.host.now()
+            || group.is_pinned() && (others == 0 || self.unsent.contains(group))
+        {
+            Urgency::Urgent
+        } else if others + 1 < world.state.settings.factor_of(group.database()) {
+            Urgency::Repair
+        } else {
+            Urgency::Move
         }
-        if !group.is_pinned() {
-            return false;
-        }
-        let mut in_sync = world.state.group(group).in_sync.iter();
-        self.unsent.contains(group)
-            || in_sync.all(|member| *member == world.me || member.node == to)
     }
 
     /// Ends the selected outgoing resyncs, so that they are tried again later.

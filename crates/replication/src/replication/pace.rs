@@ -2,7 +2,9 @@
 //! syncs together. A second one limits their CPU time, but only while clients keep the node busy.
 //! The caller passes in the time and the load.
 
-use crate::limits::{RESYNC_BURST_MS, RESYNC_BUSY_BYTES, RESYNC_BUSY_COMMANDS, RESYNC_PART};
+use crate::limits::{
+    REPAIR_PART, RESYNC_BURST_MS, RESYNC_BUSY_BYTES, RESYNC_BUSY_COMMANDS, RESYNC_PART,
+};
 
 const BURST_NS: u64 = RESYNC_BURST_MS * 1_000_000;
 
@@ -31,8 +33,18 @@ pub(super) struct Conditions {
     /// The limit in bytes per second; 0 removes both limits.
     pub(super) rate: u64,
     pub(super) traffic: Traffic,
-    /// Whether the sync is exempt from the CPU limit, and gets its bytes before other syncs.
-    pub(super) is_urgent: bool,
+    pub(super) urgency: Urgency,
+}
+
+/// How much a full sync may disturb clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Urgency {
+    /// Its group has all replicas, and only moves.
+    Move,
+    /// Its group has too few replicas, so it gets more CPU time.
+    Repair,
+    /// It is exempt from the CPU limit, and gets its bytes before other syncs.
+    Urgent,
 }
 
 /// A token bucket whose tokens are measured in the time that it takes to refill them. It can go
@@ -67,7 +79,8 @@ impl Pace {
             return 0;
         }
         // An urgent sync draws deeper, which keeps the bucket empty for the others.
-        let capacity_ns = if conditions.is_urgent { 2 * BURST_NS } else { BURST_NS };
+        let capacity_ns =
+            if conditions.urgency == Urgency::Urgent { 2 * BURST_NS } else { BURST_NS };
         let for_bytes = self.bytes.wait_ns(now_ns, capacity_ns);
         match self.limits_cpu(conditions) {
             true => for_bytes.max(self.cpu.wait_ns(now_ns, BURST_NS)),
@@ -85,30 +98,33 @@ impl Pace {
         }
         self.bytes.take(now_ns, (bytes as u64).saturating_mul(1_000_000_000) / self.rate);
         if self.limits_cpu(conditions) {
+            let part = if conditions.urgency == Urgency::Move { RESYNC_PART } else { REPAIR_PART };
             // The thread also sends records, so syncs get at most half of it.
-            self.cpu.take(now_ns, cpu_ns.saturating_mul((RESYNC_PART / self.cores).max(2)));
+            self.cpu.take(now_ns, cpu_ns.saturating_mul((part / self.cores).max(2)));
         }
     }
 
     /// The load is judged by traffic and not by the workers' CPU time, which omits forwarded
     /// commands and includes freeing the groups that have just moved away.
-    fn limits_cpu(&self, Conditions { traffic, is_urgent, .. }: Conditions) -> bool {
+    fn limits_cpu(&self, Conditions { traffic, urgency, .. }: Conditions) -> bool {
         let is_busy = traffic.commands >= RESYNC_BUSY_COMMANDS * self.cores
             || traffic.bytes >= RESYNC_BUSY_BYTES * self.cores;
-        is_busy && !is_urgent
+        is_busy && urgency != Urgency::Urgent
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{BURST_NS, Conditions, Pace, Traffic};
-    use crate::limits::{RESYNC_BURST_MS, RESYNC_BUSY_BYTES, RESYNC_BUSY_COMMANDS, RESYNC_PART};
+    use super::{BURST_NS, Conditions, Pace, Traffic, Urgency};
+    use crate::limits::{
+        REPAIR_PART, RESYNC_BURST_MS, RESYNC_BUSY_BYTES, RESYNC_BUSY_COMMANDS, RESYNC_PART,
+    };
 
     const MS: u64 = 1_000_000;
 
     /// 1,000 bytes per millisecond, without clients.
     fn idle() -> Conditions {
-        Conditions { rate: 1_000_000, traffic: Traffic::default(), is_urgent: false }
+        Conditions { rate: 1_000_000, traffic: Traffic::default(), urgency: Urgency::Move }
     }
 
     /// The least traffic that keeps this number of cores busy.
@@ -156,6 +172,13 @@ mod tests {
     }
 
     #[test]
+    fn a_group_that_lacks_a_replica_gets_more_cpu_time() {
+        let repair = wait_after_work(2, Conditions { urgency: Urgency::Repair, ..busy(2) });
+        assert_eq!(repair, 100 * MS * REPAIR_PART / 2 - BURST_NS);
+        assert!(repair < wait_after_work(2, busy(2)) / 2);
+    }
+
+    #[test]
     fn a_change_of_load_carries_no_wait_over() {
         for (before, after) in [(idle(), busy(2)), (busy(2), idle())] {
             let mut pace = Pace::new(2);
@@ -166,7 +189,7 @@ mod tests {
 
     #[test]
     fn urgent_copies_pause_only_for_bytes() {
-        let (mut pace, urgent) = (Pace::new(2), Conditions { is_urgent: true, ..busy(2) });
+        let (mut pace, urgent) = (Pace::new(2), Conditions { urgency: Urgency::Urgent, ..busy(2) });
         pace.spent(0, 100 * MS, 1_000_000, busy(2));
         assert_eq!(pace.wait_ns(0, urgent), 1000 * MS - 2 * BURST_NS);
         assert!(pace.wait_ns(0, urgent) < pace.wait_ns(0, idle()), "they are served first");
