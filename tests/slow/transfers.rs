@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use testkit::dataset::LIBRARY;
 use testkit::import::{Connection, Run, migrate, noise, start_node};
 use testkit::nodes::Nodes;
+use testkit::samples::incompressible;
 use testkit::{Node, Redis, eventually, memcached, ports};
 
 const ELEMENT_BYTES: usize = 50_000;
@@ -387,7 +388,9 @@ fn evictions_on_any_node_of_the_target_count_but_earlier_ones_do_not() {
     let sets = ["databases.max_memory=1=6MiB", "databases.policy=1=volatile-lru"];
     let (nodes, mut source) = (Nodes::start(3, &sets), redis.connect());
     source.run(["SELECT 2", "SET small 1", "SELECT 1"]);
-    source.run((0..800).map(|n| format!("SET key{n} {n:010000} EX 9000")));
+    for n in 0..800 {
+        source.get_with::<()>(&format!("SETEX key{n} 9000"), &[&incompressible(10_000)]);
+    }
     source.run(["SAVE"]);
     let file = redis.directory().join("dump.rdb").display().to_string();
     for port in [nodes.port(1), nodes.forward_port(2), nodes.port(3)] {

@@ -130,7 +130,7 @@ fn a_pinned_database_evicts_items_only_under_a_chosen_policy() {
 
 #[test]
 fn keys_whose_ttl_is_renewed_are_not_evicted() {
-    let (node, port) = start(&["memory.max_memory=16MiB"]);
+    let (node, port) = start(&["memory.max_memory=16MiB", "memory.compression=false"]);
     let (mut client, mut redis) = (connect(port), node.connect());
     let (small, large) = ("v".repeat(1000), "v".repeat(40_000));
     let flood = |client: &mut Client, round: usize| {
@@ -152,6 +152,7 @@ fn keys_whose_ttl_is_renewed_are_not_evicted() {
         flood(&mut client, round);
     }
     (0..12).for_each(|i| check(&mut client, &format!("mg k{i} s"), "HD s40000"));
+    assert!(redis.info("evicted_keys") > 0);
 }
 
 #[test]

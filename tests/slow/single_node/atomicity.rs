@@ -242,7 +242,8 @@ mod scripts {
 
     #[test]
     fn the_keys_of_a_running_script_are_not_evicted() {
-        let node = Node::start(&[NO_EVICTION[0], "memory.policy=allkeys-random"]);
+        let sets = [NO_EVICTION[0], "memory.policy=allkeys-random", "memory.compression=false"];
+        let node = Node::start(&sets);
         let script = "redis.call('SET', 'first', 1) local value = ('v'):rep(10000) \
                       for i = 1, 5000 do redis.call('SET', i, value) end \
                       return redis.call('DBSIZE')";

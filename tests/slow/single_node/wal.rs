@@ -10,6 +10,8 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
+use testkit::replies::Reply;
+use testkit::samples::incompressible;
 use testkit::{Client, Node};
 
 fn start(folder: &Path, sets: &[&str]) -> Node {
@@ -103,12 +105,15 @@ fn with_less_memory_nothing_old_and_nothing_deleted_comes_back() {
     let node = start(folder.path(), &sets("memory.max_memory=64MiB"));
     let mut client = node.connect();
     let names: Vec<String> = (0..40_000).map(|i| format!("key:{i}")).collect();
-    for round in 0..2 {
-        for (part, names) in names.chunks(1000).enumerate() {
-            let value = |i: usize| written(round * names.len() + part + i);
-            let set = |(i, name): (usize, &String)| testkit::resp(&["SET", name, &value(i)]);
-            client.send(names.iter().enumerate().flat_map(set).collect::<Vec<u8>>());
-            client.expect("+OK\r\n".repeat(names.len()));
+    let [old, newest] = [(); 2].map(|()| {
+        Vec::from_iter((0..names.len()).map(|i| incompressible([15, 105, 305, 705][i % 4])))
+    });
+    for values in [&old, &newest] {
+        let entries = names.iter().zip(values);
+        let writes = Vec::from_iter(entries.map(|(name, value)| [b"SET", name.as_bytes(), value]));
+        for writes in writes.chunks(1000) {
+            client.send_all(writes);
+            client.expect("+OK\r\n".repeat(writes.len()));
         }
     }
     let info = client.text(&["INFO", "crabcache"]);
@@ -139,13 +144,11 @@ fn with_less_memory_nothing_old_and_nothing_deleted_comes_back() {
     let node = start(folder.path(), &sets("memory.max_memory=8MiB"));
     let mut client = node.connect();
     let mut kept = 0;
-    for (part, names) in names.chunks(1000).enumerate() {
-        for (i, name) in names.iter().enumerate() {
-            let newest = written(names.len() + part + i);
-            if let Some(value) = get(&mut client, name) {
-                assert_eq!(value, newest, "{name}");
-                kept += 1;
-            }
+    for (name, value) in names.iter().zip(newest) {
+        let reply = client.run(&["GET", name]);
+        if reply != Reply::Null {
+            assert_eq!(reply, Reply::bulk(value), "{name}");
+            kept += 1;
         }
     }
     assert!((1..39_000).contains(&kept), "{kept} are kept");

@@ -5,7 +5,7 @@ use super::pair::{EAST, Pair, Region, STATUS_WEST, WEST, single};
 use crate::rollback::assert_equal;
 use testkit::eventually;
 use testkit::nodes::answered;
-use testkit::samples::{noise, row};
+use testkit::samples::{incompressible, noise, row};
 
 const SWITCHOVER: &str = "crabcache standby switchover -a west:7001";
 const ACCEPT_LOSS: &str = "crabcache standby switchover --accept-data-loss -a west:7001";
@@ -73,14 +73,15 @@ fn a_switchover_to_a_standby_that_would_then_evict_is_refused() {
     const LIMIT: u64 = 16 << 20;
     let small = single(&[&format!("memory.max_memory={LIMIT}")]);
     let pair = Pair::following(single(&["standby.backlog=64MiB"]), small);
-    let (mut east, mut west) = (pair.regions[EAST].connect(), pair.regions[WEST].connect());
-    let (value, mut keys) = ("v".repeat(2000), 0);
+    let (mut east, mut west) = (pair.regions[EAST].nodes.plain(1), pair.regions[WEST].connect());
+    let set = |i: u64| [b"SET".to_vec(), format!("key:{i}").into_bytes(), incompressible(2000)];
+    let mut keys = 0;
     // Ever smaller steps lead to the middle of the 3 % by which a standby may exceed its limit.
     while let Some(free) = (LIMIT + LIMIT / 64).checked_sub(west.info("used_memory"))
         && west.info("evicted_keys") == 0
     {
         let end = keys + 10 + free / 8000;
-        east.run((keys..end).map(|i| format!("SET key:{i} {value}")));
+        east.run_all(&Vec::from_iter((keys..end).map(set)));
         eventually("the keys", || west.get::<u64>("DBSIZE") + west.info("evicted_keys") >= end);
         keys = end;
     }
@@ -109,8 +110,8 @@ fn a_smaller_standby_catches_up_once_the_queue_has_drained() {
 
 #[test]
 fn a_full_standby_waits_for_memory_or_evicts() {
-    let small = single(&["memory.max_memory=16MiB", "memory.policy=noeviction"]);
-    let pair = Pair::following(single(&[]), small);
+    let small = ["memory.max_memory=16MiB", "memory.policy=noeviction", "memory.compression=false"];
+    let pair = Pair::following(single(&[]), single(&small));
     let (mut east, mut west) = (pair.regions[EAST].connect(), pair.regions[WEST].connect());
     let value = |i: usize| format!("{i:04000}");
     east.run((0..6000).map(|i| format!("SET key:{i} {}", value(i))));
@@ -139,9 +140,11 @@ fn a_switchover_to_a_standby_that_has_evicted_keys_is_refused() {
     let pair = Pair::following(queue("256MiB"), standby);
     let status = pair.until(STATUS_WEST, "memory.max_memory: 16MiB here; 256MiB on the peer");
     assert!(status.contains("volatile-lru in database 16 here"), "{status}");
-    let (mut east, value) = (pair.regions[EAST].connect(), "v".repeat(10_000));
+    let mut east = pair.regions[EAST].connect();
     east.run(["SELECT 16"]);
-    east.run((0..2000).map(|i| format!("SET job:{i} {value} EX 9000")));
+    for i in 0..2000 {
+        east.get_with::<()>(&format!("SETEX job:{i} 9000"), &[&incompressible(10_000)]);
+    }
     let kept = pair.regions[EAST].contents();
     eventually("the refusal", || {
         let is_following = pair.run(STATUS_WEST).1.contains("would lose the evicted keys");
