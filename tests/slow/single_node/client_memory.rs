@@ -112,19 +112,21 @@ fn subscribe(mut client: Client, channel: &str) -> Client {
 fn the_subscriber_with_the_largest_backlog_is_disconnected_at_the_limit_of_the_node() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("node.sock");
-    let node = start(&[&format!("server.unix_socket={}", path.display())]);
+    let socket = format!("server.unix_socket={}", path.display());
+    let node = start(&[&socket, "server.write_timeout=0s"]);
     // The buffers of Unix sockets have a fixed size.
     let [mut idle, mut slow] = ["a", "b"].map(|name| subscribe(Client::connect_unix(&path), name));
     let (mut reader, mut writer, text) =
         (subscribe(node.connect(), "a"), node.connect(), "x".repeat(10_000));
     (0..100).for_each(|_| writer.check(&["PUBLISH", "b", &text], ":1\r\n"));
     let message = resp(&["message", "a", &text]);
-    eventually("one subscriber", || {
+    let is_disconnected = (0..2000).any(|_| {
         let count = writer.number(&["PUBLISH", "a", &text]);
         reader.expect(&message);
         assert!(writer.info("mem_messages") < 9 * MIB);
         count == 1
     });
+    assert!(is_disconnected);
     let all = idle.rest();
     let end = String::from_utf8_lossy(&all[all.len() / message.len() * message.len()..]);
     assert!(end.starts_with("-ERR Too many unread") && end.contains("memory.max_memory"), "{end}");
