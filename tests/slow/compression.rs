@@ -92,14 +92,18 @@ pub(crate) fn wait_until_within_limit(nodes: &Nodes, number: u16) {
     eventually("a node within its limit", is_within);
 }
 
+fn rejoin(cluster: &mut Growing, number: u16) {
+    cluster.start_again(number);
+    eventually("a node that is ready", || cluster.nodes.is(number, "--ready"));
+    cluster.nodes.until_well();
+}
+
 #[test]
 fn compressed_values_survive_restarts_and_the_loss_of_a_disk() {
     let (mut cluster, contents) = start_full();
     for number in 1..=3 {
         cluster.nodes.stop(number);
-        cluster.start_again(number);
-        eventually("a node that is ready", || cluster.nodes.is(number, "--ready"));
-        cluster.nodes.until_well();
+        rejoin(&mut cluster, number);
     }
     contents.check(&cluster.nodes, 1, &[1, 2, 3]);
     (1..=3).for_each(|number| cluster.nodes.kill(number));
@@ -108,9 +112,7 @@ fn compressed_values_survive_restarts_and_the_loss_of_a_disk() {
     contents.check(&cluster.nodes, 2, &[1, 2, 3]);
     cluster.nodes.kill(3);
     std::fs::remove_dir_all(cluster.nodes.folder(3).join("data")).expect("a data directory");
-    cluster.start_again(3);
-    eventually("a node that is ready", || cluster.nodes.is(3, "--ready"));
-    cluster.nodes.until_well();
+    rejoin(&mut cluster, 3);
     contents.check(&cluster.nodes, 3, &[1, 2, 3]);
 }
 

@@ -263,8 +263,13 @@ fn values_cached_from_a_replica_are_invalidated_without_replication() {
 fn keys_that_are_read_at_a_replica_are_not_evicted() {
     const KEYS: usize = 100;
     const REPORT_INTERVAL_NANOS: u64 = 100_000_000;
-    let sets = ["memory.max_memory=16MiB", "memory.shards=1", "cluster.replica_staleness_max=0s"];
-    let cluster = Cluster::prepare(&[&sets[..], &["memory.compression=false"]].concat()).start();
+    let sets = [
+        "memory.max_memory=16MiB",
+        "memory.shards=1",
+        "memory.compression=false",
+        "cluster.replica_staleness_max=0s",
+    ];
+    let cluster = Cluster::prepare(&sets).start();
     let value = "v".repeat(4000);
     let mut primary = cluster.nodes.client(2);
     let [read, untouched] =

@@ -73,15 +73,16 @@ fn a_switchover_to_a_standby_that_would_then_evict_is_refused() {
     const LIMIT: u64 = 16 << 20;
     let small = single(&[&format!("memory.max_memory={LIMIT}")]);
     let pair = Pair::following(single(&["standby.backlog=64MiB"]), small);
-    let (mut east, mut west) = (pair.regions[EAST].nodes.plain(1), pair.regions[WEST].connect());
-    let set = |i: u64| [b"SET".to_vec(), format!("key:{i}").into_bytes(), incompressible(2000)];
+    let (mut east, mut west) = (pair.regions[EAST].connect(), pair.regions[WEST].connect());
     let mut keys = 0;
     // Ever smaller steps lead to the middle of the 3 % by which a standby may exceed its limit.
     while let Some(free) = (LIMIT + LIMIT / 64).checked_sub(west.info("used_memory"))
         && west.info("evicted_keys") == 0
     {
         let end = keys + 10 + free / 8000;
-        east.run_all(&Vec::from_iter((keys..end).map(set)));
+        for i in keys..end {
+            east.get_with::<()>(&format!("SET key:{i}"), &[&incompressible(2000)]);
+        }
         eventually("the keys", || west.get::<u64>("DBSIZE") + west.info("evicted_keys") >= end);
         keys = end;
     }

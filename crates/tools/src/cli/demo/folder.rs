@@ -1,4 +1,4 @@
-//! The directory of a demo: who may use it, and when it is removed.
+//! Creates, locks and removes the directory of a demo.
 
 use crate::cli::client::CallError;
 use crate::cli::cluster::node_file::failed;
@@ -20,7 +20,7 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    /// Creates the folder, after removing one that an earlier demo left and nobody asked to keep.
+    /// Creates and locks the folder. Without `keep`, it first removes what an earlier demo left.
     pub(super) fn take(dir: &Path, keep: bool) -> Result<Folder, CallError> {
         // SAFETY: the call takes nothing and cannot fail.
         let me = unsafe { libc::geteuid() };
